@@ -31,8 +31,9 @@ use harness::{output, process};
 const TOPIC: &str = "bench";
 /// The password of both users. The brokers are temporary.
 const PASSWORD: &str = "benchmark-password";
+/// The command-line options that sign requests as the super user.
 const ADMIN_CREDENTIALS_CONFIG: [&str; 4] = ["--access-key", "admin", "--secret-key", PASSWORD];
-/// An ordinary user, because a super user's requests skip the policies.
+/// The options that sign the measured sends as an ordinary user, because a super user's requests skip the policies.
 const AS_PRODUCER: [&str; 4] = ["--access-key", "producer", "--secret-key", PASSWORD];
 
 /// Measures the cost of access control and of TLS

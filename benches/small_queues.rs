@@ -100,7 +100,8 @@ async fn main() -> TestResult<()> {
     bench.start("after a shutdown").await?.kill()?;
     let process = bench.start("after a kill, all queues idle").await?;
     bench.send().await?;
-    // The worst case: a kill after all queue files are written, but before the checkpoint is saved.
+    // Simulate the worst case, a kill after all queue files are written but before the checkpoint is saved: shut down
+    // gracefully, then restore the old `checkpoint` and `abort` files.
     let checkpoint = fs::read(bench.store.join("checkpoint"))?;
     let abort = fs::read(bench.store.join("abort"))?;
     process.stop()?;

@@ -1,6 +1,6 @@
 //! Example of a crossed deployment (Java: `conf/container/2container-2m-2s`). Each of two containers runs a master and
-//! the other master's slave. One container is killed and restarted. While it is down, the slave of its master serves as
-//! acting master.
+//! the other master's slave. One container is killed and restarted. While it is down, broker-b has no master, so its
+//! slave serves as acting master.
 //!
 //! ```text
 //! container 1: NameServer, broker-a master, broker-b slave
@@ -44,8 +44,8 @@ async fn demonstrate() -> ExampleResult<()> {
     for number in 1..=2 {
         deployment.send_both(&client, number).await?;
     }
-    // A master waits for its slave only once it has learned of that slave from the NameServer, so check again that both
-    // slaves have caught up.
+    // A master waits for its slave only once it has learned of that slave from the NameServer, so these first sends may
+    // have succeeded without the slaves. Check again that both slaves have caught up.
     deployment.wait_until_caught_up(&client).await;
     println!("SEND_OK: broker-a and broker-b replicated the messages to their slaves");
     // Topic configuration is not part of the commit log. Slaves receive it separately from their master, which takes a
@@ -144,8 +144,8 @@ impl Deployment {
         }
     }
 
-    /// Sends a message to each master. Fails unless both return SEND_OK, which they do once their slaves have the
-    /// message.
+    /// Sends a message to each master. Fails unless both return SEND_OK, which a master that knows its slave does only
+    /// once the slave has the message.
     async fn send_both(&self, client: &TestClient, number: usize) -> ExampleResult<()> {
         client.send(&self.master_a, TOPIC, &format!("{number} to broker-a")).await?;
         client.send(&self.master_b, TOPIC, &format!("{number} to broker-b")).await?;

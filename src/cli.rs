@@ -24,7 +24,8 @@ use crate::protocol::ids::Millis;
 use crate::proxy;
 use crate::tools::{bench, commands, import, mqadmin, secure};
 
-/// The configuration is invalid, or its store directories do not match it.
+/// The configuration is invalid, or its store directories do not match it. The same code also reports a failed `health`
+/// check and output that could not be written.
 const EXIT_CONFIG: u8 = 1;
 /// The process could not start, none of its brokers could start, or a command failed.
 const EXIT_START: u8 = 2;
@@ -270,7 +271,8 @@ fn run_java_command(command: java_commands::Command, log: Option<&str>) -> ExitC
     }
 }
 
-/// Fails with exit code 1, which is the only code for "unhealthy" that Docker defines.
+/// Runs the `health` subcommand. Every failure gives exit code 1, which is the only code for "unhealthy" that Docker
+/// defines.
 fn health() -> ExitCode {
     match container::check_health() {
         Ok((true, report)) => print(&report),

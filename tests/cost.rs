@@ -218,7 +218,8 @@ fn no_path_exceeds_its_budget() -> TestResult<()> {
             ));
         }
     }
-    // The runtime starts only now, because starting threads allocate and that would be charged to the stages.
+    // The stages above (`cost/stages.rs`) measure single steps, such as decoding or appending, on this thread. The
+    // runtime starts only after them, because its threads allocate as they start and the stages would count that.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(3).enable_all().build()?;
     over_budget.extend(runtime.block_on(paths_over_budget())?);
     assert!(over_budget.is_empty(), "{}", over_budget.join("\n"));

@@ -1,5 +1,5 @@
-//! Fuzz target for users, policies and ACL 1.0 files: `cargo +nightly fuzz run access_files`. Any text is rejected, or
-//! yields a value that survives a round trip.
+//! Fuzz target for users, policies and ACL 1.0 files: `cargo +nightly fuzz run access_files`. Each parser must either
+//! reject the input or return a value that is unchanged after being serialized and parsed again.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,5 +1,6 @@
-//! Fuzz target for the addresses that a broker advertises per network: `cargo +nightly fuzz run network_addresses`. A
-//! NameServer reads the same addresses that a broker has accepted from its configuration.
+//! Fuzz target for the addresses that a broker advertises per network: `cargo +nightly fuzz run network_addresses`. It
+//! checks that any addresses that a broker accepts from its configuration survive a round trip through the header that
+//! the NameServer parses.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

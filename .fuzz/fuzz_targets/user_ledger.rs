@@ -1,5 +1,5 @@
-//! Fuzz target for the users that replicas exchange and save: `cargo +nightly fuzz run user_ledger`. Any input is
-//! rejected, or yields a valid table that stops changing when the same input arrives repeatedly.
+//! Fuzz target for the users that replicas exchange and save: `cargo +nightly fuzz run user_ledger`. Each input must
+//! either be rejected or yield a valid table that stops changing when the same input is merged repeatedly.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,5 +1,6 @@
-//! Client connection of the baseline server: turns requests into records and responses. A request's opaque is its ID,
-//! which the response repeats.
+//! Client connection of the baseline server, a minimal imitation of a broker that measures the machine's limit. It
+//! turns each send into a response and into dummy records of a real record's size. A request's opaque is its ID, which
+//! the response repeats.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;

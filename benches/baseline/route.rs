@@ -7,11 +7,13 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::{Command, FLAG_RESPONSE};
 use mqcontainer::protocol::{frame, json};
 
+/// The baseline server is also called the floor, because its cost is a lower bound for any broker.
 const BROKER_NAME: &str = "floor";
 const CLUSTER: &str = "DefaultCluster";
 const QUEUES: i32 = 8;
 
-/// The encoded bodies of the responses to a route query (`topic`) and to a cluster query (`cluster`).
+/// Responds to every request other than a send. It holds the encoded bodies of the responses to a route query (`topic`)
+/// and to a cluster query (`cluster`). All other responses have no body.
 pub struct Route {
     topic: Vec<u8>,
     cluster: Vec<u8>,

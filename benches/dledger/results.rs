@@ -22,9 +22,9 @@ pub struct Sample {
     pub idle: Idle,
     /// Memory use after all loads have run.
     pub memory_after_mib: f64,
-    /// Results of the load at a fixed rate.
+    /// Results of the load at a fixed rate. The rate itself is `Report::rate`.
     pub rate: Load,
-    /// Results of 16 producers with one send in flight each.
+    /// Results of 16 producers that send synchronously, so each has one send in flight.
     pub sync: Load,
     /// Results of sending as fast as the brokers accept.
     pub saturated: Load,

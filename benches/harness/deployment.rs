@@ -454,8 +454,8 @@ impl Launcher {
     }
 }
 
-/// Returns a member's DLedger configuration. Members communicate on the client port plus one, which is free because
-/// they have no slaves.
+/// Returns a member's DLedger configuration. Members communicate on the client port plus one. That is normally the HA
+/// port for slaves, but it is free because a DLedger member has none.
 fn dledger_conf(index: usize, ports: &[u16]) -> String {
     let peers: Vec<String> =
         ports.iter().enumerate().map(|(id, port)| format!("n{id}-127.0.0.1:{}", port + 1)).collect();

@@ -23,7 +23,7 @@ pub struct Load {
     pub p99_us: f64,
     pub p99_9_us: f64,
     pub max_us: f64,
-    /// Cores the load generator kept busy; NaN (null in JSON) when another client made the load.
+    /// The number of cores that the load generator kept busy, or NaN (null in JSON) if its report lacks that value.
     pub generator_cores: f64,
 }
 

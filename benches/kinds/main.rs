@@ -1,5 +1,6 @@
-//! Benchmark of transactional, POP and timer messages. The unmodified Java client runs each load against mqcontainer
-//! and the Java broker alternately. The broker that is not being measured is paused.
+//! Benchmark of transactional, POP and timer messages. The unmodified Java client runs the transaction and POP loads
+//! against mqcontainer and the Java broker alternately. The broker that is not being measured is paused. The timer load
+//! (`timers.rs`) measures only mqcontainer.
 //!
 //! ```text
 //! for each load:  start both brokers -> warm up -> alternating rounds -> median server CPU time per operation

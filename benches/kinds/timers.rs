@@ -18,7 +18,8 @@ use crate::harness::output::format_number;
 
 /// Delays of the pending timer messages. Every second in this range is used.
 const DELAY_SECONDS: std::ops::Range<u32> = 3_600..259_200;
-/// Step between the delays of consecutive messages. It is prime, and makes neighbours in the commit log due far apart.
+/// The step in seconds between the delays of consecutive messages. It is large, so that messages that are adjacent in
+/// the commit log are due far apart, and prime, so that every delay in `DELAY_SECONDS` occurs.
 const STRIDE: u32 = 7_919;
 /// Number of one-way sends between two synchronous sends, which provide backpressure.
 const WINDOW: usize = 500;

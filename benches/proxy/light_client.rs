@@ -13,8 +13,8 @@ use crate::idle::{call, http2};
 use crate::load::Measurement;
 use crate::server::Server;
 
-/// Sends `rate` messages per second. Each send starts and is timed from its tick, even if earlier sends are still in
-/// flight.
+/// Sends `rate` messages per second. A periodic timer starts each send, even if earlier sends are still in flight, and
+/// the send's latency is measured from that moment.
 pub fn send(server: &Server, seconds: f64, rate: u32) -> Measurement {
     let (cpu_before, count) = (server.cpu(), (seconds * f64::from(rate)) as u32);
     let mut latencies = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
@@ -46,7 +46,8 @@ pub fn send(server: &Server, seconds: f64, rate: u32) -> Measurement {
     }
 }
 
-/// Sends one message to the topic "remoting", which has no consumer. The remoting load uses the same topic.
+/// Sends one message over gRPC to the topic "remoting", which has no consumer. The topic is named after the benchmark's
+/// remoting producer, which also sends to it.
 async fn send_one(mut sender: SendRequest<Bytes>, number: u32) {
     let message_type = api::MessageType::Normal.into();
     let system = api::SystemProperties { message_id: format!("{number:034}"), message_type, ..Default::default() };

@@ -82,17 +82,19 @@ struct Arguments {
 struct Sample {
     kind: Kind,
     load_average: f64,
-    /// gRPC sends as fast as possible.
+    /// Sending over gRPC as fast as possible.
     send: Measurement,
-    /// gRPC sends at the fixed rate `RATE`.
+    /// Sending over gRPC at the fixed rate `RATE`.
     paced: Attempts,
-    /// The fixed-rate load again, sent by `light_client`.
+    /// The fixed-rate load again, sent by the benchmark's own minimal gRPC client (`light_client`), which adds almost
+    /// no latency.
     light: Attempts,
     /// Receiving and acknowledging over gRPC.
     receive: Measurement,
-    /// Remoting sends directly to the broker.
+    /// Sending over remoting, directly to the broker.
     direct: Measurement,
-    /// Remoting sends through the Proxy. `None` for the Java Proxy, which does not forward remoting in local mode.
+    /// Sending over remoting, through the Proxy. `None` for the Java Proxy, which does not forward remoting in local
+    /// mode.
     forwarded: Option<Measurement>,
     memory_mib: f64,
 }

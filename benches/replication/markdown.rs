@@ -24,7 +24,8 @@ totals of master and slave, from /proc.
 - *on the master*: the same sends to an ASYNC_MASTER, which does not wait for its slave.
 ";
 
-/// The metrics shown in the chart, each with a note on whether more or less is better.
+/// The metrics shown in the chart, each with a note on whether more or less is better. "on both" is the latency of a
+/// SYNC_MASTER at the fixed rate, and "on the master" is that of an ASYNC_MASTER.
 const PANELS: [(&str, &str); 9] = [
     (THROUGHPUT, MORE_IS_BETTER),
     ("saturated: server CPU", LESS_IS_BETTER),
@@ -57,7 +58,8 @@ pub fn render(report: &Report) -> String {
     document
 }
 
-/// Each mqcontainer deployment and the Java deployment that it is compared with.
+/// Each mqcontainer deployment and the Java deployment that it is compared with. In the first pair, master and slave
+/// share one process. In the second pair, each has its own.
 const PAIRS: [(Kind, Kind); 2] = [(Kind::OneContainer, Kind::JavaContainer), (Kind::Processes, Kind::JavaContainers)];
 
 /// Writes the chart and the raw results.

@@ -37,8 +37,8 @@ struct NeighbourSetup<'s> {
     heavy_loads: &'s [HeavyLoad],
 }
 
-/// Measures the heavy loads one after another in the same deployment. Cold readers go first, because the send loads
-/// discard full commit log files.
+/// Measures the heavy loads one after another in the same deployment. Cold readers go first, because the full commit
+/// log files, which hold their backlog, are discarded after each round of a send load.
 pub fn measure(bench_run: &mut BenchRun, heavy_loads: &[HeavyLoad]) {
     let mut heavy_loads = heavy_loads.to_vec();
     heavy_loads.sort_by_key(|heavy_load| *heavy_load != HeavyLoad::ColdReaders);

@@ -90,8 +90,8 @@ impl Scenario {
         }
     }
 
-    /// Returns whether the scenario uses SYNC_FLUSH, or `None` if it does not run on the shared, warmed-up single
-    /// brokers.
+    /// Returns whether the scenario runs on the SYNC_FLUSH broker, or `None` if it starts brokers of its own. Most
+    /// scenarios reuse one warmed-up broker per flush mode.
     pub fn single_broker_sync_flush(self) -> Option<bool> {
         match self {
             Scenario::Send { sync_flush, .. } | Scenario::Rate { sync_flush, .. } => Some(sync_flush),

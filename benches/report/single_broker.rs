@@ -1,6 +1,6 @@
-//! Single-broker scenarios. One warmed-up broker of each kind runs, and the others are suspended while one is measured.
-//! `Kind::Floor` is the baseline server, which does only the minimum work for a send. To drain a topic is to consume
-//! all of its messages.
+//! Single-broker scenarios. The benchmark starts and warms up one broker of each kind. It measures one broker at a time
+//! and suspends the others meanwhile. `Kind::Floor` is the baseline server, which does only the minimum work for a
+//! send. To drain a topic is to consume all of its messages.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -224,9 +224,10 @@ fn backlog_messages(bytes: u32, quick: bool) -> u64 {
     if quick { messages / 8 } else { messages }
 }
 
-/// Measures reads of a backlog that is not in the page cache. All brokers are restarted for the eviction, because
-/// Java's mapped pages stay cached while it runs. Recovery reads the last three commit log files, so files are small
-/// and more than three are filled after the backlog.
+/// Measures reads of a backlog that is not in the page cache. Each broker is stopped while the page cache is dropped,
+/// because the pages that a Java broker has mapped stay cached while it runs. Recovery reads the last three commit log
+/// files, which would cache the backlog again. The benchmark therefore uses small files and fills more than three of
+/// them after the backlog.
 pub fn cold(bench_run: &mut BenchRun) {
     const SMALL_FILES: &str = "mappedFileSizeCommitLog=67108864\n";
     let arguments = bench_run.arguments.clone();

@@ -10,7 +10,7 @@ use crate::{Arguments, descriptors, measure_server_cpu, memory};
 /// How messages are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// 16 connections with one request in flight.
+    /// 16 connections with one request in flight on each.
     Sync,
     /// 8 connections with 64 requests in flight on each.
     Async,

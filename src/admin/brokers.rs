@@ -155,7 +155,8 @@ pub(super) fn replica_groups(info: ClusterInfo) -> Vec<ReplicaGroup> {
     groups.collect()
 }
 
-/// Returns the primary of each group (its master, or else its first slave), with a `NoMaster` error for each slave.
+/// Returns the primary of each group: its master, or else its first slave. Each group without a master also yields a
+/// `NoMaster` error.
 fn primaries(groups: impl IntoIterator<Item = ReplicaGroup>) -> Partial<Vec<Broker>> {
     let value: Vec<Broker> = groups.into_iter().map(|group| group.primary).collect();
     let slaves = value.iter().filter(|broker| !broker.is_master());
@@ -172,7 +173,8 @@ impl AdminClient {
         self.query_namesrvs(&command(request::GET_BROKER_CLUSTER_INFO, |_| ()), size).await.map(replica_groups)
     }
 
-    /// Returns the broker to query for each broker name: the master, or else a slave, which is reported as an error.
+    /// Returns the broker to query for each broker name: the master, or else a slave. In the latter case, the result
+    /// also contains a `NoMaster` error.
     ///
     /// # Errors
     /// No NameServer responds, or no broker is registered.

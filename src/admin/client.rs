@@ -29,7 +29,8 @@ const NAMESRV_GRACE_PERIOD: Duration = Duration::from_millis(300);
 /// Maximum number of concurrent requests in one step of an operation.
 const CONCURRENT_CALLS_MAX: usize = 32;
 
-/// Maximum number of requests that wait on one connection. A reader holds a long poll for each queue of a topic.
+/// Maximum number of requests that wait on one connection. It is high because reading a topic takes one pending long
+/// poll for each of its queues.
 const CALLS_PER_CONNECTION_MAX: usize = 1 << 17;
 
 /// A client of one cluster. It connects on first use. Cloning is cheap, and clones share the connections.
@@ -150,7 +151,8 @@ impl AdminClient {
     async fn call_address(&self, address: &str, command: Command, timeout: Duration) -> Result<Command, CallError> {
         let response = self.remoting.call(address, command, timeout).await;
         if matches!(response, Err(CallError::Connect { .. })) {
-            // Callers that retry have their own schedule, which the connection backoff would only delay.
+            // Reset the reconnect backoff. Callers that retry have their own schedule, which the backoff would only
+            // delay.
             self.remoting.forget(address, "the connection attempt failed");
         }
         response

@@ -2,12 +2,10 @@
 //!
 //! A dead letter is resent through a retry topic of its group, on the broker that stores it:
 //!
-//! ```text
-//! pull consumers   CONSUMER_SEND_MSG_BACK --> %RETRY%group         a plain send would return to the dead letter topic
-//!                                                                  while an ordered consumer holds a queue lock
-//! POP consumers    SEND_MESSAGE           --> %RETRY%group_topic   with a retry count of 0, or a Proxy would not
-//!                                                                  deliver it
-//! ```
+//! - For pull consumers, CONSUMER_SEND_MSG_BACK puts it into `%RETRY%group`. A plain send to that topic would not do,
+//!   because the broker diverts it to the dead letter topic while an ordered consumer of the group holds a queue lock.
+//! - For POP consumers, SEND_MESSAGE puts it into `%RETRY%group_topic`. Its retry count is reset to 0, because a Proxy
+//!   does not deliver a message that has used up its attempts.
 //!
 //! Single messages cannot be deleted, so the consumer offset of `TOOLS_CONSUMER` in the dead letter topic records which
 //! ones have been resent.
@@ -96,7 +94,8 @@ struct GroupUsage {
 }
 
 impl GroupUsage {
-    /// Infers how the group consumes `topic`. `stored_in` is where the message was when it became a dead letter.
+    /// Infers how the group consumes `topic`. `stored_in` is the topic that held the message when it became a dead
+    /// letter.
     fn mode(&self, group: &str, topic: &str, stored_in: Option<&str>) -> Option<ConsumeMode> {
         let pop_retries = [PopSource::RetryV1, PopSource::RetryV2].map(|source| source.topic(topic, group));
         if self.is_popping || pop_retries.iter().any(|retry| stored_in == Some(retry)) {
@@ -128,14 +127,16 @@ pub struct Resender {
     admin: AdminClient,
     group: String,
     mode: Option<ConsumeMode>,
-    /// Whether the progress is committed as a consumer offset. This requires that no dead letter is skipped.
+    /// Whether the progress is committed as a consumer offset. It is not if the caller selects a start position or a
+    /// single message, because the offset would then mark skipped dead letters as resent.
     records_progress: bool,
     /// The read position in each dead letter queue that is not finished. The first one is being read.
     cursors: VecDeque<Cursor>,
     /// How the group consumes, by broker name.
     usage: BTreeMap<String, GroupUsage>,
-    /// A broker accepts a send to `%RETRY%name` only if it has a group `name`. This maps each such broker and group to
-    /// whether this resender created the group and must delete it again.
+    /// The groups that sends to POP retry topics have needed, each with its broker: a broker accepts a send to
+    /// `%RETRY%name` only if it has a group `name`. The value is whether this resender created the group and must
+    /// delete it again.
     placeholder_groups: BTreeMap<(Broker, String), bool>,
 }
 
@@ -366,7 +367,8 @@ impl Resender {
         for ((broker, group), _) in self.placeholder_groups.iter().filter(|(_, was_created)| **was_created) {
             // The last argument is whether the group's consumer offsets are deleted too.
             self.admin.remove_group(broker, group, false).await?;
-            // A Java 5.5 broker creates the group again while it handles a deletion that keeps the offsets.
+            // A Java 5.5 broker creates the group again while it handles a deletion that keeps the offsets. In that
+            // case, delete the group once more, together with its offsets.
             if self.admin.group_config(broker, group).await?.is_some() {
                 self.admin.remove_group(broker, group, true).await?;
             }

@@ -49,7 +49,8 @@ impl AdminClient {
         Ok(self.call_json::<SubscriptionGroupTable>(broker, query).await?.subscription_group_table)
     }
 
-    /// Looks a group up in the whole table, because a Java broker creates a group that is queried by name.
+    /// Returns a group's configuration. It fetches the whole group table, because a Java broker creates a group that is
+    /// queried by name.
     pub(super) async fn group_config(
         &self,
         broker: &Broker,
@@ -98,8 +99,8 @@ impl AdminClient {
         self.put_group_config(broker, &config).await
     }
 
-    /// Creates a group on one broker, or replaces all its settings. Its attributes are changes: a name that starts with
-    /// `+` sets an attribute, and one that starts with `-` removes it.
+    /// Creates a group on one broker, or replaces all its settings. The attributes in `config` are applied as changes
+    /// to the existing ones: a name that starts with `+` sets an attribute, and one that starts with `-` removes it.
     ///
     /// # Errors
     /// The request fails.

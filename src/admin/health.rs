@@ -69,7 +69,8 @@ struct Report {
 
 impl AdminClient {
     /// Checks every NameServer and every registered broker. A broker that has stopped is no longer registered, so it is
-    /// noticed only if the rest of its replica group expects it.
+    /// noticed only if its replica group is left without a master, or with fewer members than the master's
+    /// `totalReplicas` or `dLegerPeers` specifies.
     ///
     /// # Errors
     /// No NameServer responds.
@@ -116,7 +117,8 @@ impl AdminClient {
         let runtime = self.runtime_info(broker).await;
         let mut report = Report { broker: broker.clone(), runtime, replication: None, config: BTreeMap::new() };
         if broker.is_master() && report.runtime.is_ok() {
-            // A Java DLedger broker has no replication status, and a user may lack the right to see the configuration.
+            // An error response to these two queries is ignored, because a Java DLedger broker has no replication
+            // status, and a user may lack the right to see the configuration.
             let (replication, config) = tokio::join!(self.ha_status(broker), self.broker_config(broker));
             for error in [replication.as_ref().err(), config.as_ref().err()].into_iter().flatten() {
                 if error.response_code().is_none() {

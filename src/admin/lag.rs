@@ -194,7 +194,8 @@ impl AdminClient {
         self.call_json(broker, command(request::GET_CONSUMER_RUNNING_INFO, |ext| header.encode(ext))).await
     }
 
-    /// Maps queues to client ids. Not every client library supports the request, so failures are not reported.
+    /// Asks each consumer which queues it holds (GET_CONSUMER_RUNNING_INFO), and returns the client id for each queue.
+    /// Not every client library supports that request, so failures are not reported.
     async fn queue_holders(&self, group: &str, parts: &[GroupOnBroker<'_>]) -> BTreeMap<MessageQueue, String> {
         let mut consumers = BTreeMap::new();
         for part in parts {
@@ -218,7 +219,8 @@ impl AdminClient {
         let (online, mut topics) =
             tokio::try_join!(self.consumers(broker, group), self.consumed_topics(broker, group))?;
         match &online {
-            // Broadcasting consumers never advance the offsets that a reset has left on the broker.
+            // Report no queues for broadcasting consumers. An offset reset may have left offsets on the broker, but
+            // these consumers never advance them.
             Some(online) if online.message_model == MessageModel::Broadcasting => topics.clear(),
             Some(online) => topics.extend(online.subscription_table.keys().cloned()),
             None => {}
@@ -266,7 +268,7 @@ impl AdminClient {
         let header = ConsumeStatsRequest { consumer_group: group, topic: None, topic_list: Some(&list) };
         let query = command(request::GET_CONSUME_STATS, |ext| header.encode(ext));
         let mut stats: ConsumeStats = self.call_json(broker, query).await?;
-        // Older Java brokers ignore the list.
+        // Filter the response too, because older Java brokers ignore the topic list.
         stats.offset_table.retain(|queue, _| topics.contains(&queue.topic));
         Ok(stats)
     }
@@ -308,11 +310,11 @@ impl AdminClient {
             let min_offset = match ranges.get(&queue.queue_id) {
                 Some(range) => range.min_offset,
                 None if offsets.consumer_offset >= offsets.broker_offset => 0,
-                // A Java broker describes only the write queues.
+                // Query this queue separately, because a Java broker reports the ranges of the write queues only.
                 None => self.min_offset(broker, topic, queue.queue_id).await?,
             };
             let committed = match offsets.consumer_offset {
-                // The statistics show a missing offset as 0.
+                // GET_CONSUME_STATS reports a missing offset as 0, so ask whether the group has committed one.
                 ..=0 if min_offset > 0 => self.committed_offset(broker, group, topic, queue.queue_id).await?,
                 offset => Some(offset.max(0)),
             };
@@ -320,7 +322,9 @@ impl AdminClient {
             if lag.lag > 0 {
                 let age = |stored_at| self.now().since(Millis(stored_at)).max(0);
                 lag.lag_millis = match spans.get(queue) {
-                    // A Java broker computes a meaningless delay for an offset that is missing or has expired.
+                    // Use the broker's delay only if the consumer offset is past the oldest stored message, because a
+                    // Java broker's delay is meaningless for an offset that is missing or has expired. Otherwise use
+                    // the age of that oldest message.
                     Some(span) if lag.consumer_offset > min_offset => Some(span.delay_time.max(0)),
                     Some(span) => (span.min_time_stamp > 0).then(|| age(span.min_time_stamp)),
                     None => self.store_time(broker, queue, lag.consumer_offset.max(min_offset)).await.map(age),

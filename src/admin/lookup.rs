@@ -57,7 +57,7 @@ impl AdminClient {
         if is_id && messages.is_empty() {
             messages.extend(self.read_by_offset_id(topic, key).await);
         }
-        // The index compares only hash codes.
+        // Drop false matches, which occur because the index compares only hash codes.
         messages.retain(|message| message.topic == topic && filter.matches(message));
         messages.sort_by(|a, b| (a.stored_at, &a.offset_id).cmp(&(b.stored_at, &b.offset_id)));
         messages.dedup_by(|a, b| a.offset_id == b.offset_id);

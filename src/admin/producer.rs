@@ -216,7 +216,8 @@ impl AdminClient {
         let stored = match SendResponse::decode(&reply.ext) {
             Ok(stored) if is_stored => stored,
             Err(error) if reply.code == SUCCESS => return Err(malformed(broker, error)),
-            // A slave also responds with SLAVE_NOT_AVAILABLE, but without a location.
+            // A slave rejects a send with SLAVE_NOT_AVAILABLE, the code that a master uses for a stored message that no
+            // slave has. Only the master's response has a header with the message's location.
             _ => return Err(rejection(broker, request::SEND_MESSAGE, reply)),
         };
         Ok(SendReceipt {

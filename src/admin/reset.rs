@@ -123,9 +123,11 @@ impl AdminClient {
             let no_offsets = || Error::Invalid(format!("group {group} has no consumer offsets; name a topic"));
             return Err(errors.pop().unwrap_or_else(no_offsets));
         }
-        // Retry topics come last, so that they include the retries of the messages that were in flight.
+        // Reset the retry topics last, so that the reset also skips the retries that in-flight messages cause while
+        // their own topics are being reset.
         steps.sort_by_key(|(_, topic, _)| (topic_name::is_retry(topic), topic.clone()));
-        // This only affects how the plan is described, so a failure must not prevent the reset.
+        // Find out whether the consumers broadcast. That only affects how the plan is described, so a failure of the
+        // query is ignored.
         let online = self.consumers(&steps[0].0, group).await.ok().flatten();
         let is_broadcasting = online.is_some_and(|online| online.message_model == MessageModel::Broadcasting);
         Ok(Partial { value: ResetPlan { group: group.to_owned(), position, is_broadcasting, steps }, errors })
@@ -185,7 +187,8 @@ impl AdminClient {
         let reset = self.call_json(broker, command(request::INVOKE_BROKER_TO_RESET_OFFSET, |ext| header.encode(ext)));
         let mut changes = planned.to_vec();
         let Some(ResetOffsetBody { offset_table }) = none_if(response::CONSUMER_NOT_ONLINE, reset.await)? else {
-            // Without `useServerSideResetOffset`, a Java broker resets only through connected consumers.
+            // Without `useServerSideResetOffset`, a Java broker resets only through connected consumers. None is
+            // connected, so commit the planned offsets directly.
             for change in planned {
                 self.commit_offset(broker, group, topic, change.queue, change.to).await?;
             }

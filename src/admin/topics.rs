@@ -1,4 +1,7 @@
 //! Listing, creating, changing and deleting topics.
+//!
+//! The primary of a broker name is its master, or a slave if it has no master. Queries go to the primaries, and changes
+//! go only to masters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

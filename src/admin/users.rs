@@ -195,7 +195,8 @@ fn select_targets(brokers: &[UsersOnBroker], name: &str) -> Vec<Target> {
     targets
 }
 
-/// Fails with the first error if there is one, because the missing item may be on the broker that failed.
+/// Fails with a not-found error. If `errors` is not empty, it fails with the first of them instead, because the missing
+/// item may be on the broker that failed.
 fn not_found<T>(errors: Vec<Error>, kind: &'static str, name: &str) -> Result<T, Error> {
     Err(errors.into_iter().next().unwrap_or_else(|| Error::not_found(kind, name)))
 }
@@ -245,7 +246,7 @@ impl AdminClient {
             decode_list::<AclInfo>(broker, &acls)?.into_iter().map(|acl| (acl.subject, acl.policies)).collect();
         let mut users = BTreeMap::new();
         for info in decode_list::<UserInfo>(broker, &listed)? {
-            // The filter also matches a part of a name.
+            // Keep only the exact name, because the broker's filter also matches names that merely contain it.
             if name.is_none_or(|name| name == info.username) {
                 let user = User::new(&info, acls.get(&format!("User:{}", info.username)).map_or(&[], Vec::as_slice));
                 users.insert(info.username, (user, info.password.map(Secret::new)));
@@ -258,12 +259,13 @@ impl AdminClient {
         })
     }
 
+    /// Returns each master and slave in `scope`, with its current version of the user `name`.
     async fn targets(&self, name: &str, scope: &Scope) -> Result<Partial<Vec<Target>>, Error> {
         let Partial { value, errors } = self.fetch_users_in_scope(Some(name), scope).await?;
         Ok(Partial { value: select_targets(&value, name), errors })
     }
 
-    /// Like `targets`, for a user that must exist on at least one of them.
+    /// Like `targets`, but fails unless at least one broker has the user.
     async fn targets_with_user(&self, name: &str, scope: &Scope) -> Result<Partial<Vec<Target>>, Error> {
         let targets = self.targets(name, scope).await?;
         let exists = targets.value.iter().any(|target| target.user.is_some());
@@ -323,7 +325,7 @@ impl AdminClient {
         settings: &UserSettings,
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
-        // This fails if the scope spans several clusters.
+        // This call is only a check: it fails if the scope spans several clusters and names no brokers.
         let _is_one_cluster = self.masters_for_creation(scope).await?;
         let targets = self.targets(name, scope).await?;
         if let Some(other) = targets.value.iter().find(|target| target.user.is_some() && !target.has_settings(settings))

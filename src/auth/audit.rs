@@ -172,7 +172,8 @@ impl AuditSummaries {
         if self.unlisted_refusals > 0 {
             let unlisted_refusals = Some(std::mem::take(&mut self.unlisted_refusals));
             lines.push(Line { time, record: None, repeats: None, unlisted_refusals }.to_json());
-            // Otherwise the same records could keep the table full forever.
+            // The table of refusals has overflowed, so clear it. Otherwise records that keep repeating could keep it
+            // full forever, and no new refusal would get a line.
             self.refused.clear();
         }
         lines

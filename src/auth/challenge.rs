@@ -1,9 +1,9 @@
 //! Challenge-response authentication: two containers (broker processes) prove to each other that they have the same
 //! credentials, without sending them.
 //!
-//! A proof is the HMAC-SHA1 of the side, both nonces, the channel binding and the access key, so it is useless on any
-//! other connection. The dialer (the side that opened the connection) sends its proof first, so that an unauthenticated
-//! peer that connects receives nothing from which to guess the secret.
+//! A proof is the HMAC-SHA1 of the side, both nonces, the channel binding and the access key, so it cannot be replayed
+//! on another connection. The dialer (the side that opened the connection) sends its proof first, so that an
+//! unauthenticated peer that connects receives nothing from which to guess the secret.
 
 use hmac::Mac;
 use subtle::ConstantTimeEq;
@@ -37,7 +37,8 @@ pub struct Transcript {
     pub dialer_nonce: Nonce,
     /// The acceptor's nonce.
     pub acceptor_nonce: Nonce,
-    /// A value that both ends derive from their connection, so that a proof cannot be relayed to another.
+    /// A value that both ends derive from their connection, so that a proof cannot be relayed to another connection.
+    /// Controllers use a constant instead, which only makes their proofs differ from those of other kinds of links.
     pub channel_binding: [u8; 32],
 }
 

@@ -1,4 +1,5 @@
-//! Changes of an [`AccessTable`] by Java's rules, its limits, and its JSON form. A change that fails has no effect.
+//! The operations that change an [`AccessTable`], which follow Java's rules, and the table's limits and JSON form. A
+//! change that fails has no effect.
 //!
 //! Numbers such as 3001 are the codes of the admin requests that make the change.
 

@@ -86,7 +86,8 @@ pub(super) fn deciding_entry<'e>(
     actions: Actions,
     source: IpAddr,
 ) -> Option<&'e PolicyEntry> {
-    // Each action is decided on its own, and one that is allowed suffices, because `Allow` sorts before `Deny`.
+    // If the caller has asked for it (`Actions::separately`), decide each action on its own. One allowed action then
+    // suffices: `Allow` sorts before `Deny`, so the minimum is an Allow entry if there is one.
     if actions.is_separate() {
         let entry_per_action =
             actions.iter().filter_map(|action| deciding_entry(entries, resource, action.into(), source));

@@ -195,7 +195,7 @@ struct Accounts {
     scope: Scope,
     default: Rate,
     by_name: HashMap<String, Account>,
-    /// The account that all further names share once `by_name` is full.
+    /// The account that all further names share once `by_name` is full. Names that are too long for a topic use it too.
     shared: Account,
     /// The combined usage of the accounts that are not reported by name.
     others: Usage,
@@ -235,7 +235,8 @@ impl Accounts {
 
     fn add_account(&mut self, now: Duration, name: &str) {
         if self.by_name.len() >= BUCKETS_MAX && now >= self.next_eviction {
-            // A full bucket is the same as a new one.
+            // Evict the accounts whose buckets have refilled, because a new account would behave the same. Accounts
+            // that are reported by name stay, so that their totals are kept.
             let is_in_use = |account: &Account| account.messages.full_at.max(account.bytes.full_at) > now;
             self.by_name.retain(|_, account| account.usage.is_some() || is_in_use(account));
             self.next_eviction = now.saturating_add(BURST);

@@ -108,7 +108,8 @@ pub struct Actions {
 
 impl Actions {
     /// Makes policies decide each action on its own, so that a Deny entry for one does not hide an Allow entry for
-    /// another. Otherwise, as in Java, the best entry for any of the actions decides.
+    /// another. Otherwise, as in Java, a single entry decides: the one with the highest precedence among those that
+    /// match any of the actions.
     #[must_use]
     pub fn separately(self) -> Actions {
         Actions { is_separate: true, ..self }
@@ -175,8 +176,8 @@ pub struct Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    /// Returns the resource that protects a topic: the group for its retry topic, the parent topic for the queue of a
-    /// lite topic (RocketMQ 5.5's lightweight subtopic), and otherwise the topic itself.
+    /// Returns the resource that protects a topic: for a retry topic, its consumer group; for the queue of a lite topic
+    /// (RocketMQ 5.5's lightweight subtopic), the parent topic; and otherwise the topic itself.
     #[must_use]
     pub fn topic(name: &'a str) -> Resource<'a> {
         match name.strip_prefix(topic_name::RETRY_PREFIX) {
@@ -254,7 +255,8 @@ impl<'a> Right<'a> {
     }
 
     /// Returns the rights to add a message of `topic` to the light message queues in `list`, a value of the property
-    /// `INNER_MULTI_DISPATCH`. Without them, a right on any topic would reach the consumers of all these queues.
+    /// `INNER_MULTI_DISPATCH`. If they were not required, a user who may send to any one topic could put messages into
+    /// every light message queue.
     pub fn dispatch(topic: &str, list: &'a str) -> impl Iterator<Item = Right<'a>> + use<'a> {
         let is_dispatched = lmq::is_dispatched_from(topic);
         lmq::elements(list).filter(move |name| is_dispatched && lmq::is_light_queue(name)).map(Right::publish)

@@ -1,9 +1,9 @@
 //! The rights that a request needs. The request table (`protocol/requests.rs`) gives the actions, and this file finds
 //! the topics and groups to which they apply.
 //!
-//! Each request is read with the type that its handler decodes. Some fields have a long and a short name, such as
-//! `topic` and `b` in a send. If single fields were read instead, a request with both could be authorized for one topic
-//! and act on another.
+//! This file decodes each request with the same header or body type as the request's handler, instead of looking up
+//! single fields. Some fields have a long and a short name, such as `topic` and `b` in a send. A request that sets both
+//! could otherwise be authorized for one topic and act on another.
 
 use serde::de::DeserializeOwned;
 use smallvec::{SmallVec, smallvec};
@@ -46,7 +46,8 @@ pub enum RightsError {
 
 /// Returns the rights that a request to a port needs. `cluster` is the name of the broker's cluster.
 ///
-/// After a user has been granted them, call [`bind_to_named_topic`](super::bind_to_named_topic).
+/// Once the policies have allowed the request, call [`bind_to_named_topic`](super::bind_to_named_topic), so that the
+/// broker refuses a commit log offset whose message is not in the topic that the request names.
 ///
 /// # Errors
 /// The request has no rule or cannot be decoded.
@@ -84,7 +85,8 @@ pub fn required_rights<'a>(port: Port, command: &'a Command, cluster: &'a str) -
         Permission::List => Action::List.into(),
     };
     let mut resources = client_resources(command)?;
-    // A body may repeat a name many times, and each right costs a scan of the user's policies.
+    // Remove duplicates, because a body may repeat a name many times, and each right costs a scan of the user's
+    // policies.
     if resources.len() > 2 {
         resources.sort_unstable();
     }
@@ -111,17 +113,17 @@ fn publisher_rights<'a>(command: &'a Command, cluster: &'a str) -> Result<Rights
             rights.extend(listed_queue_rights(&header, command));
             return Ok(rights);
         }
-        // The handler rejects a recall handle that belongs to another topic.
+        // Checking the named topic is enough, because the handler rejects a recall handle of another topic.
         RECALL_MESSAGE => Some(send::RecallRequest::decode(ext)?.topic),
-        // Clients before 5.2 name no topic. Every client must give the id of the half message, which the broker
-        // verifies (see `binding.rs`).
+        // Clients before 5.2 name no topic, so their request needs no right. Instead, every client must give the id of
+        // the half message, which the broker verifies (see `binding.rs`).
         END_TRANSACTION => named(transaction::EndTransaction::decode(ext)?.topic),
         code => return Err(RightsError::NoRule(code)),
     };
     Ok(topic.map(|topic| publish_rights(topic, cluster)).unwrap_or_default())
 }
 
-/// Returns the rights to the light message queues that the messages of a send list.
+/// Returns the rights needed for the light message queues that the messages of a send request list in their properties.
 fn listed_queue_rights(header: &send::SendRequest<'_>, command: &Command) -> Vec<Right<'static>> {
     let mut rights = Vec::new();
     let mut add = |properties: &str| {
@@ -130,7 +132,8 @@ fn listed_queue_rights(header: &send::SendRequest<'_>, command: &Command) -> Vec
     };
     add(header.properties.unwrap_or_default());
     if header.batch {
-        // The handler converts the properties to text in the same way, and rejects a malformed batch.
+        // This sees the same queues as the handler, which converts the properties to text in the same way. It is safe
+        // to stop at a malformed message, because the handler then rejects the batch.
         for message in batch::messages(&command.body.to_bytes()).map_while(Result::ok) {
             add(&String::from_utf8_lossy(message.properties));
         }
@@ -336,7 +339,8 @@ fn popped_topic<'a>(stored_in: &'a str, group: &str) -> &'a str {
     named(Some(Source::popped_topic(stored_in, group))).unwrap_or(stored_in)
 }
 
-/// A request that addresses a message by commit log offset and names no topic can reach any topic.
+/// Returns the resource for a request that addresses a message by commit log offset: the topic that it names, or all
+/// topics if it names none, because the offset may then point into any topic.
 fn topic_of_record(topic: Option<&str>) -> Resource<'_> {
     named(topic).map_or(Resource::all(ResourceKind::Topic), Resource::topic)
 }

@@ -5,7 +5,8 @@
 //! gRPC      authorization: MQv2-HMAC-SHA1 Credential=USER[/...], SignedHeaders=..., Signature=hex(HMAC(date))
 //! ```
 //!
-//! Neither form has a nonce, and clients write local time as if it were UTC, so only TLS prevents a replay.
+//! Only TLS prevents a replay. Neither form has a nonce, and the server cannot check the age of the gRPC date, because
+//! clients write their local time as if it were UTC.
 //!
 //! The request code is not signed either, so `Credentials::sign` adds a header field with a tag such as `!code=310;`,
 //! which comes first in the signed content. Java includes that field in its signature check and otherwise ignores it.

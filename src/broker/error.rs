@@ -169,7 +169,7 @@ pub enum Error {
         /// What it waits for.
         waits_for: String,
     },
-    /// No other master took the message.
+    /// This broker tried to forward a consumer's send-back to another master (Java: escape), but none stored it.
     #[error("no master available along with {broker}: {reason}")]
     NoMasterAvailable {
         /// This broker's address.
@@ -267,7 +267,7 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
-    /// The filter is SQL92 while that is disabled, or of an unknown type.
+    /// The filter type is unknown, or it is SQL92 and SQL92 filtering is disabled.
     #[error("The broker does not support consumer to filter message by {kind}: {reason}")]
     FilterUnsupported {
         /// The expression type.

@@ -1,7 +1,7 @@
 //! Computed defaults and consistency checks for the access control keys of brokers and the Proxy.
 //!
-//! While access control is off, an invalid value causes only a warning. Java does not read the value in that case
-//! either, and earlier releases ignored these keys.
+//! Unless `authenticationEnabled` is set, malformed credentials or an unknown Java class cause only a warning. Java
+//! does not read these keys in that case either, and earlier releases ignored them.
 
 use std::path::PathBuf;
 

@@ -10,8 +10,8 @@ use crate::env::Disk;
 const ENTRIES_MAX: usize = 1_000;
 
 impl BrokerAccess {
-    /// Returns the name and content of each file in Java's order: every YAML file below the directory, then the main
-    /// file. Blocks on disk I/O.
+    /// Returns the name and content of each file in Java's order: every YAML file below `acl.directory`, then
+    /// `acl.file`. Blocks on disk I/O.
     pub(crate) fn read_acl_files(&self, disk: &dyn Disk) -> Result<Vec<(String, String)>, String> {
         let mut paths = Vec::new();
         find_yaml_files(disk, &self.acl_directory, &mut paths, &mut 0)?;

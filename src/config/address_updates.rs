@@ -86,7 +86,9 @@ impl Broker {
         if self.values.entries.contains_key("namesrvAddr") { self.values.list("namesrvAddr") } else { Vec::new() }
     }
 
-    /// Adapts these updated options to the `running` broker that they replace, and checks the changes of addresses.
+    /// Makes these updated options keep the ports on which the `running` broker listens, so that a new `listenPort` is
+    /// only advertised. Also reports invalid address changes in `errors`, and clears `file` in the changes that must
+    /// not be saved. A broker is standalone if the process was started with that broker's own `.conf` file.
     pub(super) fn keep_sockets_of(&mut self, running: &Broker, changes: &mut [Change], errors: &mut Errors) {
         let listen_port: u16 = self.values.number("listenPort");
         self.advertised_port = (listen_port != running.ports.main).then_some(listen_port);
@@ -95,7 +97,8 @@ impl Broker {
         self.surroundings.clone_from(&running.surroundings);
         for change in changes {
             let problem = match change.key {
-                // A saved port that collides with another broker's would prevent the next start of the whole container.
+                // Do not save the change. A saved port that collides with another broker's would prevent the next start
+                // of the whole container.
                 "listenPort" if !self.is_standalone => {
                     change.file = None;
                     continue;
@@ -109,7 +112,7 @@ impl Broker {
                 "namesrvAddr" if self.name_servers().is_empty() => {
                     "namesrvAddr is empty: clients find brokers only through a NameServer, so name at least one"
                 }
-                // The container's own setting would override a saved value.
+                // Do not save the change, because the container's own setting would override a saved value.
                 "namesrvAddr" if !self.is_standalone => {
                     change.file = None;
                     continue;

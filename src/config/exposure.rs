@@ -1,5 +1,5 @@
-//! Warnings about ports that other machines can use without authentication. Such a port is called "open". Each warning
-//! text below follows the name of the key that should be set.
+//! Warnings about ports that other machines can use without authentication. Such a port is called "open". A warning is
+//! printed as `KEY: TEXT`, where the key is the one to set, so each text below starts in mid-sentence.
 
 use std::net::IpAddr;
 
@@ -52,7 +52,7 @@ impl Config {
         let (container, security) = (&self.container, &self.security);
         let container_address = |is_used: bool| is_used.then_some((container.bind, &container.values));
         // `has_broker(true)` looks for a DLedger member, which has a Raft port, and `has_broker(false)` for any other
-        // broker, which has an HA port. `ports.are_enabled()` only means that the container has admin ports.
+        // broker, which has an HA port. In the table below, `container.ports` are the container's own admin ports.
         let has_broker = |is_dledger| self.brokers.iter().any(|broker| broker.dledger.is_some() == is_dledger);
         let controller = self.controller.as_ref().map(|it| (it.bind, &it.values));
         let ports = [

@@ -26,7 +26,8 @@ pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
     };
     let has_exclusive_key = |section: &Section| table.entries.iter().any(|entry| is_exclusive_to(*section, &entry.key));
     // The Controller needs separate handling, because its keys overlap with the others. A NameServer's file may contain
-    // Controller keys, and some Controller keys are also NameServer or broker keys.
+    // Controller keys, and some Controller keys are also NameServer or broker keys. A file is therefore a Controller's
+    // only if it has a key that only the Controller knows, and no other key identifies another component.
     let is_controller_key = |name: &str| Section::Controller.knows(name);
     let key_names = || table.entries.iter().map(|entry| entry.key.as_str());
     if key_names().any(|name| is_controller_key(name) && !CANDIDATE_SECTIONS.iter().any(|section| section.knows(name)))

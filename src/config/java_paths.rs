@@ -13,11 +13,13 @@ use super::raw::RawEntry;
 use super::resolve::Diagnostics;
 use super::values::{Entry, Value, Values};
 
-/// Files of which every store has at least one. The lock file must not be opened, because closing it releases the lock.
+/// Files of which every store has at least one. The lock file is not listed, because the check opens each file, and
+/// closing the lock file would release this process's lock on it.
 const STORE_FILES: [&str; 3] = ["checkpoint", "abort", "config/topics.json"];
 
-/// Replaces each path in `values` by Java's reading of it if only that holds data, and reports an error if both do.
-/// `entries` are the lines from which the values came. `computed` derives the defaults that depend on a replaced path.
+/// Looks for data under both the UTF-8 and the ISO-8859-1 (Java) reading of each path in `values`. Switches to Java's
+/// reading if the data is only there, and reports an error if both directories hold data. `entries` are the lines from
+/// which the values came. `computed` derives the defaults that depend on a replaced path.
 pub(super) fn follow_existing_data<'a>(
     values: &mut Values,
     entries: impl IntoIterator<Item = &'a RawEntry>,

@@ -1,5 +1,5 @@
 //! Loading of the configuration for one of Java's start commands, such as `mqbroker`. Unlike with [`Config::load`], the
-//! command decides which component a file configures, the file is optional, and options override its keys.
+//! command decides which component a file configures, the file is optional, and command line options override its keys.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -25,7 +25,8 @@ pub(super) const NO_FILE: &str = "command line";
 const HTTP_VARIABLE: &str = "MQCONTAINER_HTTP_LISTEN";
 /// Java's default of `metricsPromExporterPort`.
 const METRICS_PORT: &str = "5557";
-/// The name in Java's stock `broker.conf`.
+/// The `brokerName` in Java's stock `broker.conf`. The broker of a Proxy in local mode gets it if there is no broker
+/// file.
 const STOCK_BROKER_NAME: &str = "broker-a";
 const NAMESRV_ADDR: &str = "namesrvAddr";
 
@@ -48,7 +49,7 @@ pub(crate) struct Override {
     pub source: &'static str,
 }
 
-/// What one of Java's start commands is to run.
+/// The input of one of Java's start commands: the kind of server to run, its files and the values that override them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct JavaOptions {
     pub server: JavaServer,
@@ -134,7 +135,8 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
     if is_json {
         return proxy::read_json(&location.file, &text, errors);
     }
-    // Read as properties, these formats would yield only unknown keys, and the server would start with its defaults.
+    // Reject TOML and JSON. Read as properties, they would yield only unknown keys, and the server would start with its
+    // defaults.
     if is_toml(file, &text) || proxy::is_json(file, &text) {
         let message = format!("this is not a properties file; start it with: mqcontainer -c {}", file.display());
         errors.push(Error::Syntax { place: location, message });
@@ -150,8 +152,8 @@ fn apply(overrides: &[Override], table: &mut RawTable) {
     }
 }
 
-/// Builds `[http]` from `HTTP_VARIABLE` or from Java's keys for its Prometheus exporter, which it removes. Without
-/// either, the process opens no HTTP port, so that several commands can run on one host.
+/// Builds the `[http]` table from `HTTP_VARIABLE` or from Java's Prometheus exporter keys, and removes those keys from
+/// `document`. If neither is set, the process opens no HTTP port, so that several commands can run on one host.
 fn take_http_table(document: &mut Document, host_env: &HostEnv) -> Option<RawTable> {
     let Document { standalone_broker, proxy, container, namesrv, controller, .. } = document;
     let bind = [&*container, &*proxy, &*namesrv, &*controller].into_iter().flatten();

@@ -292,7 +292,8 @@ fn build_process(
         resolve(Section::Container, location, entries, |key, _| container_default(key, host_env), diagnostics)?;
     memory_limit::scale_default_budgets(&mut values, host_env);
     if host_env.local_address.is_ipv6() && !values.is_set("bindAddress") {
-        // The host has no IPv4 address, so the advertised address would lead to a closed port.
+        // The host has no IPv4 address, so listen on IPv6. With the IPv4 default, nothing would listen at the IPv6
+        // address that the brokers advertise.
         let value = Value::Ip(std::net::Ipv6Addr::UNSPECIFIED.into());
         values.entries.insert("bindAddress", Entry { value, location: None });
     }

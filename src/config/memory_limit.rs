@@ -5,8 +5,8 @@ use std::path::Path;
 use super::host_env::HostEnv;
 use super::values::{Value, Values};
 
-/// The memory limit from which the budgets have their full defaults. They then add up to less than half of it, which
-/// leaves the rest to the page cache and to the brokers' tables.
+/// At or above this memory limit, the budgets keep their full defaults. The defaults add up to less than half of this
+/// limit, which leaves the rest to the page cache and to the brokers' tables.
 const FULL_BUDGETS_LIMIT: i64 = 4 << 30;
 
 /// The smallest scaled budget. It holds two frames of the maximum size.
@@ -45,7 +45,8 @@ fn memory_limit(host_env: &HostEnv) -> Option<i64> {
             }
             _ => return None,
         };
-        // In a container, the mount's root may be the process's own cgroup. The search ends there, so it finds that too.
+        // Check the cgroup and all its ancestors, including the root of the mount. In a Linux container, such as
+        // Docker's, that root may be the process's own cgroup, whatever `path` says.
         let cgroups = Path::new(path.trim_start_matches('/')).ancestors();
         // A cgroup without a limit has the value `max`, which is not a number.
         cgroups.filter_map(|cgroup| read(&Path::new(mount).join(cgroup).join(file))?.trim().parse::<i64>().ok()).min()

@@ -15,7 +15,7 @@ pub fn properties_text(values: &BTreeMap<String, String>) -> String {
 }
 
 /// Parses a properties file. Parsing never fails: a line without a separator is a key with an empty value. All values
-/// are trimmed at both ends, whereas Java trims only strings.
+/// are trimmed at both ends, whereas Java trims only the values of string keys, not numbers or booleans.
 pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
     let location = |line| SourceLocation { file: file.clone(), line };
     let entries = entries(text).map(|entry| RawEntry {
@@ -48,8 +48,8 @@ pub fn with_value(text: &str, key: &str, value: &str) -> String {
     lines.concat()
 }
 
-/// Splits `text` into entries. Any Unicode whitespace counts, because text copied from a website may contain spaces
-/// that Java does not recognize.
+/// Splits `text` into entries. Any Unicode whitespace before a key or a value is dropped, because text copied from a
+/// website may contain spaces that Java does not recognize.
 fn entries(text: &str) -> impl Iterator<Item = Entry> {
     properties_text::entries(text, char::is_whitespace)
 }

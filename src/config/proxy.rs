@@ -29,7 +29,8 @@ pub fn is_json(file: &Path, text: &str) -> bool {
     file.extension().is_some_and(|extension| extension == "json") || text.trim_start().starts_with('{')
 }
 
-/// Returns whether the process runs only a Proxy and so needs no admin port for adding brokers.
+/// Returns whether the configuration has a Proxy but no container settings, NameServer or brokers. Such a process needs
+/// no admin port for adding brokers.
 pub fn is_standalone(document: &Document) -> bool {
     document.proxy.is_some()
         && document.container.is_none()
@@ -37,7 +38,8 @@ pub fn is_standalone(document: &Document) -> bool {
         && document.brokers.is_empty()
 }
 
-/// Builds the document for what Java's `mqproxy` would run with this file: a Proxy, plus a broker in local mode.
+/// Builds the document for what Java's `mqproxy` would run with this file: a Proxy and, if `proxyMode` is `local`, a
+/// broker in the same process.
 pub fn document(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
     let table = read_json(file, text, errors)?;
     let mut document = Document::default();

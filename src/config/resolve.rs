@@ -66,7 +66,8 @@ pub fn resolve<'a>(
 }
 
 /// Returns the last entry for each implemented key, and reports the other keys in `diagnostics`. An unknown key is an
-/// error in TOML, but only a warning in Java's formats, whose entries have `properties`.
+/// error in TOML, but only a warning in Java's formats. `RawEntry::properties` is set only for an entry in one of those
+/// formats.
 fn select_implemented_entries<'a>(
     section: Section,
     layers: impl IntoIterator<Item = &'a RawEntry>,
@@ -155,7 +156,8 @@ fn resolve_entry(
     };
     let is_secret = key.kind == Kind::Secret;
     let raw = match &entry.value {
-        // A secret may contain `${`, so only the name of its source is expanded.
+        // A literal secret is not expanded, because it may contain `${`. A reference to a secret (`file:PATH` or
+        // `env:NAME`) is expanded like any other text.
         RawValue::Text(text) if !is_secret || secrets::is_reference(text) => {
             let expanded = substitutions.expand(text).ok_or_else(|| Error::BadSubstitution {
                 place: entry.location.clone(),

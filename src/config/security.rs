@@ -23,8 +23,9 @@ const REQUIRE_CREDENTIALS_KEYS: [&str; 6] = [
     "http.require_credentials",
 ];
 
-/// Moves the keys of `[security]` out of a Java file's table. Clearing their `properties` has them checked as strictly
-/// as TOML keys, because ignoring a misspelled one would leave a port open.
+/// Moves the keys of `[security]` out of a Java file's table. Each entry loses its `properties` field, which marks it
+/// as coming from a Java format. The keys are then checked as strictly as TOML keys, because ignoring a misspelled key
+/// would leave a port open.
 pub(super) fn split_from(table: &mut RawTable) -> Option<RawTable> {
     let entries: Vec<RawEntry> = table
         .entries

@@ -68,7 +68,7 @@ pub fn parse_time(text: &str, unit: TimeUnit) -> Option<i64> {
 }
 
 /// Parses a delay level such as "30s" or "2h" into milliseconds. The suffixes are s, m, h and d (Java:
-/// `DelayOffsetManager`).
+/// `ScheduleMessageService.parseDelayLevel`).
 #[must_use]
 pub fn parse_delay(text: &str) -> Option<i64> {
     let (number, suffix) = split_number_and_unit(text)?;

@@ -5,8 +5,9 @@
 //! `update_request.rs` has already separated the keys that need a restart or have no effect.
 //!
 //! If a broker's key comes from its `.conf` file or is unset, the change is written to that file, and other lines are
-//! preserved. A change to a key set in `container.toml` lasts until the process exits: that file belongs to the
-//! operator, and a hidden second file would silently override it.
+//! preserved. A change to a key set in `container.toml` is not saved, so it lasts only until the process exits. That
+//! file belongs to the operator and is never rewritten, and saving the change in a separate file would silently
+//! override the operator's value.
 //!
 //! A broker's `origin` is its `.conf` file. An "idle" key is a Java key that is accepted in files but has no effect.
 
@@ -27,9 +28,9 @@ use super::values::{Entry, Values};
 const ALWAYS_BLACKLISTED: [&str; 6] =
     ["configBlackList", "brokerConfigPath", "brokerConfigPaths", "rocketmqHome", "configStorePath", "kvConfigPath"];
 
-/// Broker keys that need a restart in DLedger and Controller mode. A replica records at startup whether its flush type
-/// lets a power failure lose acknowledged data. A master agrees on its SyncStateSet with the Controller based on a
-/// fixed minimum size.
+/// Broker keys that need a restart in DLedger and Controller mode. `flushDiskType` is fixed because a replica records
+/// at startup whether a power failure can lose its acknowledged data. `minInSyncReplicas` is fixed because a master
+/// agrees on its SyncStateSet with the Controller on the basis of that minimum size.
 const FIXED_IN_ELECTED_ROLES: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
 
 /// The start of the remark that lists the changes that last only until the process exits.
@@ -126,8 +127,8 @@ pub fn rewrite(text: &str, file: &Path, changes: &[Change]) -> String {
         .fold(text.to_owned(), |text, change| with_value(&text, change.key, &change.to))
 }
 
-/// Like [`rewrite`], for the bytes of the file. A file in ISO-8859-1 stays in that encoding, because Java would read
-/// other paths and names from a converted file.
+/// Like [`rewrite`], for the bytes of the file. A file in ISO-8859-1 stays in that encoding, because Java would misread
+/// the non-ASCII paths and names in a converted file.
 pub(crate) fn rewrite_content(content: &[u8], file: &Path, changes: &[Change]) -> Vec<u8> {
     let text = rewrite(&encoding::properties(content), file, changes);
     let bytes: Vec<u8> = match encoding::decode(content) {
@@ -205,7 +206,7 @@ fn validate_change(
             }
         });
     };
-    // The next start would take `${` in the file for the beginning of a placeholder.
+    // Reject a value with `${` if there is a `.conf` file, because the next start would read it as a placeholder.
     let is_storable = conf_file.is_none() || !request.value.to_string().contains("${");
     let value = key.kind.read(&request.value).filter(|_| is_storable).ok_or_else(|| Error::BadValue {
         place: None,

@@ -1,8 +1,9 @@
-//! Sorts the keys of a broker's UPDATE_BROKER_CONFIG (25) request by when they take effect.
+//! Classifies the keys of a broker's UPDATE_BROKER_CONFIG (25) request by when they take effect.
 //!
-//! Operators send the same requests as to a Java broker, which accepts every key. A key is therefore applied at once,
-//! saved for the next start, or skipped because it has no effect here. The whole request is refused if a key is
-//! protected or invalid, or if it needs a restart and cannot be saved.
+//! Operators send the same requests as to a Java broker, which accepts every key. To accept as many of them as
+//! possible, each key is either applied at once, saved for the next start, or skipped because it has no effect here.
+//! The whole request is refused if a key is blacklisted or invalid, or if it cannot be applied at once and may be
+//! neither saved nor skipped.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -35,8 +36,9 @@ const FIXED_BY_THE_STORE: [&str; 14] = [
     "messageDelayLevel",
 ];
 
-/// Parts of the names of keys for paths, access control and TLS, in lower case. Matching by name also covers the keys
-/// that only Java implements, so that a request never appears to have secured a broker.
+/// Substrings, in lower case, that mark a key as protected: it concerns paths, access control or TLS. Such a key is
+/// never skipped or saved for a restart, so a change that cannot be applied at once is refused. Matching by name also
+/// covers the keys that only Java implements, so that a request never appears to have secured a broker.
 const PROTECTED_NAME_PARTS: [&str; 7] = ["path", "auth", "acl", "tls", "secret", "security", "quota."];
 
 /// Keys with which a standalone broker's file opens the HTTP endpoint of the process.
@@ -212,7 +214,8 @@ impl Broker {
         }
     }
 
-    /// Returns `None` if the value must be applied at once or refused.
+    /// Decides on a key that mqcontainer defines. Returns `None` to leave the key to `Broker::update`, which applies it
+    /// at once or refuses it.
     fn treatment_of_implemented(&self, key: &'static Key, text: &str) -> Option<Treatment> {
         let value = Section::Broker.parse_value(key.name, text)?;
         let running = self.values.entries.get(key.name);
@@ -220,6 +223,7 @@ impl Broker {
         if saved.is_none() && running.is_some_and(|running| running.value == value) {
             return None;
         }
+        // `idle` marks a key that Java uses but that has no effect in mqcontainer.
         if key.idle.is_some() {
             return Some(Treatment::Skip);
         }

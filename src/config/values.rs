@@ -1,5 +1,6 @@
-//! The values of one configuration table, such as `[container]`, after its sources are merged. Each value is checked
-//! against its key. The typed getters panic if the key is missing or of another kind, which is a programming error.
+//! The values of one configuration table, such as `[container]`, after its sources are merged. Each value has been
+//! checked against the kind (type) and bounds of its key. The typed getters panic if the key is missing or of another
+//! kind, which is a programming error.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -69,7 +70,8 @@ pub struct Entry {
     pub location: Option<SourceLocation>,
 }
 
-/// The values of one table. It contains every key of the section, except computed keys that have no value.
+/// The values of one table. It contains every key of the section, except a key that is not set and whose computed
+/// default (one that is derived from other keys or from the host) yields no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Values {
     /// The section to which the values belong.

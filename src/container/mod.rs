@@ -17,7 +17,7 @@
 //!
 //! 1. The runtime and the I/O pool (`process`), sized once from the configuration.
 //! 2. The embedded NameServer and Controller with their ports, so that brokers can reach them.
-//! 3. The HTTP endpoint, so that recovery can be monitored.
+//! 3. The HTTP endpoint's port. It is served as soon as step 5 has begun, so that recovery can be monitored.
 //! 4. The container's admin ports and the Proxy's ports.
 //! 5. All brokers concurrently. Each binds its ports, opens its store, starts to handle requests and registers.
 //!

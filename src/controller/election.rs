@@ -72,7 +72,8 @@ impl Election<'_> {
             self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.report_satisfies(|report| report.unfit))
         };
         let has_fit_successor = is_unfit(master.id) && self.best_in_sync().is_some_and(|other| !is_unfit(other));
-        // A mqcontainer master that a Java Controller elected gets no lease until it is elected again.
+        // A mqcontainer master that a Java Controller elected gets no lease until it is elected again, so it must hand
+        // over to trigger an election.
         let lacks_lease = master.life.is_none()
             && self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.report.is_some());
         self.liveness.master_state.is_handing_over =
@@ -104,8 +105,8 @@ impl Election<'_> {
         None
     }
 
-    /// Records which replica is preferred to the master, and returns it once it has been for the rebalance delay. The
-    /// delay keeps a replica that fails repeatedly from causing an election each time it returns.
+    /// Records which replica is preferred to the master, and returns it once it has been preferred for the whole
+    /// rebalance delay. The delay keeps a replica that fails repeatedly from causing an election each time it returns.
     fn track_preferred_replica(&mut self, master: Master) -> Option<i64> {
         let (now, previous) = (self.context.now, self.liveness.master_state.preferred_replica.take());
         let delay_millis = self.context.rebalance_delay_millis?;
@@ -155,7 +156,8 @@ impl Election<'_> {
     }
 
     fn elect_if_masterless(&mut self) -> Option<Moment> {
-        // A master that an operator has removed from the group may still hold a lease.
+        // Wait until the last lease has expired, because a master that an operator has removed from the group may still
+        // hold it.
         if let Some(until) = self.liveness.master_state.leased_until.filter(|until| self.context.now < *until) {
             return Some(until);
         }
@@ -217,8 +219,8 @@ impl Election<'_> {
         let (now, hand_over) = (self.context.now, self.liveness.master_state.is_handing_over);
         let lease_holder =
             self.group.master.filter(|master| master.id == id && master.life == Some(incarnation) && !hand_over);
-        // A late registration from the master's previous incarnation may have stored an old address, to which its
-        // slaves would then connect.
+        // Refresh the master's address from its heartbeat. A delayed registration from the master's previous
+        // incarnation may have stored an old address, to which its slaves would then connect.
         if let (Some(_), Some(heartbeat)) = (lease_holder, self.liveness.heartbeats.get(&id))
             && heartbeat.incarnation() == Some(incarnation)
             && let Some(replica) = self.group.replicas.iter_mut().find(|replica| replica.id == id)
@@ -290,8 +292,9 @@ impl Election<'_> {
             .map(|(id, _)| id)
     }
 
-    /// Returns the SyncStateSet member with the longest log, for the case that any member may have lost data. Waits
-    /// until all members are alive and know the current epoch, so that no log can still grow.
+    /// Returns the SyncStateSet member with the longest log, for the case that no member is known to have every
+    /// acknowledged message. Returns `None` until all members are alive and know the current epoch, so that no log can
+    /// still grow.
     fn longest_log_in_sync(&self) -> Option<i64> {
         let has_stopped_writing =
             |heartbeat: &Heartbeat| !heartbeat.report_satisfies(|report| report.known_epoch != self.group.master_epoch);

@@ -14,8 +14,8 @@ use crate::protocol::headers::lease::ReplicaReport;
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// Maximum number of broker names whose heartbeats are kept. A follower may receive a heartbeat before its log contains
-/// the name.
+/// Maximum number of broker names whose heartbeats are kept. Heartbeats of unknown names must be kept too, because a
+/// follower may receive a heartbeat before its Raft log contains the name.
 const BROKER_NAMES_MAX: usize = 16_384;
 
 /// Maximum heartbeat timeout that a replica may request.
@@ -82,14 +82,17 @@ pub(super) struct MasterState {
     pub(super) is_handover_requested: bool,
     /// Whether the master is being told to hand over. Its lease is not renewed meanwhile.
     pub(super) is_handing_over: bool,
-    /// The in-sync replica that is preferred to the master, and since when it has been.
+    /// The id of the in-sync replica that has a better election priority than the master, and since when it has been
+    /// preferred.
     pub(super) preferred_replica: Option<(i64, Moment)>,
-    /// When heartbeats were requested from the slaves of a killed master.
+    /// When the slaves of a killed master were asked for fresh heartbeats, so that the election compares their current
+    /// log ends.
     pub(super) heartbeats_requested_at: Option<Moment>,
-    /// When the first election started waiting for more replicas.
+    /// When the group's first election, which chooses its initial master, started to wait for the heartbeats of more
+    /// replicas.
     pub(super) first_election_since: Option<Moment>,
-    /// Index of the Controllers' Raft log entry that contains the group's last change. Indexes use the type of byte
-    /// offsets.
+    /// Index of the Controllers' Raft log entry that contains the group's last change. Despite its type, it counts
+    /// entries and not bytes.
     pub(super) last_change_index: PhysicalOffset,
 }
 
@@ -145,8 +148,8 @@ impl Liveness {
         if heartbeats.len() >= REPLICAS_MAX && !heartbeats.contains_key(&id) {
             return Err(Error::TooManyReplicas);
         }
-        // `spent_epoch` (the highest epoch that the replica has given up) and `stopping` only grow within one
-        // incarnation (`life`, one run of the broker), so smaller values identify an outdated heartbeat.
+        // Ignore an outdated heartbeat. `spent_epoch` (the highest epoch that the replica has given up) and `stopping`
+        // only grow within one incarnation (`life`, one run of the broker), so smaller values identify it.
         let progress = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
         let is_stored_one_newer = |stored: &Heartbeat| {
             stored.report_satisfies(|old| {
@@ -171,8 +174,9 @@ impl Liveness {
         names
     }
 
-    /// Resets the state when this Controller becomes leader. A replica that was found dead is probed again, because it
-    /// may have restarted and contacted only other Controllers.
+    /// Resets the state when this Controller becomes leader. Every connection that is not open becomes `Closed`, so
+    /// that even a replica that was found dead is probed again. It may have restarted and contacted only other
+    /// Controllers.
     pub(super) fn begin_term(&mut self) {
         for liveness in self.groups.values_mut() {
             liveness.master_state = MasterState::default();

@@ -51,6 +51,7 @@ pub(super) struct Log {
     pub(super) append_stats: AppendStats,
     /// The error of the last failed write, and the time of the next attempt.
     pub(super) disk_error: Option<(String, Moment)>,
+    /// The size of the state file, as loaded or as last submitted for writing.
     pub(super) file_bytes: usize,
     replicated_log: ReplicatedLog,
     /// Actions that `replicated_log` has requested and that `apply_effects` has not carried out yet.
@@ -164,7 +165,7 @@ impl Log {
     }
 
     /// Runs the timers that are due. A leader whose disk fails keeps leading as long as the other members form a
-    /// majority.
+    /// majority, because they can commit entries without it.
     pub(super) fn tick(&mut self) {
         self.replicated_log.tick(self.extent(), &mut self.effects);
         self.apply_effects();
@@ -192,7 +193,8 @@ impl Log {
             }
             Payload::Snapshot(bytes) => {
                 let (snapshot, groups) = Snapshot::decode(&bytes).map_err(Error::Invalid)?;
-                // The term need not be on disk yet, because it is saved together with the entry or before it.
+                // Accept only a newer entry from the current leader. That leader's term must be in `hard_state`, but
+                // need not be on disk yet, because the write that saves the entry also saves `hard_state`.
                 let raft = self.member().raft();
                 let is_from_leader = raft.leader() == Some(from) && raft.term() == snapshot.position.epoch;
                 if is_from_leader && self.hard_state.term == raft.term() && snapshot.position > self.newest.position {
@@ -247,7 +249,8 @@ impl Log {
     fn on_follower_saved(&mut self, member: MemberId, term: Term, saved: LogEnd) {
         let before = std::mem::replace(&mut self.followers.entry(member).or_default().saved, saved);
         if saved < before {
-            // The follower's log went backwards, so it may have lost its disk.
+            // The follower's log went backwards, so it may have lost its disk. `LinkOpened` makes Raft forget the
+            // position that the follower reported earlier.
             self.handle_event(Event::LinkOpened { member, term });
         }
         if saved.epoch == term && saved <= self.newest.position {
@@ -269,7 +272,8 @@ impl Log {
         }
     }
 
-    /// Reports a follower's saved entry to Raft. Any entry of the leader's term contains everything that the leader had
+    /// On a follower, tells the local Raft core that the log matches the leader's up to the saved entry, if that entry
+    /// is of the leader's term. No comparison is needed, because such an entry contains everything that the leader had
     /// when it sent the entry.
     fn report_saved_entry(&mut self) {
         let LogEnd { epoch: term, end } = self.saved.1;

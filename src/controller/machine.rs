@@ -30,7 +30,8 @@ use crate::raft::Event;
 /// Maximum number of responses that may wait for a commit or a handover.
 const WAITING_MAX: usize = 4_096;
 
-/// Entry size at which no more replicas are accepted. It corresponds to about 10,000 groups of three.
+/// The size of a log entry (a snapshot of all broker groups) at which the Controller accepts no more replicas. It
+/// corresponds to about 10,000 groups of three.
 const ENTRY_BYTES_MAX: usize = 4 << 20;
 
 /// A leader runs five turns a second. A gap this long between two turns is a stall: the leader's own process was
@@ -288,7 +289,8 @@ impl<R> Machine<R> {
             request::BROKER_HEARTBEAT => {
                 let timeout = millis(self.config.heartbeat_timeout);
                 self.dirty_groups.push(self.liveness.record(self.now, connection, command, timeout)?);
-                // Only mqcontainer brokers add a report. They expect their role and lease in the response.
+                // Only mqcontainer brokers add a `ReplicaReport` to a heartbeat. They expect their role and lease in
+                // the response, so the leader must handle their heartbeats.
                 if ReplicaReport::decode(&command.ext).is_ok() {
                     return self.defer_to_leader();
                 }
@@ -380,8 +382,9 @@ impl<R> Machine<R> {
         })
     }
 
-    /// Runs the leader's part of a turn. Requests come first, so that an operator's choice takes precedence over the
-    /// Controller's. Leases come last, so that their responses reflect every election.
+    /// Runs the leader's part of a turn. Requests come first, so that a master that an operator designates takes
+    /// precedence over an automatic election. Heartbeats come last, so that the roles and leases in their responses
+    /// reflect every election.
     fn run_leader_turn(&mut self, context: ElectionContext, outputs: &mut Vec<Output<R>>) {
         let is_heartbeat = |(command, _): &(Command, R)| command.code == request::BROKER_HEARTBEAT;
         let (heartbeats, others): (Vec<_>, Vec<_>) = self.leader_requests.drain(..).partition(is_heartbeat);

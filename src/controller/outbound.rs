@@ -102,7 +102,8 @@ impl PeerLink {
         if self.authenticated != Some(connection.id())
             && (self.peer_requires_challenge || self.access.needs_challenge(connection.remote().ip()))
         {
-            // After a failure, try without the challenge again, because the peer may no longer require credentials.
+            // The flag stays cleared if the challenge fails. The next send can then try without a challenge, because
+            // the peer may no longer require credentials.
             self.peer_requires_challenge = false;
             self.access.challenge(&self.client, &self.address, CALL_TIMEOUT).await?;
             (self.authenticated, self.peer_requires_challenge) = (Some(connection.id()), true);

@@ -1,5 +1,6 @@
 //! Messages between Controllers. Each Controller is configured with only one port, so the messages travel as remoting
-//! requests on that port, with a request code that only mqcontainer uses (`own`). Any message may be lost or delayed.
+//! requests on that port, with a request code that only mqcontainer uses (`own::CONTROLLER_PEER`). Any message may be
+//! lost or delayed.
 
 use bytes::Bytes;
 

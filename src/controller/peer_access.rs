@@ -1,10 +1,11 @@
 //! Authentication of the Raft links between Controllers, which `raft.require_credentials` turns on.
 //!
-//! A request signature can be replayed, and the Controller's port may admit Java brokers without one. A Controller
-//! therefore authenticates each connection to another with a mutual challenge, in two peer messages that have the header
-//! field `challenge`. It does so only if its own configuration requires credentials, or if the peer has refused a
-//! message without them. The dialer is the Controller that opens the connection, and the acceptor is the other one.
-//! Each proves its credentials over a transcript of both nonces.
+//! Request signatures cannot protect these links: a signature can be replayed, and the Controller's port may accept
+//! unsigned requests for the sake of Java brokers. A Controller therefore authenticates each connection to another
+//! Controller with a mutual challenge, in two peer messages that have the header field `challenge`. It does so only if
+//! its own configuration requires credentials, or if the peer has refused a message without them. The dialer is the
+//! Controller that opens the connection, and the acceptor is the other one. Each proves its credentials over a
+//! transcript of both nonces.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -2,8 +2,9 @@
 //! `ReplicasInfoManager`.
 //!
 //! A native broker is a mqcontainer broker, as opposed to a Java broker. The heartbeats of a native master renew its
-//! lease: the period during which it may accept writes and no other master is elected. `AlterFence::fences` is a header
-//! flag that only native brokers send, and a report's `life` identifies one run of such a broker.
+//! lease: the period during which it may accept writes and no other master is elected. Only native brokers send the
+//! header flag `AlterFence::fences`, so it identifies them. They also add a `ReplicaReport` to their heartbeats, whose
+//! `life` identifies one run of the broker.
 
 use super::election::{Election, ElectionContext};
 use super::error::Error;
@@ -32,7 +33,8 @@ pub(super) struct LeaderHandler<'a> {
     pub(super) groups: &'a mut Groups,
     pub(super) liveness: &'a mut Liveness,
     pub(super) context: ElectionContext,
-    /// Whether the log entry is below its size limit, so that replicas may be added.
+    /// Whether replicas may still be added. Each entry of the Controllers' Raft log is a snapshot of all groups, and no
+    /// replica is added once that snapshot has reached its size limit.
     pub(super) has_capacity: bool,
 }
 
@@ -108,8 +110,9 @@ impl LeaderHandler<'_> {
         if let Some(existing) = group.and_then(|group| group.replica(id)) {
             return if existing.check_code == check_code { Ok(response) } else { Err(Error::IdTaken(id)) };
         }
-        // A group normally starts with id 1. Other ids are allowed because mqcontainer brokers apply again for their
-        // existing ids if the Controllers have lost their files.
+        // A new group normally starts with id 1. A native broker, or one that already sends heartbeats with its id, may
+        // create the group with any id. The reason is that native brokers apply again for their existing ids if the
+        // Controllers have lost their files.
         let may_create_group =
             id == *REPLICA_IDS.start() || is_native || self.liveness.is_alive(broker_name, id, self.context.now);
         if !REPLICA_IDS.contains(&id) || group.is_none() && !may_create_group {

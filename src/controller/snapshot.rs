@@ -1,4 +1,5 @@
-//! Format of an entry in the Controllers' log, and of the state file that holds the newest entry.
+//! Format of an entry in the Controllers' log, and of the state file that holds the newest entry. Each entry is a
+//! snapshot of all broker groups, so older entries are not needed.
 //!
 //! ```text
 //! term=7 ... crc=...          Raft's persistent state (raft::HardState)

@@ -40,9 +40,10 @@ impl ChildProcess {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Sends a signal. Has no effect if the process has exited.
+    /// Sends a signal. A failure is only logged.
     fn signal(&self, signal: Signal) {
-        // Until the child is reaped, its pid cannot be reused by another process.
+        // The pid identifies the child, even one that has exited, until `has_exited` or `kill` reaps it. After that,
+        // another process may reuse the pid.
         if let Err(error) = kill_process(Pid::from_child(&self.child), signal) {
             tracing::debug!(%error, "cannot signal the child process");
         }
@@ -133,8 +134,8 @@ pub fn raise_file_limit() {
     let _refused = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-/// The lowest port that can be claimed. The claimable ports lie below the ephemeral range, from which the kernel picks
-/// the ports of outgoing connections.
+/// The lowest base port that `claim_port` can return. The base ports lie below the ephemeral range, from which the
+/// kernel picks the ports of outgoing connections.
 const FIRST_PORT: u16 = 12_000;
 const PORT_COUNT: u16 = 16_000;
 

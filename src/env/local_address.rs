@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
-/// Addresses reserved for documentation, which only a default route covers.
+/// Destinations with which to look up the default route. They are reserved for documentation (RFC 5737 and RFC 3849),
+/// so no more specific route covers them.
 const ROUTED_V4: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const ROUTED_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
 

@@ -1,13 +1,13 @@
-//! Bounded queues between tasks.
+//! Mailboxes: bounded channels between tasks.
 //!
-//! A mailbox holds a limited number of messages. Senders that may wait use `send`. All others use `try_send` and report
-//! a failure to their client.
+//! A mailbox holds a limited number of items. Senders that may wait use `send`. All others use `try_send` and report a
+//! failure to their client.
 
 pub use tokio::sync::mpsc::error::{SendError, TrySendError};
 pub use tokio::sync::mpsc::{Receiver, Sender, WeakSender};
 pub use tokio::sync::oneshot;
 
-/// A queue that holds at most `limit` messages.
+/// Creates a mailbox that holds at most `limit` items.
 #[must_use]
 pub fn bounded<T>(limit: usize) -> (Sender<T>, Receiver<T>) {
     tokio::sync::mpsc::channel(limit.max(1))

@@ -1,5 +1,6 @@
 //! Rewrites a file that belongs to the operator, such as a broker's `.conf`. Unlike a file of the store, it may be a
-//! symbolic link, have another owner, or be mounted into a container on its own.
+//! symbolic link, have another owner, or be a mount point, as when a single file is bind-mounted into a Docker
+//! container.
 
 #![expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 

@@ -21,7 +21,8 @@ const NAME_PREFIX: &str = "mqcontainer-status:";
 /// Size of the file. Every update writes all of it in one call, and a longer summary is truncated.
 const STATUS_BYTES: usize = 4096;
 
-/// Maximum number of reads while waiting for two equal ones. A read is not atomic with respect to an update.
+/// Maximum number of times that the status is read. A read may see half of an update, so the reader repeats it until
+/// two consecutive results are equal.
 const READS_MAX: usize = 10;
 
 /// The status file of this process.

@@ -112,8 +112,9 @@ impl Stream {
         self.socket().local_addr().map(canonical_address)
     }
 
-    /// Copies the next bytes without consuming them. Returns how many were copied into `bytes`. As with a read, that
-    /// may be fewer than fit, and it is 0 at end of stream.
+    /// Copies the next bytes without consuming them. Returns how many were copied into `bytes`, or 0 at end of stream.
+    /// On plain TCP with no buffered lookahead, that may be fewer than fit, as with a read. Otherwise this method waits
+    /// until it can fill `bytes`, and returns 0 if the stream ends first.
     ///
     /// # Errors
     /// Reading from the socket fails.

@@ -176,7 +176,8 @@ impl Disk for SystemDisk {
         let mut names = Vec::new();
         for entry in dir {
             let entry = entry?;
-            // On most file systems, the listing already contains the type.
+            // Unlike `list`, this needs no `stat` call per entry, because on most file systems the listing already
+            // contains the type.
             if entry.file_type()?.is_dir() {
                 names.extend(entry.file_name().into_string().ok().filter(|name| name != LOST_FOUND));
             }
@@ -398,7 +399,8 @@ fn is_ext4(device: u64) -> bool {
     mounts.lines().any(|mount| mount.split(' ').nth(2) == Some(&number) && mount.contains(" - ext4 "))
 }
 
-/// Before Linux 5.18 `syncfs` may report success although the journal was not written.
+/// Returns whether the kernel is Linux 5.18 or later. Before that version, `syncfs` may report success although the
+/// journal was not written.
 fn syncfs_reports_all_errors() -> bool {
     let name = rustix::system::uname();
     let mut numbers = name.release().to_str().unwrap_or_default().split(|c: char| !c.is_ascii_digit());
@@ -419,7 +421,8 @@ impl Volume for SystemVolume {
 /// The three locks that guard a directory such as a broker's store: the POSIX lock on its lock file, which Java brokers
 /// take too, the entry in this process's list of locked files, and the lock on its directory.
 struct SystemLock {
-    /// Closing the file releases the POSIX lock. It must be dropped before the fields below.
+    /// Closing the file releases the POSIX lock. It must be dropped before the fields below. Otherwise another thread
+    /// could lock the file in between, and closing this descriptor would release that thread's lock.
     _file: OwnedFd,
     _in_process_lock: InProcessLock,
     _dir_lock: DirLock,
@@ -457,8 +460,8 @@ fn parent_dir(path: &Path) -> io::Result<&Path> {
 }
 
 /// The lock files that this process holds, by device and inode. POSIX locks do not exclude their own process, and
-/// closing any descriptor of the file releases them, so a file listed here must not even be opened again. The directory
-/// lock does not cover two directories that share one lock file through a hard link.
+/// closing any descriptor of the file releases them, so a file listed here must not even be opened again. `DirLock`
+/// alone would not prevent that if two directories share one lock file through a hard link.
 static LOCKED_FILES: LazyLock<Mutex<Vec<(u64, u64)>>> = LazyLock::new(Mutex::default);
 
 /// An entry in `LOCKED_FILES`, removed on drop.

@@ -31,7 +31,7 @@ pub fn notify_systemd(notifications: &[Notification]) -> io::Result<()> {
     let states = notifications.iter().map(|notification| match notification {
         Notification::Ready => NotifyState::Ready,
         Notification::Stopping => NotifyState::Stopping,
-        // A line break would start another notification.
+        // Send only the first line, because a line break would start another notification.
         Notification::Status(text) => NotifyState::Status(text.split(['\n', '\r']).next().unwrap_or_default()),
         Notification::Watchdog => NotifyState::Watchdog,
         Notification::ExtendTimeout(time) => {

@@ -30,7 +30,7 @@ fn advice(dir: &Path) -> Option<String> {
     if cause == Errno::ROFS {
         return Some(format!("{path} is on a read-only file system: mount a writable volume at {}", dir.display()));
     }
-    // Only the data directory changes its owner, never a parent such as /var/lib.
+    // The advised command changes the owner of only the data directory, never of a parent such as /var/lib.
     let create = if existing == dir { String::new() } else { format!("mkdir -p {quoted} && ") };
     Some(format!("user {user} may not write to {path}: as root, run: {create}chown -R {user}:{group} {quoted}"))
 }

@@ -1,7 +1,8 @@
 //! The options of Java's start commands, in the syntax of Apache Commons CLI.
 //!
 //! An option has a short name of one or two letters and a long name, which may be abbreviated and may follow one dash
-//! or two. A value is the next word, follows `=`, or is attached to a one-letter name. Other words are loose.
+//! or two. A value is the next word, follows `=`, or is attached to a one-letter name. Words that belong to no option
+//! are called loose words.
 
 use std::fmt::Write;
 

@@ -53,7 +53,8 @@ impl<'a> ConfDir<'a> {
         let current_dir = &host_env.current_dir;
         let home = (host_env.var)("ROCKETMQ_HOME").filter(|home| !home.is_empty());
         let home = home.map(|home| normalize(&current_dir.join(home)));
-        // In a shared directory, another user could create a mount and so replace the configuration.
+        // Do not look for mounts in a shared directory, where another user could create one and so replace the
+        // configuration.
         let parent = home.as_deref().and_then(Path::parent).filter(|parent| !directories.is_shared(parent));
         let mut mounts = parent.map(|parent| directories.list(parent)).unwrap_or_default();
         mounts.retain(|dir| {
@@ -79,13 +80,15 @@ impl<'a> ConfDir<'a> {
         candidates.map(|dir| dir.join("conf").join(name)).find(|file| self.directories.exists(file))
     }
 
-    /// Returns the file to read for a path on the command line.
+    /// Returns the file to read for a path on the command line. A path into the `conf` of ROCKETMQ_HOME, or of another
+    /// version's directory that does not exist, is resolved with `default_file` if that finds the file.
     pub(super) fn locate(&self, given: &str) -> PathBuf {
         let absolute = normalize(&self.current_dir.join(given));
         let replacement = absolute.ancestors().find_map(|dir| {
             let name = absolute.strip_prefix(dir.join("conf")).ok()?;
             let home = self.home.as_deref()?;
-            // The path of a stock file of the official image, over which nothing is mounted.
+            // The path may name a file that came with the official image of another version. If nothing is mounted
+            // there, that `rocketmq-VERSION` directory does not exist in this image.
             let is_other_image =
                 dir.parent() == home.parent() && is_named_after_version(dir) && !self.directories.exists(dir);
             (dir == home || is_other_image).then(|| self.default_file(name))?

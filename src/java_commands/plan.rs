@@ -1,4 +1,8 @@
-//! Combines the arguments, the system properties and the default files of a start command into what it is to load.
+//! Combines the arguments, the system properties and the default files of a start command into the input for loading
+//! its configuration.
+//!
+//! A "mount" is a directory beside ROCKETMQ_HOME that is named after another RocketMQ version, and into whose `conf` a
+//! deployment mounts its files (`conf_dir.rs`).
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +17,7 @@ use super::system_properties::{PROXY_CONFIG_PATH, SystemProperties, with_variabl
 /// The input for loading the configuration.
 pub(super) struct Plan {
     pub(super) options: JavaOptions,
-    /// The host, with the environment variables that system properties and a mounted `conf` directory change.
+    /// The host environment, with its variables changed as the system properties and a mount require.
     pub(super) host_env: HostEnv,
     pub(super) warnings: Vec<String>,
 }
@@ -44,7 +48,7 @@ impl Plan {
             options.overrides.extend(value.map(|value| Override { key, value, source }));
         };
         let locate = |file| conf.locate(file).display().to_string();
-        // Java's NameServer and Controller accept `-n` and have no use for it.
+        // Ignore `-n` for a NameServer or Controller. Java's accept it too, but do not use it.
         if !matches!(server, JavaServer::NameServer | JavaServer::Controller) {
             set("namesrvAddr", arguments.value(NAMESRV).map(str::to_owned), "-n");
         }
@@ -69,7 +73,8 @@ impl Plan {
         }));
         if let Some(mount) = conf.mount().map(|mount| mount.display().to_string()) {
             warnings.push(format!("the files in {mount}/conf take precedence over those in $ROCKETMQ_HOME/conf"));
-            // The configuration derives the default paths of the ACL files and the Proxy's certificate from this.
+            // Point ROCKETMQ_HOME to the mount, because the default paths of the ACL files and of the Proxy's
+            // certificate are derived from that variable.
             host_env = with_variable(host_env, "ROCKETMQ_HOME", mount);
         }
         Ok(Plan { options, host_env, warnings })

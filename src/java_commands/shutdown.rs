@@ -1,5 +1,5 @@
-//! `mqshutdown`: sends SIGTERM to this user's servers that a start command runs in the given role. As in Java, it does
-//! not wait for them to exit.
+//! `mqshutdown`: sends SIGTERM to the servers of the given role, such as `broker`, that this user has started with one
+//! of Java's start commands. As in Java, it does not wait for them to exit.
 
 use std::fmt::Write;
 

@@ -58,8 +58,9 @@ pub(super) fn run(server: JavaServer, words: &[String], log_filter: Option<&str>
     Ok(Finished::Served(container::run_with_options(config, host_env, process)))
 }
 
-/// Loads the configuration. A broker without `brokerName` keeps the name that its store has, because a container gets a
-/// new host name whenever it is recreated. That is noted in `warnings`.
+/// Loads the configuration. `brokerName` defaults to the host name, but a Docker container gets a new host name
+/// whenever it is recreated. A broker without `brokerName` therefore keeps the name that is recorded in its store, and
+/// a warning is added to `warnings` if that name differs from the default.
 fn load(options: &JavaOptions, host_env: &HostEnv, warnings: &mut Vec<String>) -> Result<(Config, Warnings), Error> {
     let loaded = Config::load_java(options, host_env).map_err(Error::Config)?;
     let [broker] = loaded.0.brokers.as_slice() else { return Ok(loaded) };
@@ -79,7 +80,8 @@ fn load(options: &JavaOptions, host_env: &HostEnv, warnings: &mut Vec<String>) -
     Ok(renamed)
 }
 
-/// Logs to stderr and to the file that Java's server would write, unless the configuration names a log file.
+/// Starts logging to the log file that the configuration names. If it names none, the log goes to stderr and also to
+/// the file that Java's server would write.
 fn start_logging(server: JavaServer, config: &Config, host_env: &HostEnv, filter: Option<&str>) -> Result<(), Error> {
     let env_filter = (host_env.var)("RUST_LOG");
     if let Some(file) = &config.container.log {

@@ -9,13 +9,14 @@ use crate::config::{HostEnv, Override};
 const VARIABLES: [(&str, &str); 3] =
     [("user.home", "HOME"), ("rocketmq.home.dir", "ROCKETMQ_HOME"), ("rocketmq.namesrv.addr", "NAMESRV_ADDR")];
 
-/// Properties that give, as a fraction, a broker's key that is a percentage.
+/// Pairs of a property and the broker configuration key that it overrides. The property is a fraction, such as 0.85,
+/// and the key is a percentage.
 const DISK_RATIOS: [(&str, &str); 2] = [
     ("rocketmq.broker.diskSpaceWarningLevelRatio", "diskSpaceWarningLevelRatio"),
     ("rocketmq.broker.diskSpaceCleanForciblyRatio", "diskSpaceCleanForciblyRatio"),
 ];
 
-/// The default of `mqproxy -pc`.
+/// The property that names the Proxy's configuration file if `mqproxy` is run without `-pc`.
 pub(super) const PROXY_CONFIG_PATH: &str = "com.rocketmq.proxy.configPath";
 
 /// The system properties by name.
@@ -42,7 +43,7 @@ impl SystemProperties {
         })
     }
 
-    /// Returns the keys of a broker that the properties set.
+    /// Returns the broker configuration values that the properties override.
     pub(super) fn broker_overrides(&self) -> Vec<Override> {
         let overrides = DISK_RATIOS.into_iter().filter_map(|(source, key)| {
             let text = self.get(source)?;

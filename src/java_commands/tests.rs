@@ -16,7 +16,9 @@ use crate::config::JavaServer::{Broker, Container, Controller, NameServer, Proxy
 use crate::config::{Config, HostEnv, JavaServer};
 use crate::env::TlsMode;
 
+/// The file that comes with the installation in `ROCKETMQ_HOME`.
 const STOCK_CONF: &str = "/home/rocketmq-5.5.0/conf/broker.conf";
+/// A file that a deployment still mounts into the directory of an earlier image version.
 const MOUNTED_CONF: &str = "/home/rocketmq-5.3.1/conf/broker.conf";
 const NAMESRV_ADDR: (&str, &str) = ("NAMESRV_ADDR", "env:1");
 
@@ -43,7 +45,8 @@ fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(str::to_owned).collect()
 }
 
-/// Loads the configuration in `/home/rocketmq-5.5.0/bin`. Returns it with the command's warnings, or the error.
+/// Loads the configuration as the command `line` would in the working directory `/home/rocketmq-5.5.0/bin`. Returns it
+/// with the command's warnings, or the error.
 fn try_load(server: JavaServer, line: &str, files: Pairs<'_>, vars: Pairs<'_>) -> Result<(Config, String), String> {
     let files: BTreeMap<PathBuf, String> = files.iter().map(|(path, text)| (path.into(), (*text).into())).collect();
     let vars = [("HOME", "/home"), ("ROCKETMQ_HOME", "/home/rocketmq-5.5.0")].iter().chain(vars);

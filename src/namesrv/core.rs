@@ -162,7 +162,8 @@ impl Core {
             self.route_cache.clear();
             self.route_cache_revision = self.table.revision();
         }
-        // Brokers find the other members of their group through the route of this topic.
+        // Brokers find the other members of their group through the routes of topics with this prefix. Those routes
+        // ignore the client's network, so that they list internal addresses.
         let key = (network.filter(|_| !topic.starts_with(topic_name::SYNC_BROKER_MEMBER_PREFIX)), topic);
         if zone.is_none()
             && let Some(body) = self.route_cache.get(&key)

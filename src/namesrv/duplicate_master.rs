@@ -40,7 +40,7 @@ pub(super) enum ConflictDecision {
     HolderGone,
     /// Both masters are alive, and the registrant wins.
     RegistrantWins(Reason),
-    /// Both masters are alive, and the holder wins.
+    /// The holder is alive, and either wins the comparison or the registrant is unreachable.
     HolderWins {
         /// The deciding criterion.
         reason: Reason,
@@ -48,7 +48,8 @@ pub(super) enum ConflictDecision {
         /// messages would become unreachable.
         has_shorter_log: bool,
     },
-    /// One master accepts connections but does not respond, perhaps because its disk hangs.
+    /// One master accepts connections but does not respond, perhaps because its disk hangs, or the holder became
+    /// unreachable between the two queries.
     Undecided,
 }
 

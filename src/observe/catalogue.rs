@@ -431,7 +431,8 @@ mod tests {
         for family in ALL {
             let has_total_suffix = family.name.ends_with("_total");
             assert_eq!(has_total_suffix, family.kind == Kind::Counter, "{}", family.name);
-            // The exporter does not append a suffix to a name that already ends with it.
+            // A histogram's name must not end with one of these suffixes. The exporter would then not append that
+            // suffix, and the series would have the wrong name.
             let has_suffix = ["bucket", "sum", "count"].iter().any(|suffix| family.name.ends_with(suffix));
             assert!(family.kind != Kind::Histogram || !has_suffix, "{}", family.name);
             let colliding =

@@ -6,8 +6,8 @@
 //! one family, is rendered, and is dropped. A source is a callback that adds the samples of one component, such as a
 //! broker.
 //!
-//! The series of a family stay contiguous, as both output formats require, and a response of any size needs only the
-//! memory of one slice.
+//! The series of a family stay contiguous, as both output formats require, and a response of any size holds only one
+//! slice and one chunk in memory at a time.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -106,7 +106,8 @@ impl Exposition {
         }
     }
 
-    /// Adds a process counter with a fractional value, which the integer counters of the `metrics` crate cannot hold.
+    /// Adds a process-wide counter (one without labels) with a fractional value, which the integer counters of the
+    /// `metrics` crate cannot hold.
     pub fn add_fractional_counter(&mut self, family: &'static Family, value: f64) {
         debug_assert!(family.kind == Kind::Counter, "{} is not a counter", family.name);
         if self.wants(&[family]) {

@@ -31,7 +31,7 @@ use crate::env::{
 /// Maximum number of open connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: u64 = 64;
 
-/// Time limit for receiving a request's headers.
+/// Time limit for receiving a request's headers. The TLS handshake has a separate limit of the same length.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum time for which any connection accepts new requests.

@@ -115,8 +115,8 @@ fn start_outputs(
     let event_layer = tracing_subscriber::fmt::layer()
         .with_writer(move || EventWriter(outputs))
         .with_ansi(on_terminal)
-        // Internal errors would be written directly to stderr, which panics in the thread that logs the event if stderr
-        // is closed.
+        // Turn off the subscriber's reports of its own errors. It writes them directly to stderr, which panics in the
+        // thread that logs the event if stderr is closed.
         .log_internal_errors(false);
     let started = tracing_subscriber::registry().with(parsed).with(event_layer).try_init();
     // Only tests call this twice. The second call keeps the first filter.

@@ -1,6 +1,6 @@
-//! Recording of metrics through the `metrics` crate: builds series keys from the catalogue, and holds a container's
-//! long-lived recorder. A family is all series with one metric name. A recorder stores series; "the exporter" is
-//! `metrics-exporter-prometheus`, which implements it.
+//! Recording of metrics through the `metrics` crate: builds series keys from the list of all metrics (`catalogue.rs`),
+//! and holds a container's long-lived recorder. A family is all series with one metric name. A recorder stores series;
+//! "the exporter" is `metrics-exporter-prometheus`, which implements it.
 //!
 //! No recorder is installed globally, so several containers can share a process with each other and with an application
 //! that has its own metrics.

@@ -34,7 +34,7 @@ pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'H', b'A']);
 /// Version of the replication protocol between mqcontainer brokers.
 pub const VERSION: u16 = 1;
 
-/// Version of the handshakes that carry a term, as between members of a DLedger group.
+/// Version of the handshakes that carry a term, which DLedger groups and Controller mode use.
 pub const VERSION_WITH_TERM: u16 = 2;
 
 /// Version of the handshake of a learner, a replica in Controller mode that must never be elected. This handshake also
@@ -138,7 +138,7 @@ pub struct Welcome {
     pub reign: Option<LeaderInfo>,
 }
 
-/// The term and address of a DLedger group's leader.
+/// The term and address of a DLedger group's leader, or of a master in Controller mode, whose term is its master epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderInfo {
     /// The term in which the sender is leader.

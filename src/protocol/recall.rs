@@ -20,8 +20,8 @@ pub struct RecallHandle {
     pub topic: String,
     /// The `brokerName` of the broker that stores the message.
     pub broker: String,
-    /// The first millisecond of the timer wheel slot in which the message is due. The message can be recalled before
-    /// that time.
+    /// The start of the timer wheel slot in which the message is due, plus 1 ms as in Java. The message can be recalled
+    /// before that time.
     pub time: Millis,
     /// The message's `UNIQ_KEY`.
     pub unique_key: String,

@@ -50,9 +50,9 @@ impl Lane {
     }
 }
 
-/// The capability that a broker needs in order to serve a request. The table shows whether a broker has it while it is
-/// pre-online, a slave, or in a DLedger group. In short, `GiveBack` is for send-backs, `Lock` for queue locks and POP,
-/// `Tables` for changes to topics and groups, `Rewind` for offset resets, `Position` for consumer offset queries,
+/// The capability that a broker needs in order to serve a request. The table below shows whether a broker has it while
+/// it is pre-online, a slave, or in a DLedger group. In short, `GiveBack` is for send-backs, `Lock` for queue locks and
+/// POP, `Tables` for changes to topics and groups, `Rewind` for offset resets, `Position` for consumer offset queries,
 /// `Ends` for min and max offset queries, and `Source` for metadata replication.
 ///
 /// ```text
@@ -89,7 +89,8 @@ pub enum Requirement {
     Position,
     /// The broker must know both ends of its queues, that is, their min and max offsets.
     Ends,
-    /// The broker must have finished its pre-online phase, so that the update is not lost.
+    /// The broker must have finished its pre-online phase. Otherwise the request's change, such as a consumer offset
+    /// commit, could be lost.
     Online,
     /// The broker's metadata tables must be up to date, so that other brokers may replicate them from it.
     Source,
@@ -153,7 +154,7 @@ pub struct RequestPolicy {
 #[deprecated(note = "renamed to `RequestPolicy`")]
 pub type Terms = RequestPolicy;
 
-/// The default policy also applies to unsupported codes, which are only rejected.
+/// The default policy also applies to unsupported codes, for which the only work is to send a rejection.
 impl Default for RequestPolicy {
     fn default() -> RequestPolicy {
         RequestPolicy { lane: Lane::Control, needs: Requirement::Nothing, permission: Permission::Refused }
@@ -227,7 +228,7 @@ table! {
         CHECK_CLIENT_CONFIG                      | Sub           | Control | Nothing;
         GET_CONSUMER_LIST_BY_GROUP               | SubOrGet      | Control | Nothing;
 
-        // POP. Acks use another lane than long polls, so that waiting polls cannot block them.
+        // POP. Acks use a different lane from long polls, so that waiting polls cannot block them.
         POP_MESSAGE                              | Sub           | Fetch   | Lock;
         PEEK_MESSAGE                             | Sub           | Fetch   | Lock;
         NOTIFICATION                             | Sub           | Fetch   | Lock;
@@ -389,8 +390,8 @@ table! {
         UPDATE_CONTROLLER_CONFIG           | ClusterUpdate;
         GET_CONTROLLER_CONFIG              | ClusterGet;
 
-        // Raft messages between Controllers use another lane than the requests above. Otherwise, requests that wait for
-        // a Raft commit could block the messages that the commit needs.
+        // Raft messages between Controllers use a different lane from the requests above. Otherwise, requests that wait
+        // for a Raft commit could block the messages that the commit needs.
         own::CONTROLLER_PEER               | ClusterUpdate | Send | Nothing;
     }
 }

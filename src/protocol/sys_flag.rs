@@ -90,7 +90,8 @@ pub mod perm {
         perm & INHERIT != 0
     }
 
-    /// Returns whether `perm` is a valid permission, from 0 to 15 (Java: `PermName.isValid`).
+    /// Returns whether `perm` is a valid permission, from 0 to 15. Java's `PermName.isValid` accepts only 0 to 7, that
+    /// is, it rejects the `PRIORITY` bit.
     #[must_use]
     pub fn is_valid(perm: i32) -> bool {
         (0..16).contains(&perm)

@@ -62,8 +62,8 @@ pub const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
 pub const POP_KEPT: &str = "rmq_sys_pop_kept";
 /// Prefix of the topic whose route lists the members of a replica group. The broker name follows.
 pub const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
-/// The topic of the marker record with which a DLedger leader starts each term. It is not in the topic table; Java
-/// opens a store that contains it normally.
+/// The topic of the marker record with which a DLedger leader starts each term. It is not in the topic table. A Java
+/// broker can still open a store that contains it.
 pub const DLEDGER_EPOCH: &str = "rmq_sys_dledger_epoch";
 /// The topic that records changes to the topic and subscription group tables of a DLedger group, one message per
 /// change. It is not in the topic table.

@@ -149,7 +149,7 @@ async fn load_message_types(shared: &Shared, topic: &str, route: &Route) -> Resu
         Some("PRIORITY") => &[Priority],
         Some("LITE") => &[Lite],
         Some("MIXED") => &[Normal, Fifo, Delay, Transaction],
-        // This includes UNSPECIFIED, which would make clients throw.
+        // A topic of type UNSPECIFIED is also reported as NORMAL, because clients would throw an exception otherwise.
         _ => &[Normal],
     })
 }
@@ -161,7 +161,7 @@ async fn load_group(shared: &Shared, grant: &Grant, name: &str, route: Option<&R
     };
     let request = command(request::GET_SUBSCRIPTIONGROUP_CONFIG, |ext| {
         GroupRequest { group: name }.encode(ext);
-        // The query has the Proxy's rights, but only those of the client may create a group.
+        // This query runs with the Proxy's rights, so it must not create the group. Creation needs the client's rights.
         GroupLookup { existing_only: true }.encode(ext);
     });
     let is_unknown =
@@ -183,7 +183,7 @@ async fn trigger_group_creation(shared: &Shared, grant: &Grant, masters: &[Maste
     let member =
         ConsumerData { group_name: group.to_owned(), consume_type: ConsumeType::ConsumePop, ..ConsumerData::default() };
     let heartbeat = HeartbeatData {
-        // `owner` is the Proxy's own name.
+        // The Proxy joins the group under its own name, `shared.owner`.
         client_id: shared.owner.to_string(),
         consumer_data_set: vec![member],
         ..HeartbeatData::default()

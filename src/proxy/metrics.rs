@@ -36,7 +36,8 @@ impl ProxyMetrics {
     #[must_use]
     pub fn access_source(&self) -> Source {
         let ProxyMetrics(shared) = self;
-        // These labels identify the Proxy: cluster, node type and node id. The last two apply only to brokers.
+        // The first three labels identify the Proxy: `cluster`, `node_type` and `node_id`. The other two, `broker_id`
+        // and `broker_role`, apply only to brokers and stay empty.
         let owner = OwnerLabels::new([&shared.options.cluster, "proxy", &shared.grpc_address.to_string(), "", ""]);
         let access = Arc::clone(&shared.access);
         Box::new(move |out| access.add_metrics(out, &owner))

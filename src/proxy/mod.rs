@@ -23,7 +23,8 @@
 //!   `placement`).
 //! - A popped message that cannot be delivered to its consumer is made visible again.
 //!
-//! This module must not depend on broker internals. Only `access` knows whether a broker runs in this process.
+//! This module must not depend on broker internals. Within the Proxy, only `access` knows whether a broker runs in this
+//! process. For all other code, `crate::remoting` hides whether a connection has a socket.
 
 mod access;
 pub mod api;

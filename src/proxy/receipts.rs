@@ -22,7 +22,8 @@ use crate::protocol::topic_name::DLQ_PREFIX;
 /// The number of fields in a broker's POP handle.
 const HANDLE_FIELDS: usize = 8;
 
-/// The optional tenth field of a receipt handle. It marks a message whose invisible time a Proxy renews.
+/// The optional last field of a receipt handle, after the POP handle and the commit log offset. It marks a message
+/// whose invisible time a Proxy renews.
 const RENEWED_MARKER: &str = "r";
 
 /// A gRPC receipt handle: the broker's POP handle (Java: `extraInfo`) and the record's commit log offset, in the Java
@@ -138,8 +139,8 @@ pub(super) struct VisibilityChange {
     pub(super) invisible_millis: i64,
     /// If set, the delivery does not count as an attempt. The name is that of Java's request header field.
     pub(super) suspend: bool,
-    /// Whether the Proxy makes the change on its own initiative. Such a change must not undo what the consumer has
-    /// since done through another Proxy.
+    /// Whether the Proxy makes the change on its own initiative. An mqcontainer broker rejects such a change if the
+    /// handle is outdated, so that it cannot undo what the consumer has since done through another Proxy.
     pub(super) is_by_proxy: bool,
 }
 
@@ -249,13 +250,15 @@ impl<'a> Delivery<'a> {
             })?;
         }
         match self.acknowledge(shared).await {
-            // A client retries this call after any error, and each retry would create another dead letter.
+            // Report success even if the receipt is no longer valid for the ack. A client retries this call after any
+            // error, and each retry would create another dead letter.
             Err(Error::Refused(Code::InvalidReceiptHandle, _)) => Ok(()),
             outcome => outcome,
         }
     }
 
-    /// Returns whether the message's broker may be in a failover, after which the new master will know the message.
+    /// Returns whether a missing master may be due to a failover, so that a retry at the new master could succeed. This
+    /// requires that the Proxy has called a broker of that name before, and that the message may still be invisible.
     fn may_be_failing_over(&self, shared: &Shared) -> bool {
         let Receipt { handle, is_auto_renewed: is_renewed, .. } = self.receipt;
         let renewal_millis = if is_renewed { millis(shared.options.renew_max) } else { 0 };
@@ -276,8 +279,8 @@ impl<'a> Delivery<'a> {
         call.await.map_err(|error| self.classify_failure(shared, error, error_prefix))
     }
 
-    /// Clients retry a failed ack forever unless the receipt is reported as invalid, so errors that no retry can fix
-    /// are reported as `InvalidReceiptHandle`.
+    /// Converts errors that no retry can fix to `InvalidReceiptHandle`, because clients retry a failed ack forever
+    /// after any other error. `prefix` is put before the message of an error response from the broker.
     fn classify_failure(&self, shared: &Shared, error: Error, prefix: Option<&str>) -> Error {
         use response::{MESSAGE_ILLEGAL, NO_MESSAGE, TOPIC_NOT_EXIST};
         let is_final = match error {

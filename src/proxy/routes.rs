@@ -157,7 +157,7 @@ impl Routes {
         not_found.ok_or_else(|| Error::Unreachable(format!("no NameServer responds: {failure}")))
     }
 
-    /// Sends a request to every NameServer, and returns the first failure.
+    /// Sends a request to every NameServer and waits for all of them. If any of them fails, returns the first error.
     pub(super) async fn request_all(&self, command: &Command) -> Result<(), Error> {
         let servers = self.servers();
         let calls = servers.iter().map(|server| self.client.call(server, command.clone(), RESPONSE_TIMEOUT));

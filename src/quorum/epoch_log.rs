@@ -17,7 +17,7 @@ use crate::replication::epochs::{EpochSeed, Epochs};
 pub struct EpochLog {
     epochs: Arc<Epochs>,
     save_tracker: SaveTracker<Arc<Epochs>>,
-    /// Seed for the numbers of the epochs that this run of the broker starts.
+    /// The start time of this run of the broker and a random value. `begin_next_epoch` derives epoch numbers from them.
     seed: EpochSeed,
 }
 

@@ -113,7 +113,7 @@ pub struct RaftStatus {
 enum Stage {
     /// Following a leader, or waiting for one.
     Following { term: Term, leader: Option<MemberId> },
-    /// Elected, but the owner is still preparing the log: some records have not been assigned their queue offsets yet.
+    /// Elected, but the owner is still preparing the log: a broker must first find each queue's next offset.
     Promoting { term: Term },
     /// The new epoch starts at `start` and is not on disk yet.
     SavingEpoch { term: Term, start: PhysicalOffset },
@@ -188,13 +188,14 @@ impl Member {
         Member { has_missing_messages, ..self }
     }
 
-    /// Records that a requested entry is corrupt in this replica. From now on the member gives up leadership when it
+    /// Records that this replica has lost a message to corruption. From now on the member gives up leadership when it
     /// can.
     pub fn mark_message_missing(&mut self) {
         self.has_missing_messages = true;
     }
 
-    /// Returns whether this replica lacks messages that another voter may have and could serve as the next leader.
+    /// Returns whether this replica lacks messages and the group has another voter, which may still have them and could
+    /// serve them if it became leader.
     #[must_use]
     pub fn lacks_messages_that_peers_may_have(&self) -> bool {
         self.has_missing_messages && self.raft.membership().voters.iter().any(|voter| *voter != self.me)

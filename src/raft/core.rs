@@ -75,7 +75,8 @@ pub struct Raft {
     /// Progress in recovering from a suspected loss of acknowledged log data (`log_loss.rs`).
     pub(super) recovery: LogLossRecovery,
     pub(super) has_disk_failed: bool,
-    /// Whether the disk has space for messages.
+    /// Whether the disk has space for more log data. The member reports this to the leader, which uses it to choose a
+    /// successor.
     pub(super) has_disk_space: bool,
     pub(super) rng: SplitMix64,
     reported_role: ReportedRole,
@@ -122,7 +123,7 @@ impl Raft {
             state: State::Follower,
             leader: None,
             last_leader_contact: (!is_new).then_some(now),
-            // A sole voter cannot have made a promise to another leader.
+            // A sole voter starts its election at once, because it cannot have made a promise to another leader.
             election_at: if is_sole_voter { now } else { now.plus(wait) },
             vote_extension_millis: 0,
             bootstrap_until,
@@ -222,7 +223,7 @@ impl Raft {
         }
     }
 
-    /// Raft's `commitIndex`.
+    /// Returns the offset up to which the log is committed (Raft's `commitIndex`).
     #[must_use]
     pub fn committed(&self) -> PhysicalOffset {
         self.committed

@@ -1,8 +1,9 @@
 //! Leader election: pre-votes, candidacy and voting.
 //!
-//! The vote timeout is short, so that split votes cost little. However, a vote needs two disk writes, first the
-//! candidate's and then the voter's, and disks may be slow. A candidate's timeout therefore starts when its own vote is
-//! on disk, and is extended if that write was slow or if its previous vote requests got no response.
+//! The election timeout is how long a follower waits for a leader, and the vote timeout is how long a candidate waits
+//! for votes. The vote timeout is short, so that split votes cost little. However, a vote needs two disk writes, first
+//! the candidate's and then the voter's, and disks may be slow. A candidate's timeout therefore starts when its own
+//! vote is on disk, and is extended if that write was slow or if its previous vote requests got no response.
 //!
 //! A vote is trusted unless the voter may have lost log data. In that case it is conditional: it counts only if all
 //! voters agree. The messages have no flag for this, so a conditional grant is sent as a `PreVoteAnswer` with a special
@@ -18,8 +19,8 @@ use super::core::State;
 use super::{LogEnd, MemberId, Membership, Message, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// Maximum extension of the vote timeout, in maximum election timeouts. An election must end well within the time for
-/// which a voter that lost its disk ignores leaders after its restart (`log_loss.rs`).
+/// Maximum extension of the vote timeout, as a multiple of `election_max_millis`. An election must end well within the
+/// time for which a voter that lost its disk ignores leaders after its restart (`log_loss.rs`).
 const VOTE_EXTENSION_TIMEOUTS_MAX: i64 = 2;
 
 /// The votes collected in one election or pre-vote round.
@@ -32,7 +33,8 @@ pub(super) struct VoteTally {
     /// When requests are resent to the members that have not granted a vote, so that a lost message does not cost an
     /// election timeout.
     pub(super) resend_at: Moment,
-    /// Whether the previous leader requested this election to transfer leadership.
+    /// Whether the previous leader requested this election to transfer leadership. `Message::Vote` carries this flag as
+    /// `takes_over`.
     is_transfer: bool,
     started_at: Moment,
     /// Whether a voter has refused, in which case a longer timeout would not have helped.
@@ -134,10 +136,12 @@ impl Raft {
         wins && is_membership_saved
     }
 
-    /// Returns whether the pre-vote succeeded. During bootstrap, a member with an empty log needs all voters: otherwise
-    /// two empty voters could outvote a third that holds a former master's log, of which they know nothing, and
-    /// truncate that log.
+    /// Returns whether the pre-vote succeeded. Until `bootstrap_until`, shortly after its start, a member with an empty
+    /// log needs the pre-votes of all voters, even if `is_elected_by` accepts a majority. Otherwise, when a
+    /// master-slave group is converted to Raft, two empty voters could outvote a third that holds the former master's
+    /// log, of which they know nothing, and truncate that log.
     fn has_won_pre_vote(&self, now: Moment, tally: &VoteTally, log: LogEnd) -> bool {
+        // This condition differs from the method `is_bootstrapping`, which means that the member never knew a leader.
         let is_bootstrapping = log.end == PhysicalOffset(0) && now < self.bootstrap_until;
         self.is_elected_by(tally) && (!is_bootstrapping || tally.is_unanimous(&self.saved.membership))
     }
@@ -152,7 +156,9 @@ impl Raft {
     }
 
     /// Returns whether the votes elect this member. That takes a majority of voters without suspected log loss, or all
-    /// voters, in which case no better log exists. In a group that never had a leader, any majority is enough.
+    /// voters, in which case no better log exists. If this member has never known a leader (`is_bootstrapping`),
+    /// conditional votes also count towards the majority, because every member of a new group starts with suspected log
+    /// loss. `has_won_pre_vote` adds a stricter rule for pre-votes.
     fn is_elected_by(&self, tally: &VoteTally) -> bool {
         let all_votes = || tally.trusted.union(&tally.conditional).copied().collect();
         self.is_quorum(&tally.trusted)

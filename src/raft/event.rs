@@ -13,7 +13,7 @@ pub struct Options {
     /// Milliseconds from one heartbeat of the leader to the next.
     pub heartbeat_millis: i64,
     /// Minimum election timeout. A follower that hears from no leader for this long, plus a random delay, starts an
-    /// election. Before that it refuses to vote.
+    /// election. A follower that has heard from a leader within this time refuses to vote.
     pub election_min_millis: i64,
     /// Maximum election timeout.
     pub election_max_millis: i64,
@@ -139,8 +139,9 @@ pub enum Event {
         /// Whether the disk has space for messages.
         has_disk_space: bool,
     },
-    /// Requests a leadership transfer, on behalf of an operator, `preferredLeaderId` or a full disk. Call
-    /// [`super::Raft::check_transfer`] first, because a refused request is silently ignored.
+    /// Requests a leadership transfer, because an operator asked for it, `preferredLeaderId` names another member or
+    /// the leader's disk is full. Call [`super::Raft::check_transfer`] first, because a refused request is silently
+    /// ignored.
     Transfer {
         /// The intended successor.
         to: MemberId,

@@ -17,7 +17,8 @@ impl Raft {
         (term, sent, committed): (Term, Moment, PhysicalOffset),
         membership: Membership,
     ) {
-        // A member that may have lost its votes with its disk ignores all leaders for a while after its start.
+        // A member that lost its saved state may have forgotten a vote for a newer leader, so it ignores heartbeats for
+        // a while after its start.
         if self.should_ignore_leader(now, term, &membership) {
             return;
         }

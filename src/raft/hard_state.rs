@@ -67,8 +67,8 @@ impl HardState {
     /// Parses the content of the `raftState` file.
     ///
     /// # Errors
-    /// Returns [`HardStateFileError`] if the content is invalid. A member that has lost its vote must not participate;
-    /// the operator removes it from the group and adds it again.
+    /// Returns [`HardStateFileError`] if the content is invalid. The member then no longer knows how it voted and could
+    /// vote twice in one term, so it must not participate. The operator removes it from the group and adds it again.
     pub fn from_file(text: &str) -> Result<HardState, HardStateFileError> {
         let error = HardStateFileError;
         let (lines, stored_crc) = text.rsplit_once("crc=").ok_or(error("no line with a CRC"))?;

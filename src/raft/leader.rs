@@ -85,7 +85,8 @@ impl Raft {
 
     pub(super) fn next_leader_deadline(&self, leader_state: &LeaderState) -> Moment {
         let transfer = leader_state.transfer.map_or(Moment(i64::MAX), |transfer| transfer.deadline);
-        // The leader's own acknowledgement never expires, so any time far in the future can stand in for it.
+        // `step_down_deadline` takes the current time as the time of the leader's own acknowledgement. That
+        // acknowledgement never expires, so this call passes a time far in the future.
         leader_state.next_heartbeat_at.min(self.step_down_deadline(Moment(i64::MAX / 2), leader_state)).min(transfer)
     }
 

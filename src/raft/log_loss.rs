@@ -23,9 +23,10 @@ use super::core::State;
 use super::{LogEnd, MemberId, Membership, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// How long a member that lost at most its log's tail requires a unanimous election, in maximum election timeouts. If
-/// there is still no leader by then, a majority must have lost power, and one of the machines may never return. The
-/// member's vote then counts normally again, because ASYNC_FLUSH does not promise to survive such a failure.
+/// How long the vote of a member that lost at most its log's tail counts only in a unanimous election, as a multiple of
+/// `election_max_millis`. If there is still no leader by then, a majority must have lost power, and one of the machines
+/// may never return. The member's vote then counts normally again, because ASYNC_FLUSH does not promise to survive such
+/// a failure.
 const TAIL_LOSS_ELECTION_TIMEOUTS: i64 = 20;
 
 /// The extent of the acknowledged data that a member may have lost.
@@ -36,14 +37,15 @@ pub enum SuspectedLogLoss {
     /// Any data may be lost: the directory is new, emptied or corrupt, or the log was discarded. The member's votes may
     /// be lost too.
     Unknown,
-    /// The whole log will be discarded at the next start, because the group has deleted the data that it needs next.
+    /// The whole log will be discarded at the next start, because the leader has already deleted the data that this
+    /// member would have to replicate next.
     WholeLog,
 }
 
 /// Recovery progress of a member with suspected log loss.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogLossRecovery {
-    /// Until this time, a member that lost at most its log's tail requires a unanimous election.
+    /// Until this time, the vote of a member that lost at most its log's tail counts only in a unanimous election.
     needs_all_voters_until: Moment,
     /// Until this time, a member that lost its hard state follows no leader. By then no leader can still depend on a
     /// response from the member's previous incarnation.
@@ -81,9 +83,9 @@ impl Raft {
         }
     }
 
-    /// Returns whether this member has never known a leader. Members that have known a leader have a newer membership
-    /// and would not vote for this one. So if this member wins a majority, the group never had a leader and has no data
-    /// to lose.
+    /// Returns whether this member has never known a leader. A voter that has known a leader has a newer membership,
+    /// and refuses to vote for this member. A majority for this member therefore shows that the group never had a
+    /// leader and has no data to lose.
     pub(super) fn is_bootstrapping(&self) -> bool {
         self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
             && self.saved.membership.id.term == Term(0)
@@ -91,8 +93,8 @@ impl Raft {
 
     /// Returns whether to ignore a leader's heartbeat. A member that lost its state may have forgotten voting for a
     /// newer leader. For a while after its start it therefore acknowledges no leader, so that a deposed one steps down
-    /// for lack of a majority. The rule does not apply if the other voters are too few to form a majority, since they
-    /// cannot have elected another leader.
+    /// for lack of a majority. The rule does not apply once the member has voted in `term`. Nor does it apply if the
+    /// other voters are too few to form a majority, since they cannot have elected another leader.
     pub(super) fn should_ignore_leader(&self, now: Moment, term: Term, membership: &Membership) -> bool {
         let has_voted = term == self.hard_state.term && self.hard_state.voted_for.is_some();
         let others_form_quorum = membership.voters.len() > 2 && membership.voters.contains(&self.me);

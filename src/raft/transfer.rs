@@ -103,8 +103,8 @@ impl Raft {
         }
     }
 
-    /// Enforces the transfer's deadline. If the successor has not caught up, the transfer is abandoned. If it was
-    /// already told to start an election it may still win, so this leader steps down.
+    /// Enforces the transfer's deadline. The leader steps down if it has already sent `TakeOver`, because the successor
+    /// may still win, or if it is no longer a voter. Otherwise it abandons the transfer and keeps leading.
     pub(super) fn tick_transfer(&mut self, now: Moment) {
         let is_voter = self.is_voter();
         let State::Leader(leader_state) = &mut self.state else { return };

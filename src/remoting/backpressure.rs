@@ -108,8 +108,9 @@ impl ReadThrottle {
         limits.shared.acquire(self.response_bytes_estimate);
     }
 
-    /// Ends a read and releases its reservation. `bytes_read` is the size of the response, if any, which is accounted
-    /// for separately.
+    /// Ends a read and releases an equal share of the bytes reserved for the reads in progress. `bytes_read` is the
+    /// size of the response, if any. It only updates the estimate for the next read; this method does not charge it to
+    /// the budget.
     pub(super) fn end(&mut self, bytes_read: Option<usize>, shared: &Budget) {
         let reserved = self.reserved / self.in_flight;
         self.in_flight -= 1;

@@ -119,7 +119,8 @@ impl Budget {
     }
 }
 
-/// A port may hold at most this multiple of the bytes that remain available to other ports.
+/// A port may hold at most this multiple of the bytes that remain available to other ports. `try_acquire` exempts a
+/// port that holds nothing, which may take all available bytes at once.
 const PORT_SHARE_RATIO: usize = 7;
 
 /// One port's view of a budget, which keeps its connections from starving those of other ports. `port_used` counts the

@@ -258,7 +258,8 @@ impl Client {
             None => lookup_host(address).await?.collect(),
         };
         for resolved in candidates {
-            // A local connection uses the IP address that a socket would have, with port 0.
+            // By default, the client address of a local connection is the IP address that a socket would have, with
+            // port 0.
             let from = from.unwrap_or(SocketAddr::new(resolved.ip(), 0));
             if let Some(connected) = self.open_local(resolved, from, service) {
                 return connected;

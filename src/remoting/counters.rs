@@ -56,7 +56,8 @@ impl CloseReason {
     }
 }
 
-/// Counters of one port, or of all outgoing connections of a client. All but `active` only increase.
+/// Counters of one port, or of all outgoing connections of a client. All but `active` and `partial_frame_bytes` only
+/// increase.
 ///
 /// `frames_in / reads` and `frames_out / writes` show how well batching works.
 #[derive(Debug, Default)]

@@ -47,7 +47,8 @@ pub(super) struct Driver {
     connection: Connection,
     service: Arc<dyn Service>,
     inbound: Inbound,
-    /// The budget bytes of the commands written since the task last took work from the outbox, which releases them.
+    /// The size of the commands that have been written to the socket but still count against the budget for unwritten
+    /// output. The task releases these bytes when it next takes work from the outbox or parks.
     written_bytes: usize,
     close_reason: CloseReason,
     _registration: OpenConnectionGuard,
@@ -180,7 +181,7 @@ impl Driver {
         let mut read = self.inbound.poll_read(context, stream, self.connection.partial_frame_budget());
         if let Poll::Ready(Ok(ReadOutcome::NoMemory)) = read {
             transport.partial_frame_budget.register_waiter(self.connection.id(), context.waker());
-            // Bytes may have been released just before the waker was registered.
+            // Try again, because budget may have been released just before the waker was registered.
             read = self.inbound.poll_read(context, stream, self.connection.partial_frame_budget());
         }
         match read {
@@ -216,7 +217,7 @@ impl Driver {
             let request_budget = &self.connection.transport().request_budget;
             if request_budget.is_exhausted() {
                 request_budget.register_waiter(self.connection.id(), context.waker());
-                // Bytes may have been released just before the waker was registered.
+                // Try again, because budget may have been released just before the waker was registered.
                 if request_budget.is_exhausted() {
                     break ReadState::Paused;
                 }
@@ -331,7 +332,7 @@ impl Driver {
     }
 }
 
-/// Returns the socket, which the task owns whenever it is not parked.
+/// Returns the socket, which the task owns except while it is parked or a TLS handshake is in progress.
 fn owned_socket(socket: &mut Option<Box<BufferedSocket>>) -> Result<&mut BufferedSocket, CloseReason> {
     socket.as_deref_mut().ok_or(CloseReason::Panicked)
 }

@@ -13,7 +13,7 @@ use super::transport::Transport;
 #[derive(Default)]
 pub(super) struct LocalPorts {
     open: Mutex<HashMap<SocketAddr, Port>>,
-    /// The advertised `host:port` of open ports, by the address at which this process reaches them.
+    /// Maps the local address of an open port to the `host:port` that is advertised for it (see `PortAlias`).
     aliases: Mutex<HashMap<SocketAddr, String>>,
 }
 

@@ -62,7 +62,8 @@ struct SweepRules {
 
 /// Updates a connection's history with a new sample and returns the reason to close it, if any.
 fn evaluate(history: SweepHistory, sample: ActivitySample, rules: SweepRules) -> (SweepHistory, Option<CloseReason>) {
-    // A peer that awaits a response and is not blocking writes is not idle, because this side is the slow one.
+    // A connection is not idle while the peer waits for a response, because this side is then the slow one. The
+    // exception is a peer that has stopped reading, so that writes are blocked.
     let is_idle = sample.io_count == history.io_count && (sample.is_write_blocked || !sample.has_requests_in_flight);
     let idle_count = if is_idle { history.idle_count + 1 } else { 0 };
     let same_frame = sample.has_partial_frame && sample.frames_received == history.frames_received;
@@ -188,7 +189,7 @@ impl OpenConnections {
     }
 }
 
-/// Removes a connection from its set when the task ends for any reason.
+/// Removes a connection from its set when the connection's task ends for any reason.
 #[derive(Debug)]
 pub(super) struct OpenConnectionGuard {
     set: Arc<OpenConnections>,

@@ -38,7 +38,7 @@ impl BufferedSocket {
     /// `None` if the connection's task must handle a remainder or an error.
     pub(super) fn write_now(&mut self, commands: VecDeque<Outgoing>, connection: &Connection) -> Option<usize> {
         self.outbound.append(commands, connection.counters());
-        // The task registers its own waker when it finds the socket full.
+        // A no-op waker is enough: if the socket is full, the connection's task retries and registers its own waker.
         let mut noop_context = Context::from_waker(Waker::noop());
         match self.outbound.poll_flush(&mut noop_context, &mut self.stream, connection) {
             Poll::Ready(written) => written.ok(),

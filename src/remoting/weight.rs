@@ -20,7 +20,7 @@ pub(super) fn weight(command: &Command) -> usize {
     BASE_WEIGHT + command.ext.held_bytes() + command.remark.as_ref().map_or(0, String::len) + command.body.len()
 }
 
-/// Returns the response, or an error response if it exceeds the maximum frame length.
+/// Returns the response, or an error response if the upper bound on its length exceeds the maximum frame length.
 pub(super) fn or_too_long_error(response: Command) -> Command {
     let length = frame_length_max(&response);
     if length <= frame::MAX_FRAME {

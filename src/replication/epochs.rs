@@ -17,8 +17,9 @@ use std::fmt::Write as _;
 use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
-/// The Unix time of the start of 2020. Without elections, an epoch's number is normally the count of seconds since this
-/// time. A broker that has lost its newest epoch in a crash therefore does not use that epoch's number again.
+/// The Unix time of the start of 2020. For a master that is configured rather than elected, an epoch's number is
+/// normally the count of seconds from this time until the broker's start. A broker that has lost its newest epoch in a
+/// crash therefore does not use that epoch's number again.
 const BASE_UNIX_SECOND: i64 = 1_577_836_800;
 /// The first epoch of a log gets a random number up to this bound, which is below today's time-based numbers. A
 /// time-based number could repeat if a master's disk is replaced within a second, and the slave's old data would then

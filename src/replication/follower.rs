@@ -1,8 +1,10 @@
 //! State machine of the follower's end of a replication link. This module does no I/O.
 //!
 //! Leader and follower mean master and slave in any HA mode. The follower's handshake is the hello, and the leader's
-//! response is the welcome. The welcome lists the leader's epochs (the ranges of the log that each leader wrote), and
-//! its field `reign` holds the leader's term and address. A term is a Raft term or, in Controller mode, a master epoch.
+//! response is the welcome. The welcome lists the leader's epochs (the ranges of the log that each leader wrote). An
+//! elected leader also sends its term and address, as the `LeaderInfo` in `Welcome::reign`. A term is a Raft term or,
+//! in Controller mode, a master epoch.
+//!
 //! `Dialect` is the wire protocol: Java's, or mqcontainer's (`Ours`). A frame is a chunk of the leader's log, and a
 //! report tells the leader how far the follower's log extends.
 //!
@@ -24,8 +26,8 @@ use crate::protocol::raft::Term;
 /// restarted master waits only a few seconds for its slaves.
 const RECONNECT_DELAY_MILLIS: (i64, i64) = (100, 1_000);
 
-/// Maximum reconnect delay in a DLedger group, in milliseconds. A new leader is ready almost at once, and commits
-/// nothing until followers connect.
+/// Maximum reconnect delay when the leader is elected, which covers Controller mode as well as DLedger. The delay is
+/// short because a new leader is ready almost at once, and in a DLedger group commits nothing until followers connect.
 const DLEDGER_RECONNECT_DELAY_MAX_MILLIS: i64 = 200;
 
 /// Number of already replicated bytes that a follower requests again from a Java leader, which does not describe its
@@ -83,7 +85,8 @@ pub struct Follower {
     /// The epoch of the newest frame.
     epoch: i32,
     reported_offset: Option<PhysicalOffset>,
-    /// The log's count of rejected frames when the link was opened.
+    /// The number of frames that the local log had failed to append when this link was opened. An increase closes the
+    /// link.
     rejected_frames: u64,
     last_sent: Moment,
     last_received: Moment,
@@ -142,8 +145,9 @@ impl Follower {
         Hello { broker, end: self.start_offset(log), port: self.options.request_port, term: self.term }
     }
 
-    /// Returns the offset from which a Java leader should send. It is never before the newest file, because the leader
-    /// may have deleted older files.
+    /// Returns the offset to send in the hello. For an elected leader, this is the end of the local log. Any other
+    /// leader may be a Java broker, which starts sending at this offset, so the offset lies up to `COMPARED_BYTES`
+    /// earlier. It is never before the newest file, because the leader may have deleted older files.
     fn start_offset(&self, log: &LogState) -> PhysicalOffset {
         if self.term.is_some() {
             return log.end;
@@ -167,6 +171,7 @@ impl Follower {
         self.last_received = now;
         let leader_term = welcome.reign.map(|info| info.term);
         if leader_term != self.term {
+            // The error's field `now` holds the current term, not a time.
             return Err(LinkCloseReason::TermMismatch { link: self.term, now: leader_term });
         }
         self.state = State::Following { dialect: Dialect::Ours };
@@ -241,8 +246,8 @@ impl Follower {
     /// Returns the reason why the link must be closed.
     pub fn step(&mut self, now: Moment, log: &LogState) -> Result<Step, LinkCloseReason> {
         let dialect = match self.state {
-            // A Java leader treats the hello as an acknowledgement, so it must not cover bytes that a power failure
-            // could lose.
+            // The follower connects only once its whole log is durable. A Java leader treats the offset in the hello as
+            // an acknowledgement, so that offset must not cover bytes that a power failure could lose.
             State::Disconnected { .. } if log.durable < log.end => {
                 return Ok(Step::Wait { until: now.plus(RECONNECT_DELAY_MILLIS.1) });
             }

@@ -31,8 +31,8 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 use crate::store::{ReadError, ReadMode, View};
 
-/// Maximum number of links to one leader. A group has only a handful of members, so more connections cannot be
-/// followers.
+/// Maximum number of links to one leader. A group has only a handful of members, so real followers never reach this
+/// limit.
 const SESSIONS_MAX: u64 = 64;
 
 /// Traffic statistics of one link, for status reports.
@@ -293,7 +293,8 @@ impl LeaderTask {
         .await;
     }
 
-    /// Reports a slave's hello to the broker, which may be waiting for its slaves before it becomes master.
+    /// Reports the hello of a slave without a term to the broker. A starting master may be waiting to hear from its
+    /// slaves before it goes online.
     async fn report_hello(&self, hello: Hello, host: IpAddr) {
         if hello.term.is_none() {
             let address = (hello.port > 0).then(|| SocketAddr::new(host, hello.port).to_string());

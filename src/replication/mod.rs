@@ -11,9 +11,9 @@
 //! ```
 //!
 //! The log is a sequence of bytes with a list of [`epochs`], each of which is the range that one leader wrote. A
-//! follower truncates its log to the newest epoch that it shares with the leader, fetches from its end, appends, and
-//! reports its new end. The configuration, a Controller or Raft decides which broker leads and when consumers may read
-//! the bytes.
+//! follower truncates its log to the part that it shares with the leader, which the newest common epoch determines. It
+//! then fetches the bytes after that, appends them, and reports its new end. The configuration, a Controller or Raft
+//! decides which broker leads and when consumers may read the bytes.
 //!
 //! In a DLedger group and in Controller mode (where the term is the master epoch), a link belongs to the term that both
 //! ends named in the handshake. The link ends when either end moves to another term, and data still in transit is
@@ -62,7 +62,7 @@ pub enum LinkEvent {
         /// End offset of the slave's log.
         end: PhysicalOffset,
     },
-    /// A follower has reported its start offset, which opens its session.
+    /// A follower has reported its start offset, which opens its session: the leader's record of that link.
     FollowerOpened {
         /// The follower's session.
         session: SessionId,

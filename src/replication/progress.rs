@@ -12,7 +12,8 @@
 //! Invariants:
 //! - A replica counts once, however many links it has. (Java counts links, so a slave that reconnects counts twice.)
 //! - A report beyond what was sent on its link is invalid and closes the link.
-//! - A replica's acknowledged offset never decreases, unless this log is truncated.
+//! - A link's acknowledged offset never decreases. A replica's offset can decrease when one of its links opens or
+//!   closes.
 //!
 //! A mqcontainer replica sends its broker id. A Java slave does not, so only its host identifies it. All Java slaves on
 //! one host therefore count as one replica, represented by the newest link.
@@ -32,7 +33,9 @@ pub struct SessionId(pub u64);
 pub enum Replica {
     /// A broker that has sent its id within the group.
     Broker(BrokerId),
-    /// A broker in Controller mode whose acknowledgements are never awaited (`asyncLearner`).
+    /// A broker in Controller mode whose acknowledgements are never awaited (`asyncLearner`). `Progress` counts it like
+    /// any other replica. In Controller mode, however, `Leadership::replicated_offset` takes the offset that sends wait
+    /// for from the SyncStateSet, which a learner never joins.
     Learner(BrokerId),
     /// Java slaves of one host.
     Host(IpAddr),

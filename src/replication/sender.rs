@@ -4,7 +4,7 @@
 //! Leader and follower mean master and slave in any HA mode. A report is the offset up to which the follower has the
 //! log. An epoch is the range of the log that one leader wrote. `Dialect` is the wire protocol: Java's, or
 //! mqcontainer's (`Ours`). A term is a Raft term or, in Controller mode, a master epoch. A static master, whose role
-//! comes from the configuration, has none.
+//! comes from the configuration, has no term.
 //!
 //! ```text
 //!              first report                      further reports
@@ -56,9 +56,11 @@ pub struct LogState {
     pub epochs_saved: bool,
     /// Number of frames from a leader that could not be appended so far.
     pub rejected_frames: u64,
-    /// A counter that increases with each contact with the leader, or `None` if the broker follows no leader.
+    /// A counter that increases with each contact with the leader, or `None` if the broker follows no leader or does
+    /// not know yet whether its log matches the leader's.
     pub leader_contacts: Option<u64>,
-    /// Whether followers are accepted. False while a master is still checking its slaves for data that only they have.
+    /// Whether followers are accepted. It is false while a static master is still checking its slaves for data that
+    /// only they have, and in DLedger or Controller mode whenever the broker does not lead.
     pub accepts_followers: bool,
     /// The current term in a DLedger group, or the master epoch in Controller mode.
     pub term: Option<Term>,
@@ -85,7 +87,7 @@ pub struct ControllerModeState {
 /// work.
 const CONFIRM_INTERVAL_MILLIS: i64 = 10;
 
-/// Why a link is closed.
+/// Why a link is closed. Both ends of a link use this type, so "this log" is the log of the end that closes it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkCloseReason {
     /// Nothing was received within the idle timeout.
@@ -126,10 +128,10 @@ pub enum LinkCloseReason {
         /// This log's start offset.
         first: PhysicalOffset,
     },
-    /// The leader of a DLedger group has deleted what this log needs next.
+    /// An elected leader (DLedger or Controller mode) has deleted what the follower needs next.
     #[error("the member's log ends at {end}, but the leader's begins at {first}: the member resyncs from there")]
     LogGap {
-        /// The end of the member's log.
+        /// The end of the follower's log.
         end: PhysicalOffset,
         /// Start offset of the leader's log.
         first: PhysicalOffset,

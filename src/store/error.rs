@@ -53,7 +53,7 @@ pub enum Error {
         /// The configuration key that decides the length.
         key: &'static str,
     },
-    /// The commit log is missing, although consume queues and a checkpoint derived from it exist.
+    /// The commit log is missing, although the consume queues or the checkpoint refer to messages in it.
     #[error(
         "{} has no commit log files, but {} and {} were built from a commit log: mount its disk or correct \
          storePathCommitLog. To resync from another broker of this name: touch {}. To start empty: remove {} and {} \

@@ -79,8 +79,8 @@ pub(super) enum Work {
     CleanQueues { log_start: PhysicalOffset },
     /// Delete the queues of topics.
     DeleteTopics { topics: Vec<String>, checkpoint: Checkpoint },
-    /// Save the queues' max offsets that another broker reported when its log was at `position`. A replica needs them
-    /// for queues that have no message in its own log.
+    /// Save the max offsets of the queues, as another broker reported them when its commit log ended at `position`. A
+    /// replica needs them for queues that have no message in its own log.
     SaveQueueEnds { position: PhysicalOffset },
     /// Scan the undispatched records for the next offset of each queue, when a slave becomes master. `deleted` maps
     /// each deleted topic to the log's end at its deletion.
@@ -391,7 +391,8 @@ fn delete_segments(
 ) -> Result<(), Error> {
     let all_queues = shared.queues.all();
     let affected: Vec<_> = all_queues.iter().filter(|queue| queue.needs_new_min(log_start)).collect();
-    // Report this error only after the deletion: an unreadable queue must not keep the disk full.
+    // An error in advancing the min offsets is returned only after the log files are deleted, because an unreadable
+    // queue must not keep the disk full.
     let advance_result =
         affected.iter().map(|queue| shared.queues.advance_min(queue, log_start)).fold(Ok(()), Result::and);
     shared.queues.ends_file.mark_expired_for_save(&all_queues);
@@ -408,7 +409,7 @@ fn delete_segments(
         disk.sync_dir(dir).map_err(Error::io("sync", dir))?;
         *deleted_count += 1;
     }
-    // Retry in case the first attempt failed for lack of space.
+    // Try again to save the max offsets, in case the first attempt failed for lack of space.
     shared.queues.ends_file.save_expired(disk, &shared.queues, None);
     advance_result?;
     affected.iter().try_for_each(|queue| shared.queues.delete_expired(disk, queue))?;
@@ -424,9 +425,9 @@ fn clean_queues(shared: &Shared, disk: &dyn Disk, log_start: PhysicalOffset) -> 
     shared.index.delete_before(disk, log_start)
 }
 
-/// Deletes the queue files of topics. A crash at any point must not restore them, so the deletions are saved first. It
-/// must not trigger a rebuild of all queues either, so the checkpoint's sum of max offsets, by which recovery detects
-/// missing queues, is cleared.
+/// Deletes the queue files of topics. Two steps come first, in case of a crash. The deletions are saved, so that
+/// recovery does not restore the queues. The checkpoint's sum of max offsets is cleared, because recovery would take
+/// the lower sum for data loss and rebuild all queues.
 pub(super) fn delete_topics(
     shared: &Shared,
     disk: &dyn Disk,

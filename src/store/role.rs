@@ -48,7 +48,9 @@ impl Store {
                 let crc = if checks_crc { BodyCrc::Check } else { BodyCrc::Trust };
                 let stream = ReplicaStream::new(self.written(), self.shared.log.segment_bytes(), crc);
                 self.role = Role::Following { stream, promotion: Promotion::NotRequested };
-                // Queues without local messages return to offset 0, because their messages may still be replicated.
+                // While this store was leader, a queue without local messages may have started at a max offset that
+                // another broker reported. Reset such queues to 0, or messages that are still to be replicated would
+                // appear expired.
                 self.shared.queues.adopt_reported_ends(false);
             }
             Role::Following { promotion, .. } => *promotion = Promotion::NotRequested,
@@ -98,7 +100,6 @@ impl Store {
     }
 
     /// Starts the scan of the undispatched records if a promotion is waiting for it, and returns the work for its job.
-    ///
     pub(super) fn start_offset_scan(&mut self) -> Option<Work> {
         if self.is_truncating() || self.maintenance.is_scanning_offsets {
             return None;

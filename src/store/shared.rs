@@ -131,8 +131,8 @@ impl Shared {
         PhysicalOffset(self.flushed.load(Ordering::Acquire))
     }
 
-    /// Makes all topic deletions so far durable, so that the topics stay deleted after a crash and restart at offset 0
-    /// if they are recreated.
+    /// Makes all topic deletions so far durable, so that the topics stay deleted after a crash. If one is recreated,
+    /// its queues start at offset 0.
     pub(super) fn persist_deletions(&self, disk: &dyn Disk) -> Result<(), Error> {
         self.deleted_topics.save(disk, self.log.start())?;
         self.queues.ends_file.save(disk, &self.queues)

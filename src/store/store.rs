@@ -403,6 +403,8 @@ impl Store {
     }
 
     fn job(&self, work: Work) -> Job {
+        // A job that only fsyncs the log names its device, so that one sync of the device can replace such jobs of
+        // several brokers.
         let device = matches!(work, Work::SyncLog { saves_durable_offset: false, .. }).then_some(self.device);
         Job { shared: Arc::clone(&self.shared), device, work }
     }
@@ -533,7 +535,8 @@ impl Store {
         self.shared.deleted_topics.add(topic, self.flush.written(), newest);
         let removed = self.shared.queues.remove(topic);
         for queue in &removed {
-            // This excludes entries that a job has already written, which are subtracted when that job completes.
+            // `delete` returns the number of entries in the queue's tail. That number excludes entries that a job has
+            // already written, which are subtracted when that job completes.
             self.maintenance.tail_units -= queue.delete();
         }
         self.maintenance.unsynced_files.retain(|_, file| !file.queue.is_deleted());
@@ -561,7 +564,7 @@ impl Store {
         self.is_idle() && !is_truncating && (is_caught_up || self.poisoned.is_some())
     }
 
-    /// Returns whether no job is running, not counting a truncation.
+    /// Returns whether no job is running, not counting a truncation or a prefault of log pages.
     pub(super) fn is_idle(&self) -> bool {
         let is_maintenance_running = self.maintenance.is_job_running
             || self.maintenance.is_checking_disk
@@ -611,8 +614,8 @@ impl Store {
     }
 
     /// Returns the offset up to which messages may become readable: the flushed offset with `SYNC_FLUSH`, the written
-    /// offset with `ASYNC_FLUSH`. In a replication group it is also limited to [`Store::committed`] or to what was
-    /// already readable.
+    /// offset with `ASYNC_FLUSH`. In a replication group it also does not exceed the larger of [`Store::committed`] and
+    /// the offset that was already dispatched when the store was opened.
     #[must_use]
     pub fn confirmed(&self) -> PhysicalOffset {
         self.flush.confirmed()

@@ -126,7 +126,7 @@ impl ConnectionOptions {
 }
 
 impl AccessOptions {
-    /// Returns the options of a command line that has only `--connection`, or none.
+    /// Returns options in which only `--connection` may be set. All other flags are absent.
     pub(super) fn from_file(connection: Option<PathBuf>) -> AccessOptions {
         AccessOptions { connection, ..AccessOptions::default() }
     }
@@ -136,7 +136,8 @@ impl AccessOptions {
         self.connection.is_some()
     }
 
-    /// Combines the flags with the environment and the connection file. The NameServers are those of the file.
+    /// Combines the flags with the environment and the connection file. The NameServer addresses come only from the
+    /// file, because these options do not include `--namesrv`.
     pub(super) fn resolve(&self, host: &HostEnv) -> Result<Connection, InvalidConnection> {
         let env_var = |name: &str| env_var(host, name);
         let file = match self.connection.clone().or_else(|| env_var("MQCONTAINER_CONNECTION").map(PathBuf::from)) {

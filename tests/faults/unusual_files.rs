@@ -18,7 +18,8 @@ fn run(program: &str, arguments: &[&str]) -> TestResult<()> {
     if status.success() { Ok(()) } else { Err(format!("{program} {arguments:?}: {status}").into()) }
 }
 
-/// Starts a broker whose configuration is read from `conf` and stored in `target`, and changes one key.
+/// Writes a broker's configuration to `target` and starts the broker with `conf`, a link to `target` or a bind mount of
+/// it. Then changes one key at run time and asserts that the change was written to `target`.
 fn update_through(conf: &Path, target: &Path) -> TestResult<()> {
     let (port, store) = (free_port(), tempfile::tempdir()?);
     let before = java_conf("a", port, store.path());
@@ -45,7 +46,7 @@ fn an_updated_configuration_file_keeps_its_links_owner_mode_and_mount() -> TestR
             ["target", "symbolic", "hard", "mounted"].map(|name| dir.path().join(name).with_extension("conf"));
         fs::write(&target, "")?;
         fs::set_permissions(&target, Permissions::from_mode(0o640))?;
-        // A user namespace has no second user.
+        // Give the file to another user if possible. In a user namespace, only root exists, so the owner stays 0.
         let owner = if chown(&target, Some(3000), Some(3000)).is_ok() { 3000 } else { 0 };
         symlink(&target, &symbolic)?;
         update_through(&symbolic, &target)?;

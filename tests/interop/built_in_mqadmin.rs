@@ -10,7 +10,8 @@ use crate::support::consumer::Consumer;
 use crate::support::shell::{Exited, Shell};
 use crate::toolchain::{self, Java};
 
-/// Commands that change the cluster. `$TOOL` is `java` or `ours`, so that each tool changes topics and groups of its own.
+/// Commands that change the cluster. `$TOOL` is `java` or `ours`, so that each tool changes topics and groups of its
+/// own. `$A` is the address of the first broker.
 const CHANGES: &str = r#"updatetopic -c DefaultCluster -t $TOOL-plain
 updateTopic --brokerAddr $A --topic $TOOL-all -r 2 -w 3 -p 4 -u true -s TRUE -o true -a +message.type=FIFO
 updateTopic -clusterName=DefaultCluster -t $TOOL-ordered -o true -a +reserve.time=5
@@ -101,7 +102,8 @@ fn compare(java: &Java, server: &Server, script: &str) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         command.env_remove("ROCKETMQ_HOME").arg("mqadmin").args(line.split(' ')).arg("--timeout=60s");
         let ours = Exited::run(&mut command, b"").ok();
-        // Java prints a stack trace when it finds no earlier queue order.
+        // Leave out the stack trace that Java's tool prints when the NameServer has no `ORDER_TOPIC_CONFIG` entry for
+        // an ordered topic yet.
         let is_stack_trace =
             |text: &&str| text.starts_with('\t') && text.contains(".java:") || text.starts_with("For more");
         let by_java: Vec<&str> =
@@ -145,7 +147,8 @@ fn normalize(command: &str, output: &str) -> Vec<String> {
     lines
 }
 
-/// Asserts that both tools have left the same topics, groups and queue orders.
+/// Asserts that both tools have left the same topics and groups, and that the ordered topics of our tool have the
+/// expected `ORDER_TOPIC_CONFIG` entries.
 async fn compare_effects(server: &Server) {
     let client = AdminClient::new(&server.namesrv).with_timeout(crate::support::DEADLINE);
     let broker = admin::Broker::from_address(&server.brokers[0].address());

@@ -10,7 +10,8 @@ fn consumers_read() {
     run::scenarios(java, &server::shared(java), &["consume", "pull", "lite", "admin"]);
 }
 
-/// The clients keep their default rebalance interval of 20 s, so they are fast enough only if the broker notifies them.
+/// The clients keep their default rebalance interval of 20 s, so they rebalance before the checks time out only if the
+/// broker notifies them that the group has changed.
 #[test]
 fn consumers_share_queues() {
     let Some(java) = toolchain::java() else { return };

@@ -78,8 +78,9 @@ fn fail_over_and_back(controllers: Implementation, broker_implementations: [Impl
             &namesrv,
         )
     };
-    // A Java master is killed instead of being replaced by an election, because a live Java master that is deposed may
-    // acknowledge messages that no other replica has.
+    // The first replica becomes master again through `electMaster` if the second is an mqcontainer broker. If the
+    // second is a Java broker, it is killed instead, because a live Java master that is deposed may acknowledge
+    // messages that no other replica has.
     let failback_method = if broker_implementations[1] == Implementation::Native { "electMaster" } else { "kill" };
 
     let mut first = start_broker(0, "first");
@@ -100,8 +101,9 @@ fn fail_over_and_back(controllers: Implementation, broker_implementations: [Impl
     clients.expect_pass(&[&namesrv, &first, &second]);
 }
 
-/// A Java broker keeps an epoch in which nothing was written and drops the next one. As master, it then reports epochs
-/// that do not cover data that it has.
+/// If nothing is written in an epoch, the next epoch starts at the same offset. A Java broker then keeps the empty
+/// epoch and does not record the next one (`EpochFileCache.appendEntry`). When it later becomes master, the epochs that
+/// it reports therefore omit one whose data it has.
 #[test]
 fn data_outside_a_java_masters_epochs_is_resynced_and_stores_can_be_swapped() -> TestResult<()> {
     let Some(java) = toolchain::java() else { return Ok(()) };
@@ -134,7 +136,9 @@ fn data_outside_a_java_masters_epochs_is_resynced_and_stores_can_be_swapped() ->
     }));
     let native_node = start_broker(1, Implementation::Native, "ours");
     runtime.block_on(async {
-        // When the Java broker first drops an epoch, the empty epoch that it keeps is its only one.
+        // Each step elects a master (0 is Java, 1 is mqcontainer) and may send it a message. The Java broker omits an
+        // epoch twice: that of "a", when its only earlier epoch is the empty first one, and that of "d", which follows
+        // the step without a message.
         for (master, message) in
             [(1, Some("a")), (0, Some("b")), (1, Some("c")), (0, None), (1, Some("d")), (0, Some("e"))]
         {

@@ -35,7 +35,8 @@ fn java_clients_continue_when_the_leader_is_killed_during_sends() {
     let directory = tempfile::tempdir().unwrap();
     let brokers = members("broker-r", directory.path());
     let mut namesrv = Server::java_namesrv(java, &create_subdir(directory.path(), "names"));
-    // List only one member, because the clients see one master for the whole group.
+    // The Java test program waits for as many masters as `namesrv.brokers` has entries. A DLedger group has one master,
+    // so add only one member.
     namesrv.brokers.push(brokers[0].clone());
     let namesrv = namesrv;
     let start_broker = |number: usize, start_count: u32| {
@@ -57,7 +58,8 @@ fn java_clients_continue_when_the_leader_is_killed_during_sends() {
     let addresses: Vec<String> = brokers.iter().map(Broker::address).collect();
     let arguments: Vec<&str> = std::iter::once("broker-r").chain(addresses.iter().map(String::as_str)).collect();
     let mut clients = ClientProgram::java(java, &namesrv, "Elected", &arguments);
-    // The client program `Elected` requests each step, with the number of the member to kill or restart.
+    // The Java program `Elected` prints each step when it is ready for it, with the number of the member to kill or
+    // restart. It continues once the test has confirmed the step.
     for step in ["the leader is killed", "it is back"] {
         let all: Vec<&Server> = servers.iter().flatten().chain([&namesrv]).collect();
         let number: usize = clients.await_indexed_step(step, SIZE, &all);

@@ -52,6 +52,7 @@ fn a_java_dledger_log_is_imported_as_a_plain_commit_log() {
                 server
             }
         };
+        // "moved" tells `StoreReader` that the messages have new commit log offsets, and thus new `offsetMsgId`s.
         run::java(java, &server, "StoreReader", &[&manifest, "moved"]);
         run::java(java, &server, "Moved", &["after", &names_file]);
         if implementation == Implementation::Native {
@@ -68,13 +69,16 @@ fn write_java_stores(java: &Java, directory: &Path, manifest: &str, names_file: 
     let brokers = members(directory);
     let namesrv_dir = create_subdir(directory, "names");
     let mut namesrv = Server::java_namesrv(java, &namesrv_dir);
-    // List only one member, because the clients see one master for the whole group.
+    // The Java test programs wait until the NameServer knows one master for each entry of `namesrv.brokers`. A DLedger
+    // group has one master, so add only one member.
     namesrv.brokers.push(brokers[0].clone());
     let start = |number: usize| {
         let dir = create_subdir(directory, &format!("member-{number}"));
         Server::single_broker(java, Implementation::Java, &dir, &brokers[number], &namesrv)
     };
     let mut servers: Vec<Server> = (0..brokers.len()).map(start).collect();
+    // Write 1500 messages from the random seed 7. "undelayed" leaves out delayed messages, because a killed broker may
+    // deliver them again.
     run::java(java, &namesrv, "StoreWriter", &[manifest, "1500", "7", "undelayed"]);
     run::java(java, &namesrv, "Moved", &["before", names_file]);
     let store_dirs: Vec<PathBuf> = brokers.iter().map(|broker| broker.store.clone()).collect();

@@ -14,6 +14,8 @@ use crate::support::light_queues::{self as lmq, CONFIG_LINES, command, with_fiel
 use crate::support::{TestClient, create_topic_command, send_command, until};
 use crate::toolchain::{self, Java};
 
+// `DOOR`, `ANY` and `UNUSED` are light message queues (LMQs) named after MQTT topics, and `CLIENT` is the consumer
+// group of one device. The broker does not expand the MQTT wildcards `+` and `#`: a message lists each of its LMQs.
 const DOOR: &str = "%LMQ%home%door%";
 const ANY: &str = "%LMQ%home%+%";
 const UNUSED: &str = "%LMQ%home%#%";
@@ -58,6 +60,7 @@ impl Transcript {
     }
 
     async fn record_sends(&mut self, round: i64) {
+        // These are the max offsets of `DOOR` and `ANY` before this round. Each round adds 4 and 2 messages to them.
         let (door, any) = (4 * round, 2 * round);
         self.record("send to two queues", lmq::send("home", &format!("{DOOR},{ANY}"), "TAGS\u{1}a", "both")).await;
         self.record("send from another topic", lmq::send("garden", &format!("{DOOR},"), "TAGS\u{1}b", "other")).await;
@@ -68,7 +71,8 @@ impl Transcript {
         self.await_max_offset(ANY, any + 2).await;
         self.record("delayed send", lmq::send("home", DOOR, "DELAY\u{1}1", "delayed")).await;
         self.record("long poll", lmq::long_poll(DOOR, CLIENT, door + 2)).await;
-        // This response is not compared. Its offset is in the timer topic, where Java also keeps POP checkpoints.
+        // The response to this timer message is not compared. It reports a queue offset in the timer topic, which
+        // differs because Java also keeps POP checkpoints there.
         self.peer.call(&self.address, lmq::send("home", DOOR, "TIMER_DELAY_SEC\u{1}2", "timer")).await.unwrap();
         self.await_max_offset(DOOR, door + 4).await;
         self.record("send beyond the quota", lmq::send("home", "%LMQ%fourth", "", "refused")).await;

@@ -6,7 +6,7 @@
 //! ```text
 //! container 0: NameServer, a      never stops
 //! container 1: b, e               is killed, and restarts while the port of b is in use
-//! container 2: c, slave of a      the slave is removed and added again; d is added
+//! container 2: c, slave of a      d is added; the slave and d are each removed and added again
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -391,7 +391,8 @@ async fn prometheus_drops_no_samples_while_brokers_are_added_and_removed() -> Te
     prometheus.assert_documented_queries().await?;
     prometheus.assert_dashboard_queries(&fleet.instance(0)).await?;
 
-    // The backlog stops growing here, so that even a slow consumer catches up.
+    // Free the port of b, so that b can start. Also replace the send load with a much lighter one, so that even a slow
+    // consumer catches up with the backlog.
     drop((occupied_port, sends));
     until_routed(&client, &fleet, "orders").await;
     let _sends = fleet.bench("send", "orders", &["--rate", "40", "--connections", "2"])?;

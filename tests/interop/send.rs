@@ -1,5 +1,5 @@
 //! Producer tests: sync, async and one-way sends, batches, size limits, automatic topic creation, and all message
-//! fields.
+//! fields. This file also tests message queries, offsets and delay levels.
 
 use crate::{run, server, toolchain};
 

@@ -1,4 +1,5 @@
-//! Timer messages and their recall, including across a store swap between Java and mqcontainer.
+//! Timer messages and their recall, including across a store swap, in which a Java broker and mqcontainer take over the
+//! same store directory from each other.
 
 use std::fs;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -43,7 +44,7 @@ fn timers_survive_a_store_swap_with_java() {
         client.await_step(&format!("stop {stage}"), &[&server]);
         if next_implementation == Implementation::Native {
             await_checkpoint(&promoted, &server);
-            // Kill the Java broker, because its graceful shutdown would take longer than the pending timers.
+            // Kill the Java broker, because the pending timers would become due during its slow graceful shutdown.
             server.kill();
         } else {
             server.stop();

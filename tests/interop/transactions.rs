@@ -1,4 +1,5 @@
-//! Transactions and message traces with stock clients, and a store swap with Java while transactions are open.
+//! Tests of transactions and message traces with stock clients, and of a store with open transactions that passes
+//! between mqcontainer and a Java broker (a store swap).
 
 use std::path::Path;
 use std::process::Command;
@@ -50,6 +51,7 @@ fn open_transactions_survive_a_store_swap_with_java() {
     let broker = broker(directory.path(), "transactionCheckMax=1000\ntransactionOpBatchInterval=3600000");
     // Arguments for the Java program `Scenarios`. `transactions_left` leaves transactions open in the topic named by
     // `left=`. `transactions_found` expects check-backs for those in the topic named by `found=`, and commits them.
+    // The topic `OfOurs` holds the transactions left open on mqcontainer, and `OfJava` those left open on Java.
     let rounds: [(Implementation, &[&str]); 3] = [
         (Implementation::Native, &["left=OfOurs", "transactions_left"]),
         (

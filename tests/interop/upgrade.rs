@@ -26,6 +26,7 @@ struct Ports {
 }
 
 impl Ports {
+    /// Reserves the ports. The offset -2 also reserves the VIP channel port, and 1 the HA or Raft port.
     fn claim() -> Ports {
         Ports {
             container: free_ports(&[-2, 0]),

@@ -1,5 +1,5 @@
-//! A NameServer whose host vanishes without closing its connections, and whose name then leads to another host. The
-//! test waits for TCP keepalive, which is too slow for the fault tests.
+//! Test of a NameServer whose host vanishes without closing its connections, and whose host name then resolves to
+//! another host. This test is here rather than in `tests/faults` because waiting for TCP keepalive is slow.
 
 use std::fs;
 use std::process::Command;

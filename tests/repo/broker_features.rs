@@ -198,7 +198,7 @@ fn is_state_module(module: &[String]) -> bool {
 
 fn may_refer_to(state: &[String], target: &[String]) -> bool {
     let is_own = feature(state) == feature(target) && !is_within(target, &WIRING);
-    // A glob import would hide what is named.
+    // Glob imports are forbidden, because the check could not tell which items they import.
     let is_glob = target.last().is_some_and(|last| last == "*");
     !is_handler(target) && !is_glob && (is_own || is_within(target, &SHARED) || is_within(target, &EVENT_MODULES))
 }

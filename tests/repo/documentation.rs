@@ -124,7 +124,8 @@ fn keys_and_metrics_exist() {
                 &mut used,
             );
         }
-        // The reference lists a key of a nested table with the table's name as a prefix, such as `log.file`.
+        // The configuration reference lists a key of a nested table with the table's name as a prefix, such as
+        // `log.file`.
         let is_listed =
             |key: &str| ["`", "."].iter().any(|before| key_reference.contains(&format!("{before}{key}` |")));
         unknown.extend(used.into_iter().filter(|key| !is_listed(key)));
@@ -152,7 +153,8 @@ fn is_in_camel_case(word: &str) -> bool {
 const THIRD_PARTY_NAMES: [&str; 2] = ["publishNotReadyAddresses", "terminationGracePeriodSeconds"];
 
 /// Each camel-case name must be a configuration key or a value of the Helm chart, or occur in the source code or in the
-/// scripts that drive Java's tools in tests. The latter two cover file names, requests and `mqadmin` commands.
+/// scripts that drive Java's tools in tests. The source code and the scripts cover the names of files, requests and
+/// `mqadmin` commands.
 #[test]
 fn camel_case_names_in_prose_exist() {
     let defines_names = |file: &String| file.starts_with("src/") || file.ends_with(".script");
@@ -176,8 +178,8 @@ fn camel_case_names_in_prose_exist() {
     assert_eq!(unknown_in("`fileReservedTime` and `fileReservdTime = 72`"), ["fileReservdTime"]);
 }
 
-/// A reference may be any suffix of the path of a file or directory, such as `store/commit_log/flush.rs`,
-/// `tests/simulation/brokers/bugs.rs` or `broker/engine`.
+/// A path in the documentation may be any suffix of the path of a file or directory, such as
+/// `store/commit_log/flush.rs`, `tests/simulation/brokers/bugs.rs` or `broker/engine`.
 #[test]
 fn referenced_source_paths_exist() {
     let files = source_files();
@@ -289,7 +291,7 @@ impl CommandChecker {
 
 /// Returns the reason why `mqcontainer` would reject the subcommand or the long flags in `arguments`, if any.
 fn mqcontainer_error(arguments: &[&str]) -> Option<String> {
-    // A quoted value may span several words, and a redirection or pipe ends the command.
+    // The subcommands end at the first flag, quoted value, redirection or pipe.
     let is_plain = |word: &&str| !word.starts_with(['-', '\'', '>', '|']);
     let subcommands: Vec<&str> = arguments.iter().copied().take_while(is_plain).collect();
     let Some(help) = help(&subcommands) else { return Some("no such command".to_owned()) };
@@ -366,8 +368,8 @@ fn toml_examples_pass_check() {
     assert!(!check("[[broker]]\nlistenPort = \"none\"\n").status.success());
 }
 
-/// Each code span in the first column of the table must occur in the product's code, so that a search of the log for it
-/// can succeed.
+/// The section "By log line" of the troubleshooting page has a table whose first column quotes log lines. Each quoted
+/// fragment must occur in the product's code, so that an operator who searches the log for it can find it.
 #[test]
 fn troubleshooting_log_lines_exist() {
     let mut code = String::new();

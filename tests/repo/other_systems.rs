@@ -5,8 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// No other target may be installed, so the test makes Linux the other system: it compiles copies of the crate roots
-/// that require FreeBSD.
+/// The test cannot rely on a Rust target for another operating system being installed. It therefore compiles copies of
+/// the crate roots that require FreeBSD instead of Linux, which makes Linux the unsupported system.
 #[test]
 fn build_fails_with_one_message() {
     let dir = tempfile::tempdir().unwrap();

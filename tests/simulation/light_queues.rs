@@ -12,13 +12,14 @@ pub const CONFIG_LINES: &str = "enableLmq = true\nenableMultiDispatch = true";
 
 const NAMES: [&str; 3] = ["%LMQ%a%", "%LMQ%a%+%", "%LMQ%rare"];
 
-/// Returns whether the producers of a broker simulation list light queues. The ranges contain no regression seed,
-/// because larger records would change the course of its run.
+/// Returns whether, in the broker simulation with this seed, messages list light queues. The seed ranges below avoid
+/// the regression seeds (`REGRESSION_SEEDS`), because the extra property makes records larger, and such a seed would
+/// then no longer replay the run that exposed its bug.
 pub fn are_used(seed: u64) -> bool {
     matches!(seed % 100, 19..=27 | 39..=47)
 }
 
-/// Returns the properties that list the light queues of message `number`. Half of the messages list none.
+/// Returns the properties that list the light queues of message `number`. About half of the messages list none.
 pub fn properties(number: u64) -> String {
     let listed = match number % 4 {
         _ if number % 50 == 7 => NAMES[1..].join(","),
@@ -105,7 +106,8 @@ fn listed_records(view: &View, restarts: Restarts) -> Result<BTreeMap<String, En
     Ok(listed)
 }
 
-/// Returns a record's light queues with its offsets in them. Only a delayed message or a retry may lack the offsets.
+/// Returns a record's light queues with its offsets in them. A delayed message or a retry that lists light queues must
+/// have no offsets, and any other record that lists them must have offsets.
 fn names_and_offsets<'r>(record: &RecordView<'r>) -> Result<Vec<(&'r str, i64)>, String> {
     let is_exempt = record.topic == "SCHEDULE_TOPIC_XXXX" || record.topic.starts_with("%RETRY%");
     let list = record.property("INNER_MULTI_DISPATCH").filter(|list| list.starts_with("%LMQ%") && !list.contains('$'));

@@ -21,7 +21,8 @@ pub fn with_fields(mut command: Command, fields: &[(&str, &str)]) -> Command {
     command
 }
 
-/// Returns the properties of a message for the light queues in `list`, followed by the `extra` ones.
+/// Returns the property that dispatches a message to the light queues in the comma-separated `list`, followed by the
+/// encoded properties in `extra`.
 pub fn properties(list: &str, extra: &str) -> String {
     format!("INNER_MULTI_DISPATCH\u{1}{list}\u{2}{extra}")
 }

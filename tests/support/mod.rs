@@ -203,7 +203,7 @@ impl TestClient {
         TestClient::over(&Transport::new(Limits::default()))
     }
 
-    /// Creates a peer that connects as `transport` does, for example with TLS.
+    /// Creates a client that connects through `transport`, for example with TLS.
     pub fn over(transport: &Arc<Transport>) -> TestClient {
         TestClient { client: Client::new(&"peer".into(), transport, Arc::new(SystemClock::new()), &Tasks::new(), None) }
     }
@@ -213,7 +213,7 @@ impl TestClient {
         TestClient { client: TestClient::new().client.with_credentials(credentials) }
     }
 
-    /// Returns a peer that uses the same connections and signs its requests.
+    /// Returns a client that uses the same connections and signs its requests.
     pub fn signing_as(&self, user: &str, password: &str) -> TestClient {
         TestClient { client: self.client.with_credentials(Some(Credentials::new(user, password))) }
     }

@@ -154,8 +154,8 @@ impl Cursor {
     }
 }
 
-/// Returns the next offset after a pull at `from`. Brokers may suggest the start of the queue for an offset beyond its
-/// end, which would repeat every message, so the suggestion is followed only forwards.
+/// Returns the next offset after a pull at `from`. The broker's `nextBeginOffset` is never used to move backwards: for
+/// an offset beyond the end of the queue, a broker may suggest the queue's start, which would repeat every message.
 fn advance(broker: &Broker, queue: i32, from: i64, code: i32, offsets: &PullResponse) -> (i64, Step) {
     let (next, min, max) = (offsets.next_begin_offset.0, offsets.min_offset.0, offsets.max_offset.0);
     let moved = |what: String| Step::Moved(Error::Invalid(format!("queue {queue} of {}: {what}", broker.name)));

@@ -57,8 +57,9 @@ pub struct ReadOptions {
     pub follow: bool,
     /// Selects messages. With a key or an id, the brokers' indexes are used where possible.
     pub filter: MessageFilter,
-    /// The group named in pull requests instead of `TOOLS_CONSUMER`, for a user who may not use that group. No consumer
-    /// should use it, because brokers deliver a group's offset reset to whoever pulls first.
+    /// The group named in pull requests instead of `TOOLS_CONSUMER`, for a user who may not use that group. It should
+    /// be a group without consumers. Brokers deliver a group's offset reset to whoever pulls first, so the reader could
+    /// intercept a reset that is meant for a consumer.
     pub group: Option<String>,
 }
 

@@ -7,7 +7,8 @@ use std::ops::RangeInclusive;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AddressPattern {
     pub(super) text: String,
-    /// All IPv4 addresses sort before all IPv6 addresses.
+    /// The addresses that match. All IPv4 addresses sort before all IPv6 addresses, so the one range of `*` covers both
+    /// families.
     ranges: Vec<RangeInclusive<IpAddr>>,
 }
 

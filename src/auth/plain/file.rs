@@ -63,8 +63,9 @@ struct FileKeys {
 }
 
 impl PlainAcl {
-    /// Parses files, each given by its name and content. Of two accounts with the same access key the first counts.
-    /// Java reads the files below `conf/acl` first and `conf/plain_acl.yml` last.
+    /// Parses files, each given by its name and content. If two accounts have the same access key, the first one
+    /// counts, so the order of the files matters. Java reads the files below `conf/acl` first and `conf/plain_acl.yml`
+    /// last.
     ///
     /// # Errors
     /// A file is too large or malformed, or has an invalid account or address.
@@ -100,8 +101,8 @@ impl PlainAcl {
         Ok(())
     }
 
-    /// Warns of unknown YAML keys in accounts, because a misspelled key silently drops its DENY entries. The warning
-    /// does not quote the key, which may be a part of a secret.
+    /// Warns of unknown YAML keys in accounts, because the DENY entries under a misspelled key such as `topicPerm`
+    /// would otherwise be ignored silently. The warning does not quote the key, which may be a part of a secret.
     fn warn_unknown_keys(&mut self, content: &str) {
         let FileKeys { accounts } = serde_saphyr::from_str(content).unwrap_or_default();
         for (index, account) in accounts.iter().enumerate() {

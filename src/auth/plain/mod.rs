@@ -74,7 +74,7 @@ pub enum PlainRefusal {
     /// The request is not authenticated.
     #[error(transparent)]
     Authentication(#[from] AuthenticationError),
-    /// The request has no rule or cannot be decoded.
+    /// No access rule covers the request code, or the request cannot be decoded.
     #[error(transparent)]
     Rights(#[from] RightsError),
     /// Only administrators may make the request.
@@ -91,7 +91,9 @@ impl Account {
         self.is_admin && self.topics.by_name.is_empty() && self.groups.by_name.is_empty()
     }
 
-    /// Returns whether the account has a right. Only Pub and Sub on named topics and groups are restricted.
+    /// Returns whether the account has a right. A named topic or group needs a matching Pub or Sub permission, except
+    /// that every account may publish to the trace topic. A named cluster or namespace needs an administrator. A
+    /// resource without a name is not restricted.
     fn has_right(&self, right: &Right<'_>) -> bool {
         let Some(name) = right.resource.name.as_deref().filter(|_| !self.is_unrestricted()) else { return true };
         let granted = match right.resource.kind {

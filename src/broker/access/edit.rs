@@ -49,7 +49,8 @@ pub(super) fn apply(
         request::AUTH_DELETE_USER => {
             let name = UserRequest::decode(&command.ext)?.username;
             edited.delete_user(name, is_super)?;
-            // Another replica may have a super user of this name, which only a super user may delete.
+            // If the user is unknown here, record the deletion only if the caller is a super user. Another replica may
+            // have a super user of this name, which only a super user may delete.
             if table.user(name).is_some() || is_super && name.len() <= NAME_BYTES_MAX {
                 ledger.delete(stamp, name);
             }

@@ -248,8 +248,8 @@ impl Ledger {
         }
     }
 
-    /// Builds the table, and lists the users that it lacks. The merged users can exceed a limit although each replica
-    /// stayed within it. The oldest users then take precedence, and the others have no access.
+    /// Builds the access table, and lists the users that could not be added to it. The merged users can exceed a limit
+    /// although each replica stayed within it. The oldest users then take precedence, and the others have no access.
     pub(super) fn to_table(&self) -> (AccessTable, Vec<(&str, EditError)>) {
         let (mut table, mut omitted) = (AccessTable::default(), Vec::new());
         let mut records: Vec<_> = self.0.iter().collect();
@@ -391,9 +391,9 @@ mod tests {
     }
 
     proptest! {
-        /// Three replicas make changes with arbitrary clocks and merge at random. Two rounds through a master must
-        /// then leave them equal, and a change made after that must win. One round is not enough: a deletion drops
-        /// changes that a later creation, merged afterwards, would have kept.
+        /// Three replicas make changes with arbitrary clocks and merge at random. A master then merges all their
+        /// ledgers twice. No replica may add anything after that, and the master's next change must win. Merging once
+        /// is not enough: a deletion drops changes that a later creation, merged afterwards, would have kept.
         #[test]
         fn replicas_converge(steps in prop::collection::vec((0..3_usize, 0..3_usize, 0..6_usize, 0..20_i64), 0..40)) {
             let mut replicas = [Ledger::default(), Ledger::default(), Ledger::default()];

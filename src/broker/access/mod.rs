@@ -44,7 +44,7 @@ use crate::auth::{Credentials, SharedTable};
 /// What a broker needs from its container to manage users.
 #[derive(Clone, Debug, Default)]
 pub struct AccessContext {
-    /// The cell in which the broker publishes its users and policies.
+    /// The shared table in which the broker publishes its users and policies, and against which requests are checked.
     pub table: SharedTable,
     /// The credentials with which the broker signs its requests to other brokers. Without them it replicates no users.
     pub credentials: Option<Credentials>,

@@ -34,12 +34,12 @@ pub(crate) struct GroupView {
 /// How the master is chosen. All lists leave out this broker.
 #[derive(Clone, Debug)]
 pub(super) enum Mode {
-    /// By the configuration. `known` are the slaves that the master has had, and `expects_slave` is whether its
-    /// configuration implies one.
+    /// By the configuration. `required_slaves` is the number of slaves that must save a change. `known` lists the
+    /// slaves that the master has had, and `expects_slave` is whether its configuration implies that it has a slave.
     Static { required_slaves: usize, known: Vec<BrokerId>, expects_slave: bool },
-    /// By a Controller. A fenced master may have been replaced.
+    /// By a Controller. `is_fenced` means that this master must not write, because the Controller may have replaced it.
     Controller { sync_state_set: Vec<BrokerId>, is_fenced: bool },
-    /// By a Raft election.
+    /// By a Raft election. Half of `voters`, rounded up, form a majority together with this broker.
     Dledger { voters: Vec<BrokerId> },
 }
 

@@ -2,7 +2,7 @@
 //! `innerClientAuthenticationCredentials`, and the accounts of ACL 1.0 (Java: `AuthMigrator`).
 //!
 //! As in Java, an existing user is not changed. Unlike in Java, a deleted user is not created again, because a restart
-//! of any replica would undo the revocation for the whole group.
+//! of any replica would otherwise undo the revocation for the whole group.
 //!
 //! The ledger holds the broker's users and remembers deletions. A seed gets a stamp (version) that loses against every
 //! change made by an admin request.

@@ -124,7 +124,7 @@ impl Storage {
     }
 
     /// Applies a change, puts it into effect and saves it. Returns the result of `change` and the snapshot that is on
-    /// disk. A revocation takes effect even if the write fails.
+    /// disk. The change stays in effect even if the write fails, so that a disk failure cannot block a revocation.
     pub(super) async fn update<T: Send + 'static>(
         &self,
         change: impl FnOnce(&mut Content, &AccessTable) -> T + Send + 'static,

@@ -156,8 +156,10 @@ fn the_topic_table_is_returned_whole_or_paginated() {
     check(&[("topicSeq", "0"), ("maxTopicNum", "4"), ("dataVersion", "")], 4);
     check(&[("topicSeq", "4"), ("maxTopicNum", "4"), ("dataVersion", &version)], 4);
     check(&[("topicSeq", "4"), ("maxTopicNum", "100"), ("dataVersion", &version)], total - 4);
+    // A single remaining topic is added to the page, because the Java client stops one entry before the end.
     let all_but_one = (total - 1).to_string();
     check(&[("topicSeq", "0"), ("maxTopicNum", &all_but_one), ("dataVersion", "")], total);
+    // Paging restarts from the beginning if the client's data version is not the current one.
     check(&[("topicSeq", "9"), ("maxTopicNum", "100"), ("dataVersion", "{}")], total);
 }
 

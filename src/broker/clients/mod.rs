@@ -26,6 +26,7 @@ pub struct Clients {
     pub consumers: Consumers,
     /// The queue locks of ordered consumers.
     pub locks: Locks,
-    /// Lock requests that wait for the votes of other brokers in the group.
+    /// Queue lock requests that wait until a majority of the brokers with this broker name has granted them
+    /// (`lockInStrictMode`).
     pub votes: LockVotes<RequestId>,
 }

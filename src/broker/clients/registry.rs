@@ -176,8 +176,8 @@ impl ConsumerGroup {
 #[derive(Debug, Default)]
 pub struct Consumers {
     groups: BTreeMap<Arc<str>, ConsumerGroup>,
-    /// The last state of groups whose members have all left. It is kept because messages still accumulate for their
-    /// subscriptions.
+    /// The last state of groups whose members have all left. It is kept so that the metrics can go on reporting the lag
+    /// in the topics to which they subscribed.
     offline: BTreeMap<Arc<str>, ConsumerGroup>,
 }
 
@@ -200,8 +200,8 @@ pub struct GroupHeartbeat<'a> {
 }
 
 impl Consumers {
-    /// Adds or refreshes a consumer on its heartbeat. Returns the members to notify, and whether the fingerprint of the
-    /// group's subscriptions has changed.
+    /// Adds or refreshes a consumer on its heartbeat. Returns the members to notify, and whether the heartbeat's
+    /// fingerprint differs from that of the group's previous heartbeat.
     pub fn register(
         &mut self,
         group: &Arc<str>,

@@ -144,7 +144,8 @@ pub enum Action {
         /// The reply.
         reply: Box<PendingReply>,
     },
-    /// Queries several clients for their consumer offsets and responds with the result of `merge_consumer_status`.
+    /// Queries several clients for their consumer offsets and merges their reports into one response
+    /// (INVOKE_BROKER_TO_GET_CONSUMER_STATUS).
     CallClients {
         /// Client ids and their connections; at least one.
         clients: Vec<(Arc<str>, ConnectionId)>,
@@ -211,7 +212,7 @@ pub enum Action {
     FlushLog,
     /// Switches the store from appending messages to accepting data replicated from a leader.
     BecomeFollower,
-    /// Advances the store's commit offset to what the DLedger group has committed.
+    /// Advances the store's commit offset to what the group has committed, in DLedger or Controller mode.
     Commit {
         /// The end of the committed data (exclusive).
         end: PhysicalOffset,

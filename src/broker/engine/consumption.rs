@@ -1,7 +1,7 @@
 //! Consumption state: consumer offsets, suspended pulls, filters and request modes (pull or POP).
 //!
-//! This state must not depend on connected clients, topics, delay levels, the broker's role, or waiting responses other
-//! than pulls.
+//! The types in `Consumption` must not refer to other parts of the broker's state: connected clients, topics, delay
+//! levels, the broker's role, or responses that wait for anything other than a pull's messages.
 
 use crate::broker::filter::sql::FilterCache;
 use crate::broker::offsets::ConsumerOffsets;
@@ -14,7 +14,8 @@ use crate::broker::pull::long_poll::PendingPulls;
 pub struct Consumption {
     /// The consumer offsets, saved in `consumerOffset.json`.
     pub offsets: ConsumerOffsets,
-    /// Recent offset resets, which supersede earlier ones that are still in progress.
+    /// Recently applied offset resets. They keep an earlier reset, whose store lookup is still running, from taking
+    /// effect after them.
     pub applied_resets: AppliedResets,
     /// Pulls that wait for a message.
     pub pending_pulls: PendingPulls,

@@ -47,7 +47,8 @@ impl Turn {
         self.config.store.lmq && crate::protocol::lmq::is_light_queue(name)
     }
 
-    /// Returns whether `name` is a `%LMQ%` group and `enableLmq` is set. Such a group needs no entry in the group table.
+    /// Returns whether `name` is a `%LMQ%` group and `enableLmq` is set. Such a group needs no entry in the group
+    /// table.
     #[must_use]
     pub fn serves_light_group(&self, name: &str) -> bool {
         self.config.store.lmq && crate::protocol::lmq::is_light_group(name)
@@ -120,7 +121,8 @@ fn broker_properties(config: &Broker) -> String {
 #[must_use]
 pub fn initial_role(config: &Broker) -> (Role, BrokerId) {
     match &config.dledger {
-        // A negative id only distinguishes Controller-mode replicas within a container, and is never sent to peers.
+        // A negative configured id is replaced with 0. It only distinguishes Controller-mode replicas within a
+        // container, and is never sent to peers.
         None => (config.role, config.identity.id.max(BrokerId::MASTER)),
         Some(dledger) => (Role::Slave, follower_id(MemberId(dledger.me))),
     }

@@ -3,8 +3,9 @@
 //! Besides its own tables, the core reads only the in-memory part of the store's view, such as queue offset ranges.
 //! Anything that may block is an action whose result returns as an event. A feature is one area of the broker, such as
 //! POP or transactions. A turn is the handling of one batch of events. `Catalogue` holds the topic and group tables,
-//! and `Schedule` the delayed and timer messages. In method names, "member" refers to DLedger mode and "replica" to
-//! Controller mode. `is_elected()` is true in both modes, whatever the broker's role.
+//! and `Schedule` the delayed and timer messages. In the names of the core's methods, "member" refers to DLedger mode
+//! and "replica" to Controller mode. The configuration's `is_elected()` is true in both modes, whatever the broker's
+//! role.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +102,8 @@ pub struct LoadedMetadata {
     pub epochs: Epochs,
     /// The slaves known to this master before it restarted.
     pub slaves: SlavesFile,
-    /// The slaves that this master must wait for before it accepts writes.
+    /// The slaves that this master must wait for before it accepts writes, for example after a crash, or `None` if it
+    /// need not wait.
     pub awaited_slaves: Option<SlavesFile>,
 }
 
@@ -388,6 +390,8 @@ impl Core {
             actions.extend(polls.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
         }
         let (topics, offsets) = (&self.metadata.topics, &self.consumption.offsets);
+        // The closure tells the statistics whether a topic, or a pair of topic and group, still exists. The name
+        // `%LMQ%` stands for the total of all light message queues.
         self.stats.run_maintenance(steady, day, |topic, pair| {
             let is_lmq_total = *topic == *topic_name::LMQ_PREFIX;
             is_lmq_total || topics.get(topic).is_some() && pair.is_none_or(|pair| offsets.contains(pair))
@@ -527,6 +531,8 @@ impl Core {
 
     fn on_flushed(&mut self, flushed: PhysicalOffset, actions: &mut Vec<Action>) {
         self.on_durability_advanced(DurabilityAdvanced::Flushed(flushed), actions);
+        // In DLedger and Controller mode, the delivery of a delayed message is durable only once it is committed, so
+        // `on_committed` reports it instead.
         if !self.turn.config.is_elected() {
             self.schedule.delays.on_flushed(flushed);
         }
@@ -538,6 +544,8 @@ impl Core {
                 lite::handler::on_arrival(self, &arrival);
                 continue;
             }
+            // A store that was converted from master-slave mode to DLedger may hold messages of topics that are missing
+            // from its topic table.
             if is_recreating_topics(&self.metadata) {
                 recreate_topic(&mut self.metadata, &self.turn, now, &arrival.topic, arrival.queue);
             }
@@ -584,6 +592,7 @@ impl Core {
         self.handle_raft_event(now, raft::Event::DiskFailed { reason: "the broker stops".to_owned() }, actions);
         self.stop_replica(actions);
         self.pop.begin_shutdown(&self.turn, actions);
+        // `None` releases the waiting lite requests of all connections.
         lite::handler::on_connection_closed(self, None, actions);
         self.release_watches_and_pulls(actions);
     }

@@ -41,10 +41,12 @@ impl Leadership {
 
 impl AfterAppend {
     /// Returns the priority, which determines how full the disk may be for the append to be accepted. New sends
-    /// (`Send`) are rejected first, then the completion of accepted work (`Pending`), and last `Essential` records.
+    /// (`Send`) are rejected first, and then the completion of accepted work (`Pending`). The disk usage limits never
+    /// reject `Essential` records.
     pub(crate) fn priority(&self) -> Priority {
         match self {
-            // `Core::on_timers_due` has checked the space for the whole batch.
+            // These records are exempt, because `Core::on_timers_due` has already checked the space for the whole
+            // batch.
             AfterAppend::Timer { .. } => Priority::Essential,
             // A tombstone marks the deletion of a topic. The lite journal records the lifecycle of lite topics.
             AfterAppend::Tombstone { .. } | AfterAppend::LiteJournal => Priority::Essential,
@@ -53,7 +55,8 @@ impl AfterAppend {
             // This is a delayed message that is copied forward as a timer message.
             AfterAppend::Delayed { topic, .. } if **topic == *WHEEL_TIMER => Priority::Essential,
             AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => Priority::Pending,
-            // A leader has to stay able to commit while it finishes pending work.
+            // These are a DLedger leader's first record of a term and its consumer offsets. The leader must remain able
+            // to write them for as long as it finishes pending work.
             AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } => Priority::Pending,
             _ => Priority::Send,
         }

@@ -21,8 +21,8 @@ pub trait Scan: Debug + Send + Sync {
     /// [`ReadError`].
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError>;
 
-    /// Returns whether the read evaluates SQL92 expressions. Many such reads may follow one another, so the reader lets
-    /// the sockets be polled after each.
+    /// Returns whether the read evaluates SQL92 expressions. Many such reads may follow one another, so the reader task
+    /// yields after each, which lets the runtime poll the sockets.
     fn is_filtering(&self) -> bool {
         false
     }

@@ -77,7 +77,7 @@ impl Discard {
     }
 
     /// Returns the name of this discard's attribute, for example `discarded:pop:billing:*` or
-    /// `discarded:pull:orders:2-3`.
+    /// `discarded:pull:orders:2-3`. The last part is the range of queues, whose end is exclusive, or `*` for all.
     fn attribute_name(&self) -> String {
         let (kind, name) = match &self.owner {
             RetryOwner::Pop(group) => ("pop", &**group),
@@ -167,7 +167,8 @@ impl RetryFilter {
     pub fn accepts(&self, record: &RecordView<'_>) -> bool {
         let is_own = match (self.pop_group_of(record), &self.pop_group) {
             (Some(owner), reader) => reader.as_deref() == Some(owner),
-            // Older Java brokers do not name the group in a POP retry.
+            // The record names no POP group, so it is either a pull retry or a POP retry from an older Java broker. A
+            // POP group receives it unless it may be a retry of the pull group, which always has `RETRY_TOPIC`.
             (None, Some(_)) => !self.has_pull_group || record.property(key::RETRY_TOPIC).is_none(),
             (None, None) => true,
         };
@@ -205,6 +206,7 @@ impl RetryFilter {
 
 /// Attribute that marks a retry topic whose pull group was deleted while POP groups still share the topic. After
 /// deleting a group, `mqadmin deleteSubGroup` deletes `%RETRY%group`, and that must remove only this group's retries.
+/// The attribute tells the broker that the topic still holds them.
 pub(crate) const PULL_GROUP_DELETED: &str = "pull.group.deleted";
 
 /// Returns the group's filter for `pair.topic`, or `None` if that is not one of the group's retry topics.

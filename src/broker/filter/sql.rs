@@ -71,8 +71,8 @@ impl SqlSearch {
         self.messages_left < SKIPPED_MESSAGES_MAX
     }
 
-    /// Reads up to `max_matches` matching messages from `start`. A cache-only read may end early with the matches so
-    /// far.
+    /// Reads up to `max_matches` matching messages from `start`. A `CacheOnly` read may end early with the matches so
+    /// far, when it reaches records that are not in the page cache.
     pub(in crate::broker) fn read(
         &self,
         view: &View,
@@ -114,7 +114,8 @@ impl SqlSearch {
         }
     }
 
-    /// Collects the matching records of the batch that `request` read until the budget is spent. Returns the next offset.
+    /// Appends the matching records of `batch`, the result of `request`, to `records`, and stops early if the budget is
+    /// spent. Returns the queue offset at which the next read starts.
     fn filter_batch(
         &self,
         batch: &ReadBatch,
@@ -133,7 +134,8 @@ impl SqlSearch {
                 lengths.push(*length);
             }
             if budget.is_spent() {
-                // No checksum covers the record's queue offset, so it is clamped to the batch's range.
+                // The next read continues after this record. No checksum covers the queue offset that the record
+                // stores, so clamp the result to the batch's range.
                 let offset = crate::protocol::lmq::offset_in(&view, request.topic);
                 return Ok((offset + 1).max(request.from + examined).min(batch.read.next));
             }

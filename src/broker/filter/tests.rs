@@ -17,7 +17,7 @@ use crate::store::{ReadError, ReadMode};
 
 const TERMS: usize = 3_000;
 const NON_MATCHING_MESSAGES: usize = 200;
-/// No read may evaluate more comparisons than this.
+/// The maximum number of comparisons that a read may evaluate on average.
 const READ_COMPARISONS_MAX: usize = 25_000;
 
 /// Builds an expression of about 48 KB: an OR of `TERMS` comparisons such as `shop='s0007'`, numbered from `first`.

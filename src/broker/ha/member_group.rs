@@ -21,9 +21,10 @@ pub enum Presence {
     /// The broker is registered and serves clients.
     Online,
     /// The broker serves the data that it has, but its log has diverged from that of its master or of one of its
-    /// slaves.
+    /// slaves. A master that started with an empty log also has this status while it waits for a registered slave,
+    /// which may have older messages, to connect.
     Diverged {
-        /// A description of how the logs differ and how to resolve it.
+        /// A description of how the logs differ and how to resolve it, or of the slave that the master waits for.
         reason: String,
     },
 }

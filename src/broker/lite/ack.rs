@@ -1,8 +1,8 @@
 //! ACK_MESSAGE (200051) and CHANGE_MESSAGE_INVISIBLETIME (200053) for lite topics.
 //!
-//! A receipt handle belongs to one delivery, which its pop time identifies. The handle has no effect once the message
-//! was redelivered, the group's offset was reset, another client took over the lite topic (an eviction), or the lite
-//! topic was deleted.
+//! A receipt handle belongs to one delivery of a message, and the pop time in the handle identifies that delivery. The
+//! handle has no effect once the message was redelivered, the group's offset was reset, another client took over the
+//! lite topic (an eviction), or the lite topic was deleted.
 //!
 //! A *lease* is the in-memory record of a delivered batch that is not fully acknowledged. A handle is *inherited* if it
 //! was issued before the last restart or failover, so that no lease exists for it. A queue's *serial* number changes
@@ -108,8 +108,9 @@ fn stale_handle_error() -> Error {
 }
 
 impl Lite {
-    /// Handles an ack. As in Java, a duplicate or late ack is not an error. Returns `None` if the response is deferred
-    /// until a store read completes.
+    /// Handles an ack. As in Java, a duplicate or outdated ack succeeds without effect. The exception is an ack with an
+    /// inherited handle that cannot be verified, which is rejected. Returns `None` if the response is deferred until a
+    /// store read completes.
     pub(super) fn acknowledge(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -130,7 +131,8 @@ impl Lite {
         if is_already_acked || !self.inherited_handles.is_inherited(&delivery) {
             return Ok(Some(ok()));
         }
-        // The lite topic may have passed to another client before the restart or failover, which ends the delivery.
+        // Reject inherited handles in these groups. The lite topic may have passed to another client before the restart
+        // or failover, which would have invalidated the handle.
         if group.is_exclusive() || group.resets_offset_on_unsubscribe() {
             return Err(stale_handle_error());
         }

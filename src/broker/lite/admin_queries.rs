@@ -188,8 +188,8 @@ impl Scan for AdminQueryScan {
                 let last = time(queue, range.max + -1)?.max(0);
                 body["topicOffset"] =
                     json!({ "minOffset": range.min.0, "maxOffset": range.max.0, "lastUpdateTimestamp": last });
-                // Java derives this flag from the route. Here it means that this broker has received messages for the
-                // lite topic.
+                // Java derives `shardingToBroker` from the route. Here it means that this broker has received messages
+                // for the lite topic.
                 body["shardingToBroker"] = (range.max.0 > 0).into();
             }
             PendingLookup::QueueLag(queue, offset) => {

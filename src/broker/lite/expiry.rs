@@ -3,8 +3,8 @@
 //!
 //! Only the master looks for expired lite topics, in a periodic *sweep*. It does not delete them directly. It writes
 //! the decision to the journal (an internal topic, see `journal.rs`), and every replica applies it from there
-//! (`store/consume_queue/lite_deletions.rs`). `generation` changes with the broker's role, so that the result of an
-//! earlier sweep can be ignored.
+//! (`store/consume_queue/lite_deletions.rs`). `generation` increases whenever the broker starts or stops serving
+//! consumers, so that it can ignore the result of a sweep that began before that.
 //!
 //! Each lite topic is stored as one queue. A `Scan` is a store read that runs outside the broker's actor.
 
@@ -47,8 +47,8 @@ struct ExpirySweep {
 
 impl Scan for ExpirySweep {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
-        // A cache-only read runs on a network thread, and a sweep takes too long for that. This error moves it to a
-        // blocking thread.
+        // A cache-only read runs on the shared tokio runtime, and a sweep takes too long for that. This error makes the
+        // caller repeat the read on the I/O pool.
         if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
@@ -77,7 +77,8 @@ impl Lite {
     /// Starts a sweep if one is due.
     pub(super) fn start_sweep_if_due(&mut self, context: &mut LiteContext<'_>) {
         let (now, options, view) = (context.turn.time, &context.turn.config.lite, &context.turn.view);
-        // `life_millis_min` is `minLiteTTl`, the minimum time to live. It also counts from the broker's start.
+        // `life_millis_min` is `minLiteTTl`, the minimum time to live of a lite topic. No sweep starts until the broker
+        // has also been running for that long.
         let started_recently = now.steady.since(context.turn.started.steady) < options.life_millis_min;
         if started_recently || now.steady < self.sweeps.next_due || self.sweeps.is_running || context.turn.is_slave() {
             return;

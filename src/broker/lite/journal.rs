@@ -46,7 +46,7 @@ const RETRY_MILLIS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ReplayState {
-    /// The broker serves no consumers, or records of an earlier master are not dispatched yet.
+    /// The broker serves no consumers, or journal records of an earlier master are not dispatched yet.
     #[default]
     Waiting,
     /// The next read starts at this time.

@@ -18,7 +18,7 @@
 //! - A group has at most one lease per queue, and receives no later message while that lease lasts.
 //! - A group's offset passes only messages that were acknowledged or no longer exist.
 //! - Every event that makes a queue deliverable again marks it as ready.
-//! - Nothing is delivered until the offsets reflect every dispatched deletion.
+//! - Nothing is delivered until the deletions of lite topics in the journal have been applied to the consumer offsets.
 
 mod ack;
 mod admin_queries;
@@ -171,14 +171,15 @@ impl LiteReadResult {
 enum ReadOutcome {
     /// The messages for a poll.
     Popped(pop::PopResult),
-    /// An ack with a receipt handle from before a restart or failover, and whether its message is still the same.
+    /// An ack with a receipt handle from before a restart or failover, and whether its offset still holds the message
+    /// that the handle was issued for, rather than one of a recreated lite topic.
     InheritedAck(ack::InheritedAck, Result<bool, String>),
     /// A subscription request whose start offsets have been looked up.
     Subscription(subscription_ctl::SubscriptionRequest),
     /// An administrator's offset reset, with the target offset in each queue.
     Reset(OffsetSearch, Result<offset_reset::ResolvedOffsets, String>),
-    /// The queues that a sweep found to be expired. The `u64`, here and in the next two variants, is the value of
-    /// `Lite::generation` when the read started.
+    /// The queues that a sweep, the periodic search for expired lite topics, has found. The `u64`, here and in the next
+    /// two variants, is the value of `Lite::generation` when the read started.
     Expired(u64, Vec<expiry::ExpiredQueue>),
     /// A batch of journal records.
     Replayed(u64, Result<journal::ReplayBatch, String>),

@@ -148,7 +148,7 @@ impl Lite {
     /// Sets a group's offset and invalidates its in-flight messages, even if the offset does not change.
     fn move_offset_to(&mut self, context: &mut LiteContext<'_>, pair: &TopicGroup, target: QueueOffset) {
         let range = context.turn.view.queue_range(&pair.topic, LITE_QUEUE);
-        // An offset for a queue that never had a message would never be cleaned up.
+        // A queue that never had a message is skipped, because an offset stored for it would never be cleaned up.
         if range.max.0 == 0 {
             return;
         }

@@ -35,8 +35,8 @@ use crate::store::{LITE_QUEUE, QueueScan, ReadError, ReadMode, ScanLimit, View};
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of queues that one turn examines for all polls together. The next turn continues the work.
 pub(super) const EXAMINED_PER_TURN_MAX: usize = 2_000;
-/// Extra time for which a poll stays suspended past its deadline while the broker has not finished checking for its
-/// messages.
+/// Extra time for which a poll stays suspended past its deadline while the broker is still replaying the journal,
+/// listing the queues of a wildcard subscription, or serving woken consumers. Any of these may yield messages.
 const POLL_GRACE_MILLIS: i64 = 1_000;
 
 #[derive(Clone, Debug)]
@@ -82,7 +82,8 @@ impl SuspendedPolls {
         self.waiting.insert((consumer.clone(), Some(poll.request_id)), poll);
     }
 
-    /// Removes and returns a consumer's newest poll. A client that polls again may have abandoned its older polls.
+    /// Removes and returns a consumer's newest poll. That poll is served first, because a client that polls again may
+    /// have abandoned its older polls.
     fn take_newest(&mut self, consumer: &LiteConsumer) -> Option<LitePoll> {
         let keys = self.waiting.range((consumer.clone(), None)..).map(|(key, _)| key);
         let key = keys.take_while(|key| key.0 == *consumer).last()?.clone();
@@ -169,6 +170,7 @@ impl Lite {
             if let Some(lost) =
                 subscriber.last_attempt.take_if(|last| Some(&last.attempt_id) == poll.attempt_id.as_ref())
             {
+                // Suspending a lease makes its messages visible again without counting the delivery as an attempt.
                 for pair in &lost.pairs {
                     self.change_lease(context, pair, Some(lost.poll_id), |lease| lease.suspend(now.steady));
                 }
@@ -288,7 +290,8 @@ impl Lite {
         PopResult(leased_read, queue_scans): PopResult,
     ) {
         let (LeasedRead { consumer, poll, queues }, now) = (*leased_read, context.turn.time);
-        // If lite topics were deleted during the read, it may have read a new queue of the same name.
+        // A journal record that awaits replay may have deleted a lite topic during the read, so the messages may come
+        // from a new queue of the same name. In that case, or if the read failed, give the leased messages back.
         let may_be_stale = self.is_serving && !self.journal.is_replayed();
         if may_be_stale || queue_scans.is_err() {
             for (pair, ..) in &queues {
@@ -372,8 +375,8 @@ impl Lite {
 }
 
 /// Returns the offset range that a group has yet to consume in a queue. A group without an offset starts at the oldest
-/// message. Java starts at the newest one after retention has deleted messages, which would skip messages on failover
-/// because replicas delete files at different times.
+/// message. In Java, it starts at the newest one if retention has already deleted messages of the queue. That rule
+/// would skip messages on failover, because replicas delete files at different times.
 fn unconsumed_range(context: &LiteContext<'_>, pair: &TopicGroup) -> Option<(QueueOffset, QueueOffset)> {
     let range = context.turn.view.queue_range(&pair.topic, LITE_QUEUE);
     let from = context.offsets.committed(pair, LITE_QUEUE).unwrap_or_default().max(range.min);

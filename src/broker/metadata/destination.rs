@@ -37,8 +37,9 @@ impl PendingTombstones {
         self.ends.values().flatten().max().copied().unwrap_or_default()
     }
 
-    /// Returns whether the commit log has a tombstone of `topic` after the offset `position` that is not dispatched
-    /// yet. If the log was truncated below the tombstone's end, the end of the log is used instead.
+    /// Returns whether an undispatched tombstone of `topic` follows the commit log offset `position`. A tombstone whose
+    /// append is still in progress counts too. A truncation may have removed the tombstone, so its recorded end is
+    /// capped at the end of the log.
     fn is_pending(&self, turn: &Turn, topic: &str, position: PhysicalOffset) -> bool {
         let is_undispatched_and_later =
             |end: PhysicalOffset| position.max(turn.view.dispatched()) < end.min(turn.view.log_range().1);

@@ -1,7 +1,8 @@
 //! Consumer groups and their settings (Java: `SubscriptionGroupManager`, `subscriptionGroup.json`).
 //!
-//! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. It also records
-//! updates that change nothing.
+//! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. The commit log
+//! records of the changes are built from it. It also records updates that change nothing, so that these are appended
+//! and committed like any other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use crate::protocol::topic_name;
 /// Maximum number of groups per broker. A limit is needed because clients choose the names.
 pub const GROUPS_MAX: usize = 200_000;
 
-/// The built-in groups of every broker (`SubscriptionGroupManager.init`).
+/// The built-in groups of every broker. Java's `SubscriptionGroupManager.init` creates these, and also
+/// `CID_ONSAPI_OWNER` and `CID_RMQ_SYS_TRANS`.
 const SYSTEM_GROUPS: [&str; 6] = [
     "TOOLS_CONSUMER",
     "FILTERSRV_CONSUMER",
@@ -232,7 +234,8 @@ impl Groups {
         removed
     }
 
-    /// Whether an operator has forbidden the group to read the topic (the read bit, Java: `PermName.INDEX_PERM_READ`).
+    /// Whether an operator has forbidden the group to read the topic. In the `forbidden` table, a set read bit (Java:
+    /// `PermName.INDEX_PERM_READ`) forbids reading instead of allowing it.
     #[must_use]
     pub fn is_reading_forbidden(&self, group: &str, topic: &str) -> bool {
         self.forbidden.get(group).and_then(|topics| topics.get(topic)).is_some_and(|bits| perm::is_readable(*bits))

@@ -83,8 +83,8 @@ impl Catalogue {
     }
 
     /// Returns a group, creating it if automatic creation is allowed. A slave, or a DLedger leader with too many
-    /// uncommitted metadata changes, returns the default settings without storing them. So does any broker for a
-    /// `%LMQ%` group.
+    /// uncommitted metadata changes, does not store a missing group and returns default settings for it. With
+    /// `enableLmq`, every broker treats a missing `%LMQ%` group that way, even if automatic creation is off.
     pub fn find_or_create_group(
         &mut self,
         turn: &Turn,

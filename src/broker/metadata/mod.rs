@@ -2,7 +2,7 @@
 //!
 //! - `topics.rs` and `groups.rs` hold the two tables. `table.rs` has what they share, and `attributes.rs` their
 //!   attributes.
-//! - `lookup.rs` looks up entries for requests, and returns the client's error for a missing one.
+//! - `lookup.rs` looks up entries for requests, and returns the error to send to the client if one is missing.
 //! - `destination.rs` picks the queue for a delayed, timer or half message whose topic has changed since it was sent.
 //! - `undo_log.rs` records the changes that a DLedger group has not committed yet.
 //! - `uncommitted.rs` tracks the commit log offsets of those changes, and of changes that are not saved to a file yet.
@@ -13,8 +13,8 @@
 //! - A change that was acknowledged is on disk.
 //! - In a DLedger group, the files hold only committed changes.
 //!
-//! Any other part of the broker may use this state. It knows nothing about clients, offsets, delay levels or the
-//! broker's role.
+//! Any other part of the broker may use this state. It knows nothing about clients, offsets or delay levels, and does
+//! not track the broker's role: lookups read the role from the `Turn` that they are given.
 
 pub mod attributes;
 pub mod broker_config_file;
@@ -58,8 +58,8 @@ pub struct Catalogue {
     pub tombstones: PendingTombstones,
 }
 
-/// An action that the write scheduling in `persistence.rs` and `broker_config_file.rs`, which does no I/O itself,
-/// returns for the broker to perform.
+/// An action for the broker to perform. `persistence.rs` and `broker_config_file.rs` return these, because they do no
+/// I/O themselves.
 #[derive(Debug)]
 pub enum MetadataEffect {
     /// Respond to a request.

@@ -40,8 +40,9 @@ impl<V: Clone> VersionState<V> {
         VersionState { version, ..VersionState::default() }
     }
 
-    /// Merges the entries of a slave's table and returns how many differed, or `None` if the slave's version is not
-    /// newer. `name_of` selects an entry's name field, and `insert` returns the entry that it replaced.
+    /// Merges a slave's table into that of a returning master. Returns how many entries differed, or `None` if the
+    /// slave's version is not newer. `name_of` selects an entry's name field, and `insert` returns the entry that it
+    /// replaced.
     pub fn restore_from_slave<C: PartialEq>(
         &mut self,
         (version, entries): (DataVersion, BTreeMap<String, C>),

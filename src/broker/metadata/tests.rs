@@ -152,8 +152,9 @@ fn a_retry_that_was_copied_forward_as_a_timer_can_still_be_discarded() {
         // Level 6 waits for two minutes.
         let retry = [("offset", "0"), ("group", "g"), ("delayLevel", "6"), ("maxReconsumeTimes", "16")];
         assert_eq!(broker.call(request::CONSUMER_SEND_MSG_BACK, &retry, "").code, 0);
-        // Unless cleaning is forced, retention does not wait for messages with a delay level to be re-appended. This
-        // timer makes it wait.
+        // Unless cleaning is forced, retention does not wait for messages with a delay level to be copied forward, but
+        // it does wait for timers. The test sends this timer so that retention waits and the retry is copied forward
+        // too.
         send(&mut broker, "t", "b", &[(key::TIMER_DELAY_SEC, "95")]);
         expire_first_file(&mut broker);
         if discards {

@@ -1,7 +1,8 @@
 //! The topics of a broker (Java: `TopicConfigManager`, `topics.json`).
 //!
-//! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. It also records
-//! updates that change nothing.
+//! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. The commit log
+//! records of the changes are built from it. It also records updates that change nothing, so these are appended and
+//! committed like any other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,8 +35,8 @@ pub struct Topics {
     versioning: VersionState<Arc<TopicConfig>>,
     /// Whether the table is unchanged since it was last taken for registration with the NameServers.
     is_registered: bool,
-    /// Whether the version comes from the master, in which case local changes do not advance it (except in DLedger
-    /// mode).
+    /// Whether the version comes from the master, in which case local changes do not advance it. The flag has no effect
+    /// while the undo log is enabled (DLedger mode), because each member then advances its own version.
     follows_master: bool,
 }
 
@@ -100,8 +101,9 @@ impl Topics {
         // An older release may have left a retry topic with an overlong name. Omit it, or older NameServers reject the
         // whole registration.
         let routable = self.table.iter().filter(|(name, _)| name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX);
-        // DLedger members report the state version 0. NameServers treat it as a term: if a broker id registers from
-        // another address with a smaller state version, they drop that registration.
+        // NameServers treat the state version as a term: if a broker id registers from another address with a smaller
+        // state version, they drop that registration. In DLedger mode, the field instead holds the commit log offset of
+        // the last committed change, so members report 0.
         let state_version =
             if self.versioning.undo_log.is_enabled() { 0 } else { self.versioning.version.state_version };
         TopicConfigTable {
@@ -254,8 +256,8 @@ impl Topics {
     }
 
     /// Adopts the master's table and returns the topics that were removed. An empty table is ignored, because every
-    /// broker has at least the system topics. A table older than this one deletes nothing, because its master has lost
-    /// changes.
+    /// broker has at least the system topics. If the master's table is older than this one, no topic is deleted,
+    /// because the master must have lost changes.
     pub fn adopt_from_master(&mut self, master: TopicConfigTable) -> Vec<Arc<str>> {
         let TopicConfigTable { data_version, topic_config_table } = master;
         if topic_config_table.is_empty() {

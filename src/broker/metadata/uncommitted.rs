@@ -1,5 +1,5 @@
-//! Tracking of topic and group changes that a DLedger group has not committed or that are not saved to a file yet. The
-//! protocol is described in `broker/ha/dledger/handler/metadata.rs`.
+//! Tracking of the changes to topics and subscription groups that DLedger has not committed yet, or that are not saved
+//! to a file yet. The protocol is described in `broker/ha/dledger/handler/metadata.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use crate::protocol::ids::PhysicalOffset;
 const CHANGES_MAX: usize = 10_000;
 
 /// An uncommitted change whose record is in the commit log or about to be appended. `sequence` numbers the changes of
-/// this member. `is_topic` is false for a change of a group, and `deleted_topic` is set if the change deletes a topic.
+/// this member. `is_topic` is false for a change of a subscription group, and `deleted_topic` is set if the change
+/// deletes a topic.
 #[derive(Debug)]
 pub struct PendingChange {
     pub(in crate::broker) sequence: u64,
@@ -32,7 +33,7 @@ pub struct UnsavedChanges {
     pub(in crate::broker) oldest_in_write: Option<PhysicalOffset>,
 }
 
-/// A DLedger member's bookkeeping for changes to the topic and group tables.
+/// A DLedger member's bookkeeping for changes to the tables of topics and subscription groups.
 #[derive(Debug, Default)]
 pub struct UncommittedChanges {
     /// Responses that wait for the commit of the changes made by the event (for example, a request) that the broker is
@@ -43,9 +44,9 @@ pub struct UncommittedChanges {
     pub(in crate::broker) pending: VecDeque<PendingChange>,
     /// Topics being deleted. Each accepts no messages until the log is dispatched up to the given offset.
     pub(in crate::broker) being_deleted: BTreeMap<Arc<str>, PhysicalOffset>,
-    /// The commit log offsets of topic deletions that an earlier leader wrote and that this member applied to the
-    /// consumer offsets when it became leader. When the store dispatches these records later, the offsets must not be
-    /// removed again.
+    /// The commit log offsets of topic deletions that an earlier leader wrote and that were still undispatched when
+    /// this member became leader. The member removed the consumer offsets of those topics at that time. It must not
+    /// remove them again when the store dispatches the records, because they may belong to a recreated topic by then.
     pub(in crate::broker) adopted_deletions: BTreeSet<PhysicalOffset>,
     /// If the store was converted from master-slave mode, the end of the log that was written before the conversion.
     /// Messages before this offset may belong to topics that are missing from the topic table.

@@ -138,7 +138,8 @@ impl Handle {
 pub(crate) struct SnapshotBuilder<'a> {
     snapshot: Snapshot,
     lags: LagAggregator<'a>,
-    /// Whether every pair of topic and group may have series of its own.
+    /// Whether there are at most `PAIR_SERIES_MAX` pairs, so that each may have series of its own. Otherwise only a
+    /// pair with a nonzero lag gets new series.
     all_pairs_fit: bool,
     /// Lag of lite topics, summed by parent topic and group, because there are too many to give each its own series.
     lite_sums: BTreeMap<TopicGroup, GroupLag>,
@@ -186,7 +187,8 @@ impl<'a> SnapshotBuilder<'a> {
     }
 }
 
-/// Adds the ages of messages that were not in memory.
+/// Completes the time lags (`lag_millis` and `queueing_millis`) of the pairs for which the store times of the messages
+/// must be read from disk.
 async fn read_ages(lags: &mut [GroupLag], mut cold_pairs: Vec<GroupProgress>, now: Millis, readers: &Readers) {
     while !cold_pairs.is_empty() {
         let batch = cold_pairs.split_off(cold_pairs.len().saturating_sub(COLD_READ_BATCH_MAX));
@@ -194,7 +196,7 @@ async fn read_ages(lags: &mut [GroupLag], mut cold_pairs: Vec<GroupProgress>, no
             let ages = batch.iter().map(|progress| progress.lag(view, now, ReadMode::Blocking).0);
             Ok(ages.collect::<Vec<_>>())
         });
-        // The pool is full or the broker is stopping. The next collection reads these ages.
+        // The read fails if the pool is full or the broker is stopping. The next collection then reads these ages.
         let Ok(lags_with_ages) = read.await else { return };
         for with_ages in lags_with_ages {
             if let Some(lag) = find_series(lags, &with_ages) {

@@ -206,12 +206,14 @@ impl Core {
             return None;
         }
         let default_offset = match group {
-            // Broadcasting consumers store their own offsets, and so do some pull consumers.
+            // `default_offset` is assumed for queues without a committed offset. Broadcasting consumers and some pull
+            // consumers store their own offsets, so treating them as a new group would report a false lag.
             Some(group) if group.message_model == MessageModel::Broadcasting => DefaultOffset::MaxOffset,
             Some(group) if group.consume_type == ConsumeType::ConsumeActively => DefaultOffset::Delivered,
             _ => DefaultOffset::NewGroupStart,
         };
-        // Broadcasting consumers never advance the offsets that a reset has left on the broker.
+        // Ignore the committed offsets of a broadcasting group. An offset reset may have left some on the broker, but
+        // its consumers never advance them.
         let committed = committed.filter(|_| default_offset != DefaultOffset::MaxOffset);
         let is_lite_topic = *name != pair.topic;
         let is_lite = is_lite_topic || group.is_some_and(|group| group.message_model == MessageModel::LiteSelective);

@@ -36,7 +36,7 @@ pub const OTHERS: &str = "(others)";
 pub struct Snapshot {
     /// Cluster, name and id.
     pub identity: BrokerIdentity,
-    /// `brokerRole`.
+    /// The broker's role, such as `SYNC_MASTER` or `SLAVE`.
     pub role: Role,
     /// The address that clients connect to.
     pub address: SocketAddr,
@@ -50,7 +50,8 @@ pub struct Snapshot {
     pub failure: Option<String>,
     /// Whether the broker currently accepts messages.
     pub accepts_messages: bool,
-    /// Whether the broker is working in its current role.
+    /// Whether the broker fulfills its role: a master or leader accepts messages, a DLedger follower knows its leader,
+    /// and a slave can serve reads.
     pub is_up: bool,
     /// Number of topics and topic-group pairs without their own series, which are summed under `(others)`.
     pub aggregated_key_count: usize,
@@ -176,12 +177,13 @@ pub struct ConsumerConnections {
     pub connections: usize,
 }
 
-/// The position at which the next chunk of a snapshot starts.
+/// The position at which the next chunk of a snapshot starts. The variants are the phases of a snapshot, in order, and
+/// `None` is the start of a phase.
 #[derive(Debug)]
 pub enum SnapshotCursor {
     /// The incoming counts of these remaining topics.
     Topics(Vec<Arc<str>>),
-    /// The progress of the topic-group pairs after this one.
+    /// The consumption progress (offsets) of the topic-group pairs after this one.
     Offsets(Option<TopicGroup>),
     /// The consumers of the groups after this one.
     Groups(Option<Arc<str>>),

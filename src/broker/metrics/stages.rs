@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Upper bounds of the duration buckets in microseconds. One more bucket takes longer durations.
 pub const MICROS_BOUNDS: [u64; 9] = [20, 50, 200, 1_000, 5_000, 20_000, 100_000, 500_000, 2_000_000];
 
-/// Upper bounds of the batch size buckets. The actor takes at most 512 requests at a time.
+/// Upper bounds of the batch size buckets. One more bucket takes larger batches.
 pub const BATCH_BOUNDS: [u64; 9] = [1, 2, 4, 8, 16, 32, 64, 128, 256];
 
 /// A histogram with atomic bucket counts.
@@ -41,7 +41,7 @@ pub struct StageMetrics {
 }
 
 impl StageMetrics {
-    /// Records the start of a batch, even an empty one. An idle broker has one every second.
+    /// Records the start of a batch, even an empty one. An idle broker starts a batch every second.
     pub(crate) fn on_turn_started(&self, now: Duration) {
         self.turn_started_at.store(millis(now), Ordering::Relaxed);
     }

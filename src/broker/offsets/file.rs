@@ -12,7 +12,7 @@ use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::json;
 
-/// The key under which the file stores the only queue of a light message queue (LMQ) topic.
+/// The id of the queue that an entry of `lmqOffsetTable` refers to. A light message queue (LMQ) has only this queue.
 const LMQ_QUEUE: &str = "0";
 
 #[derive(Serialize, Deserialize)]
@@ -22,7 +22,8 @@ struct OffsetsFile {
     data_version: DataVersion,
     /// Required: Java writes this field even when it is empty, so JSON without it is not an offsets file.
     offset_table: BTreeMap<String, BTreeMap<String, i64>>,
-    /// Light message queue offsets, keyed by `topic@group` without a queue id because such a topic has one queue.
+    /// The offsets of consumer groups whose name starts with `%LMQ%`, keyed by `topic@group`. An entry has no queue id,
+    /// because a light message queue has only one queue.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     lmq_offset_table: BTreeMap<String, i64>,
     /// The commit log offset up to which the table reflects a DLedger group's offset records. This is an mqcontainer
@@ -70,7 +71,8 @@ impl ConsumerOffsets {
         let mut lmq_offset_table = BTreeMap::new();
         if self.separate_lmq_table {
             let is_lmq = |key: &str| key.contains("@%LMQ%");
-            // Java has one offset for a `%LMQ%` group and a topic. Those of further queues stay in the main table.
+            // Java's `lmqOffsetTable` holds only one offset per topic and `%LMQ%` group, so only the offset of queue 0
+            // moves there. The offsets of other queues stay in `offsetTable`.
             offset_table.retain(|key, queues| {
                 let offset = is_lmq(key).then(|| queues.remove(LMQ_QUEUE)).flatten();
                 lmq_offset_table.extend(offset.map(|offset| (key.clone(), offset)));

@@ -32,8 +32,8 @@ impl ConsumerOffsets {
         for key in before.into_iter().filter(|key| !committed.contains_key(key)) {
             self.changes.record_change_if(self.committed.remove(&key).is_some());
         }
-        // An expired lite topic restarts at offset 0, so a stale consumer offset on this slave would skip its new
-        // messages.
+        // For lite topics, also drop the pairs that only this slave has. An expired lite topic restarts at offset 0, so
+        // a stale consumer offset on this slave would skip its new messages.
         let is_lite = |topic: &str| lite::split(topic).is_some() || topic == LITE_JOURNAL;
         let stale = self.committed.extract_if(.., |key, _| is_lite(&key.topic) && !committed.contains_key(key));
         self.changes.record_change_if(stale.count() > 0);
@@ -95,8 +95,9 @@ impl ConsumerOffsets {
         self.get(LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS).unwrap_or_default()
     }
 
-    /// Removes the pairs that another table has deleted, unless this table already knows of the deletion. Returns the
-    /// number removed.
+    /// Removes the pairs that another table has deleted, unless this table already knows of the deletion. `committed`
+    /// and `rewinds` belong to that other table, in which a deleted pair has a rewind record but no offsets. Returns
+    /// the number removed.
     fn apply_deletions(&mut self, committed: &OffsetTable, rewinds: &Rewinds) -> usize {
         let newly_deleted = rewinds.missing_from(&self.rewinds).filter(|key| !committed.contains_key(key));
         newly_deleted.filter(|key| self.committed.remove(key).is_some()).count()
@@ -114,7 +115,8 @@ impl ConsumerOffsets {
         slave: ConsumerOffsets,
         topic_exists: impl Fn(&str) -> bool,
     ) -> usize {
-        // If the slave has missed lite topic deletions, its offsets may belong to lite topics that no longer exist.
+        // If the slave has missed lite topic deletions, ignore its lite topic offsets, because they may belong to lite
+        // topics that no longer exist.
         let lacks_deletions = slave.lite_deletions() < self.lite_deletions();
         let is_current =
             |topic: &str| topic_exists(lite::topic_of(topic)) && !(lacks_deletions && lite::split(topic).is_some());

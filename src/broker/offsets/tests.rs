@@ -7,6 +7,9 @@
 //! In a DLedger group, the leader writes offset changes to the commit log as records, and a change is "unlogged" until
 //! then. A table's log position is the commit log offset up to which it reflects those records. The offset of
 //! `LITE_JOURNAL_GROUP` in `LITE_JOURNAL` counts the lite topic deletions that have been applied to a table.
+//!
+//! A rewind is a change that lowers an offset. A table notes the times of its rewinds and deletions, so that an older
+//! copy cannot undo them. Tables written by Java lack these notes (`lacks_rewind_records`).
 
 use super::*;
 
@@ -215,6 +218,9 @@ fn offsets_of_lite_topics_do_not_outlive_their_deletion_in_a_copy() {
     assert_eq!(ConsumerOffsets::default().merge_from_slave(Millis(2), slave(), |_| true), 1);
 }
 
+/// The former leader holds a lite topic offset that it never logged, and the new leader has applied a deletion. The new
+/// leader's record must not raise the former leader's count of applied deletions, or that offset would never be
+/// removed.
 #[test]
 fn a_record_does_not_hide_a_deletion_from_a_member_with_an_unlogged_lite_offset() {
     let (mut former_leader, mut leader) = (ConsumerOffsets::default(), ConsumerOffsets::default());
@@ -225,6 +231,8 @@ fn a_record_does_not_hide_a_deletion_from_a_member_with_an_unlogged_lite_offset(
     assert_eq!(former_leader.lite_deletions(), QueueOffset(0));
 }
 
+/// The member's table already reflects a deletion when an older record brings the deleted offset back. The count of
+/// applied deletions must fall, so that the member applies the deletion again.
 #[test]
 fn a_lite_offset_that_was_logged_before_a_deletion_makes_a_newer_copy_replay_it() {
     let mut leader = ConsumerOffsets::default();

@@ -87,6 +87,7 @@ impl PopService {
                     self.finish_message(&handle_key.queue, offset, cx);
                 }
             }
+            // The handle is stale: it belongs to an earlier delivery, or the ordered message is already acknowledged.
             Some(_) => return Ok(()),
             None => check_message_exists(&handle_key.queue, offset, cx)?,
         }
@@ -127,8 +128,9 @@ impl PopService {
             Some((_, checkpoint, _)) if is_exact && checkpoint.key.visible_at() != handle_key.visible_at() => {
                 return Err(lease_ended());
             }
-            // Only an ordered pop keeps its attempt id. A Proxy also extends the invisible time of messages that its
-            // consumer never received, and the ordered queue would stall if a repeated pop could not get them again.
+            // The new checkpoint inherits the attempt id only if the pop was ordered. A consumer whose response was
+            // lost repeats its pop with that id to get the same messages. A Proxy extends the invisible time of such
+            // messages too, so the ordered queue would stall if the extension dropped the id.
             Some((_, checkpoint, lease)) => {
                 (checkpoint.key.clone(), lease, checkpoint.attempt_id.clone().filter(|_| checkpoint.key.is_ordered))
             }

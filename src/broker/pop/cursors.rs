@@ -133,7 +133,8 @@ impl PopService {
         }
     }
 
-    /// Ends the leases from an offset on: those messages are not retried, and their handles have no effect.
+    /// Ends the leases from an offset on, so that those messages are not retried. Later pops get a later pop time, so
+    /// that the receipt handles of those messages match no new delivery.
     fn end_deliveries(&mut self, queue: &GroupQueue, from: QueueOffset, cx: &Context<'_>) {
         let mut latest = cx.turn.time.wall;
         for offset in self.leases.cursor_mut(queue).leased().filter(|offset| *offset >= from).collect::<Vec<_>>() {
@@ -147,7 +148,8 @@ impl PopService {
     }
 
     /// Invalidates the receipt handles of a deleted group. Its in-flight messages are kept for a new group of the same
-    /// name, as its offsets are.
+    /// name, as its offsets are: each checkpoint is replaced with an expired one whose later pop time matches no
+    /// existing handle.
     fn invalidate_handles(&mut self, group: &Arc<str>, cx: &Context<'_>) {
         let group_checkpoints =
             self.leases.checkpoints().values().filter(|checkpoint| checkpoint.key.queue.topic_group.group == *group);
@@ -208,8 +210,8 @@ impl PopService {
         }
     }
 
-    /// Creates a missing cursor at the committed offset. A lease made by a Java broker may be the first sign that a
-    /// group pops a queue.
+    /// Creates a cursor at the committed offset if the queue has none. Call it before adding a checkpoint that a Java
+    /// broker wrote, because the group may never have popped the queue from this broker.
     pub fn init_cursor_from_committed(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
         if self.leases.cursor(queue).is_none() {
             let cursor = self.leases.cursor_mut(queue);

@@ -187,9 +187,10 @@ fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Mill
         let offsets: Vec<_> = messages.iter().map(|message| message.lease.offset).collect();
         let (source, start) =
             (Source::from_topic(&queue.topic_group.topic), offsets.first().copied().unwrap_or_default());
-        // The header field `orderCountInfo` carries the redelivery counts of an ordered pop. Clients treat such a count
-        // as the total of all attempts, and ignore it for a retried message that carries its own receipt handle. For
-        // messages of a retry topic, the count therefore goes into the message itself.
+        // The header field `orderCountInfo` carries the redelivery counts of an ordered pop. It does not work for
+        // messages of a retry topic: clients replace a message's reconsume count with it, which would lose the earlier
+        // attempts, and they ignore it for a message that carries its own receipt handle. The redeliveries of such a
+        // message are therefore added to the reconsume count in the message itself.
         let has_counts_in_header = batch.poll.is_ordered && queue.topic_group.topic == topic_group.topic;
         infos.add(source, queue.id, start, &offsets);
         if has_counts_in_header {

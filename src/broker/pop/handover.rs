@@ -36,8 +36,8 @@ pub(super) struct HandoverRecord {
 }
 
 impl PopState {
-    /// Returns the encoded records of an acting master. The result is empty if there are none or if they exceed the
-    /// size limit.
+    /// On an acting master, returns the encoded checkpoints and acks to hand over. The result is empty if there are
+    /// none or if they exceed the size limit.
     #[must_use]
     pub fn hand_over(&mut self, turn: &Turn) -> Bytes {
         let Some(service) = self.service.as_mut().filter(|service| !service.can_write && service.is_loaded) else {
@@ -74,8 +74,8 @@ impl PopState {
 }
 
 impl PopService {
-    /// Remembers an ack at an acting master for the handover, if the master had popped the message. Its checkpoint is
-    /// then in the revive topic, so the lease has a `revive_position`.
+    /// On an acting master, remembers an ack for the handover if the message was popped from the real master. Its
+    /// checkpoint is then in the revive topic, so the lease has a `revive_position`.
     pub fn record_ack_for_master(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if !self.can_write
             && self.acks_for_master.len() < HANDOVER_ACKS_MAX
@@ -128,7 +128,7 @@ impl PopService {
 
     fn apply_handover_checkpoint(&mut self, mut checkpoint: Checkpoint, next: QueueOffset, cx: &mut Context<'_>) {
         let CheckpointKey { queue, pop_time, .. } = checkpoint.key.clone();
-        // The slave had messages that are missing from this commit log.
+        // Ignore the checkpoint if the slave has popped messages that this master does not have.
         if next > cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max {
             return;
         }

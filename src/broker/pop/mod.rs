@@ -11,15 +11,15 @@
 //! broker's actor), in the order given by `service.rs`. A *scan* is a store read that runs outside the turn.
 //!
 //! `ordered_ack.rs` applies the acks of ordered pops in queue order. `timer_records.rs` matches the checkpoints and
-//! acks that arrive through timers.
+//! acks that reach the revive topic as timer messages, which is how a Java broker writes them.
 //!
 //! Invariants:
 //! - All state belongs to one *run* of the POP service, which starts by reading the revive topic. A restart, a failover
 //!   and a failed write all start a new run.
 //! - A response waits for its records to be durable, as the response to a send does.
 //! - One read at a time serves all polls of a group and topic.
-//! - An acting master writes nothing, and commits no offset past a delivered message that is not acknowledged. Its
-//!   master writes the missing records when it returns (`handover.rs`).
+//! - An acting master writes nothing, and commits no offset past a delivered message that is not acknowledged. When the
+//!   master returns, the acting master hands its checkpoints and acks over, and the master writes them (`handover.rs`).
 
 mod ack;
 mod admin_responses;
@@ -213,8 +213,8 @@ pub struct PopAppendTag {
 
 #[derive(Debug)]
 enum AppendPurpose {
-    /// A checkpoint, ack or reset record, for a queue of the revive topic or for a timer. The last record of a turn
-    /// carries the turn's responses.
+    /// A checkpoint, ack or reset record. `queue` is its queue in the revive topic, or `None` if the record is written
+    /// as a timer message. The last record of a turn carries the turn's responses.
     Record { queue: Option<QueueId>, responses: Vec<(RequestId, Command)> },
     /// The copy of a message in its retry topic. It is appended between two records of the revive topic: a marker that
     /// announces the copy, and the ack that ends the lease.

@@ -21,15 +21,15 @@ impl PopService {
         checkpoint.key.is_ordered.then_some((checkpoint, lease))
     }
 
-    /// Whether the handles of an ordered message have no effect any more: it was acknowledged, or the head of its queue
-    /// was delivered again without it.
+    /// Returns whether the receipt handles of an ordered message no longer have any effect. That is the case if the
+    /// message was acknowledged, or if the head of its queue was redelivered after this message's last delivery.
     pub fn is_ordered_handle_stale(&self, checkpoint: &Checkpoint, lease: Lease) -> bool {
         let is_superseded =
             || self.ordered_head(&checkpoint.key.queue).is_some_and(|(_, head)| head.delivered_at > lease.delivered_at);
         checkpoint.key.is_ordered && (checkpoint.is_ack_deferred || is_superseded())
     }
 
-    /// Defers the ack of an ordered message that is behind the head. Returns `false` for any other message.
+    /// Defers the ack of an ordered message that comes after the head. Returns `false` for any other message.
     pub fn defer_ack(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &Context<'_>) -> bool {
         if self.ordered_head(queue).is_none_or(|(_, head)| head.offset >= offset) {
             return false;
@@ -39,8 +39,9 @@ impl PopService {
         else {
             return false;
         };
-        // Use a later pop time, so that this checkpoint replaces the earlier one when the revive topic is replayed, and
-        // when an acting master hands its checkpoints over to its master.
+        // The deferred ack is recorded as a new checkpoint for this message alone. It gets a later pop time, so that it
+        // replaces the earlier checkpoint when the revive topic is replayed, and when an acting master hands its
+        // checkpoints over to its master.
         let pop_time = cx.turn.time.wall.max(existing.key.pop_time.plus(1));
         let key = CheckpointKey {
             start: offset,
@@ -64,7 +65,8 @@ impl PopService {
         true
     }
 
-    /// Ends the lease of a message. If that is the head, the acks of the same delivery that waited for it take effect.
+    /// Ends the lease of a message. If it is the head, the deferred acks directly after it take effect, unless their
+    /// messages were last delivered before the head's last delivery.
     pub fn release_in_order(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         let head_delivered_at =
             self.ordered_head(queue).filter(|(_, head)| head.offset == offset).map(|(_, head)| head.delivered_at);

@@ -30,14 +30,15 @@ const READS_MAX: usize = 32;
 /// Maximum number of polls that one read serves.
 const POLLS_PER_READ_MAX: usize = 32;
 
-/// No read starts while responses of this total size are waiting for durability.
+/// No read starts while POP responses of this total size are waiting for the records of their leases to become durable.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 
 /// A poll that was delayed by a congested connection gets an empty response once it is this long past its deadline,
 /// because its client has probably timed out.
 const CONGESTED_OVERTIME_MILLIS: i64 = 2_000;
 
-/// A group gets no new messages from a queue while more than this many are in flight.
+/// A group gets no new messages from a queue while more than this many are in flight. With `enablePopMessageThreshold`,
+/// `popInflightMessageThreshold` applies instead.
 const IN_FLIGHT_MAX: usize = 100_000;
 
 /// Maps the pop count to a pseudo-random percentage: `count * PERCENT_STEP % 100`. The step is coprime with 100, so
@@ -91,8 +92,8 @@ impl PopService {
         }
     }
 
-    /// Plans the read for a repeated pop, which gets the messages already delivered under its attempt id and is the
-    /// only poll in the read. Returns whether there is such a pop.
+    /// Plans the read for a pop that a client repeats with the same attempt id, because the first response was lost.
+    /// That pop gets the same messages again and is the only poll in the read. Returns whether there is such a pop.
     fn plan_duplicate_poll(&mut self, read: &mut ReadMessages) -> bool {
         let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return false };
         for WaitingPoll { poll, may_be_duplicate, .. } in
@@ -299,8 +300,9 @@ impl QueueOrder {
             let retries_first = percent < options.priority_retries_first_percent;
             return QueueOrder { rotation: 0, is_descending: options.priority_ascends, retries_first };
         }
-        // Rotate by one more every 100 pops. `percent` repeats every 100 pops, so otherwise the same queues would
-        // always lose their turn at the front to the retry queues.
+        // The rotation advances by one extra step every 100 pops, because `percent` repeats with that period. Otherwise
+        // the pops that read the retry queues first would always be those that start at the same queues of the topic,
+        // and these queues would never be read first.
         let rotation = pop_count.wrapping_add(pop_count / 100);
         // Ordered pops read retries first, because retries are older than the topic's unread messages.
         QueueOrder {

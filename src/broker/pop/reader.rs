@@ -1,6 +1,7 @@
 //! The store read that serves the polls (waiting pops, notifications and peeks) of a group. It is a `Scan`, that is, it
 //! runs outside the broker's actor. Each poll reads its planned queues in order and takes the messages that earlier
-//! polls have left. A *lease* is the record of one in-flight message.
+//! polls have not taken. A *lease* is the broker's state for one in-flight message, that is, one that was popped but
+//! not yet acknowledged.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -338,8 +339,8 @@ pub(super) fn read_in_flight_message(
         Ok(run.entries.into_iter().find(|entry| entry.offset == offset).and_then(|entry| entry.record))
     };
     match (read(&queue.topic_group.topic, queue.id, lease.offset)?, lease.kept_offset) {
-        // The original has expired. The copy that was saved in the internal topic `POP_KEPT` is in the commit log, but
-        // has not been dispatched to its consume queue yet.
+        // The original has expired, and its copy in the internal topic `POP_KEPT` is in the commit log but not yet in
+        // the consume queue. Fail the read instead of returning `None`, which would report the message as lost.
         (None, Some(copy)) if copy >= view.queue_range(topic_name::POP_KEPT, QueueId(0)).max => {
             Err(ReadError::WouldBlock)
         }

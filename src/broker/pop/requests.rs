@@ -35,15 +35,16 @@ use crate::protocol::sys_flag::perm;
 /// A poll is not held longer than this, whatever the client asks for.
 const HOLD_MILLIS_MAX: i64 = 120_000;
 
-/// Maximum number of polls per connection. The broker stops reading from a connection that has
-/// `remoting::Limits::inflight_per_connection` open requests, which would also block its acks.
+/// Maximum number of held polls per connection. It keeps a connection below `remoting::Limits::inflight_per_connection`
+/// open requests, at which the broker would stop reading from it and so block its acks.
 const CONNECTION_POLLS_MAX: usize = 15_000;
 
 /// A pop whose `pollTime` ran out more than this long before it arrived gets no messages, because its client has
 /// probably timed out (Java: `isTimeoutTooMuch`).
 const LATE_TOLERANCE_MILLIS: i64 = 500;
 
-/// Minimum interval between warnings about late polls.
+/// Minimum interval between warnings about polls that arrive more than `LATE_TOLERANCE_MILLIS` after their `pollTime`
+/// ran out.
 const LATE_WARNING_INTERVAL_MILLIS: i64 = 60_000;
 
 /// Maximum length of an `attemptId`. Clients use a UUID.
@@ -125,8 +126,8 @@ impl PopService {
             return Ok(());
         }
         if poll.attempt_id.is_some() {
-            // This request repeats any earlier one with the same attempt id, whose response the client no longer
-            // awaits.
+            // End any held poll with the same attempt id with an empty response. This request is its retry, so the
+            // client no longer awaits that response.
             let superseded = self.polls.take(&topic_group, &|other| {
                 other.attempt_id == poll.attempt_id && (other.kind, other.queue) == (kind, queue)
             });

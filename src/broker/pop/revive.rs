@@ -2,12 +2,16 @@
 //! `PopReviveService`). If retention is about to delete its file before then, it is copied to the *topic of kept
 //! messages*, the internal topic `POP_KEPT`.
 //!
-//! A *lease* is the record of one in-flight message, and a *turn* is one batch of events processed by the broker's
-//! actor. A *scan* is a store read that runs outside the turn. Java brokers send their acks as timer messages, so a
-//! replayed checkpoint expires only after those timers have been read.
+//! A *lease* is the record of one in-flight message, and a *checkpoint* is a set of leases in one queue that share an
+//! invisible time. A *turn* is one batch of events processed by the broker's actor, and a *scan* is a store read that
+//! runs outside the turn.
 //!
-//! A *run* of the POP service is identified by `service_id`. `can_write` is false at a slave that acts as master. `cx`
-//! holds the parts of the broker that POP borrows for a call.
+//! A checkpoint that was replayed from the revive topic may come from a Java broker, which sends its acks as timer
+//! messages. Such a checkpoint therefore expires only after those timers have fired and their acks have been read.
+//!
+//! The POP service restarts when the broker's role changes, so a scan carries the `service_id` of the instance that
+//! started it. `can_write` is false at a slave that acts as master. `cx` holds the parts of the broker that POP borrows
+//! for a call.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -62,8 +66,9 @@ pub(super) struct ReviveState {
     to_copy: Vec<MessageToCopy>,
     /// The lease table reflects all acks whose timers were due by this time.
     pub acks_complete_until: Millis,
-    /// A pending advance of `acks_complete_until`. All timers due by this time have fired, and their acks are in the
-    /// revive topic before the given positions. The time takes effect once the topic is read up to them.
+    /// The next value of `acks_complete_until`, and the end positions of the revive topic's queues. All timers due by
+    /// that time have fired, so their acks lie before those positions. The value takes effect once the revive topic has
+    /// been read up to them.
     pending_advance: Option<(Millis, Vec<RevivePosition>)>,
     /// Checkpoints with messages in files that retention is about to delete. `next_search` is the time of the next
     /// search for them.
@@ -96,7 +101,8 @@ impl PopService {
         for _ in 0..EXPIRIES_MAX {
             let Some((_, id)) = self.leases.next_to_expire().filter(|(until, _)| *until <= now) else { break };
             let Some(Checkpoint { acks_due_by, key, .. }) = self.leases.get(id) else { break };
-            // The deadline has passed on the monotonic clock, but the wall clock may have been set back.
+            // Wait only for acks that are already due by the wall clock. The deadline has passed on the monotonic
+            // clock, but the wall clock may have been set back, and the checkpoint must not wait for it to catch up.
             let acks_due_by = acks_due_by.map(|until| until.min(cx.turn.time.wall));
             let stays_in_queue = key.is_ordered || !self.can_write;
             if self.can_write && acks_due_by.is_some_and(|until| !self.check_acks_read_until(until, progress)) {
@@ -298,7 +304,7 @@ fn to_kept_message(record: &Bytes, turn: &Turn) -> Option<(NewMessage, String)> 
 fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>) -> Option<(Arc<str>, QueueId)> {
     let (options, now) = (&cx.turn.config.pop, cx.turn.time.wall);
     let source = match topic_name::is_retry(&topic_group.topic) {
-        // A copy in the retry topic of another group would reach that group too.
+        // This is another group's retry topic. A copy there would reach that group too, so none is made.
         true if retry::retry_filter_for(cx.catalogue, cx.offsets, topic_group).is_none() => return None,
         // A message that is already in the group's own retry topic is copied to that same topic.
         true => Source::Topic,

@@ -1,5 +1,6 @@
 //! Reader of the revive topic. It replays all records that are still needed when the POP service starts, and afterwards
-//! the records that timers deliver. The records rebuild the table of *leases*, one per in-flight message.
+//! the checkpoints and acks that arrive as timer messages, which is how Java writes them (`timer_records.rs`). The
+//! records rebuild the table of *leases*, one per in-flight message.
 //!
 //! A *run* is the time from one start of the POP service until it stops, and a *cursor* holds a group's next offset to
 //! pop in one queue. A *revive marker* is a record that precedes a message's copy for the retry topic, and counts as
@@ -50,7 +51,8 @@ pub(super) struct ReviveLog {
     queues: BTreeMap<QueueId, QueueProgress>,
     /// The end of the commit log when the service started. Reading begins once the log is dispatched up to this offset.
     awaited_dispatch: Option<PhysicalOffset>,
-    /// For each topic, the highest commit log offset of a message in the checkpoints of the initial replay.
+    /// For each topic, the commit log offset of a recently stored message that was popped. It is the maximum, over the
+    /// checkpoints of the initial replay, of the offset of each checkpoint's oldest message.
     newest_popped: BTreeMap<Arc<str>, PhysicalOffset>,
     is_reading: bool,
     next_read_at: Moment,
@@ -83,7 +85,7 @@ impl ReviveLog {
         self.queues.get(&queue).map(|progress| progress.next).unwrap_or_default()
     }
 
-    /// Returns whether the initial replay found a pop of a message of `topic` that is stored after `position`.
+    /// Returns whether the initial replay found a checkpoint of `topic` whose messages are all stored after `position`.
     pub fn has_replayed_pop_after(&self, topic: &str, position: PhysicalOffset) -> bool {
         self.newest_popped.get(topic).is_some_and(|newest| *newest > position)
     }
@@ -170,8 +172,8 @@ impl ReviveLog {
                 self.committed_replay_start(queue, cx.offsets),
                 cx.turn.view.queue_range(&self.topic_group.topic, queue).max,
             );
-            // The committed offset is beyond the end of the queue, because the end of the commit log was lost. Lower
-            // it, or new records would count as already processed.
+            // If the end of the commit log was lost, the committed offset may be beyond the end of the queue. Lower it,
+            // or new records would count as already processed.
             if replay_start > end && !cx.turn.is_slave() {
                 self.commit_replay_start(queue, end, cx);
             }
@@ -183,7 +185,8 @@ impl ReviveLog {
 }
 
 impl PopService {
-    /// Starts reading the next revive records. The service counts as loaded the first time that none are left.
+    /// Starts reading the next revive records. The first time that none are left, the initial replay is complete and
+    /// `is_loaded` is set.
     pub fn read_log(&mut self, cx: &mut Context<'_>) {
         if self.revive_log.awaited_dispatch.take_if(|end| cx.turn.view.dispatched() >= *end).is_some() {
             self.revive_log.open(cx);
@@ -221,11 +224,14 @@ impl PopService {
 
     fn apply(&mut self, record: ReviveRecord, timer_origin: Option<TimerOrigin>, cx: &mut Context<'_>) {
         match record {
-            // This run of the service wrote these records itself and has already applied them.
+            // Only mqcontainer writes resets and checkpoints with `next`, the offset at which the group resumes. After
+            // the initial replay, this run of the service wrote them itself and has already applied them.
             ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. }
                 if self.is_loaded && self.can_write => {}
+            // A slave that acts as master cannot write. It too applies resets only during the initial replay.
             ReviveRecord::Reset(_) if self.is_loaded => {}
             ReviveRecord::ReviveMarker(ack) => self.apply(*ack, timer_origin, cx),
+            // A reset cancels the offset at which the queue's earlier checkpoints let the group resume.
             ReviveRecord::Reset(queue) => self.leases.cursor_mut(&queue).next = QueueOffset(0),
             ReviveRecord::Checkpoint { mut checkpoint, next } => {
                 if let Some(timer_origin) = timer_origin {
@@ -322,7 +328,8 @@ impl Scan for ReadReviveBatch {
         }
         let (mut records, mut valid) = (records.into_iter().peekable(), Vec::new());
         while let Some((record, stored)) = records.next() {
-            // A marker is needed only if its ack does not follow it, and is valid only if the copy was stored.
+            // Drop a revive marker if the next record is the same ack, which makes the marker redundant. Also drop it
+            // if the message's copy for the retry topic was not stored.
             let is_valid = match &record {
                 ReviveRecord::ReviveMarker(ack) => {
                     records.peek().is_none_or(|(next, _)| next != &**ack) && has_retry_copy(view, &stored, read_mode)?

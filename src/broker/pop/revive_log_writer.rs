@@ -32,7 +32,8 @@ const ACK_MERGE_WINDOW: usize = 32;
 pub(super) const REPLAY_RECORDS_BASE: i64 = 8_192;
 const RECORDS_PER_CHECKPOINT: i64 = 4;
 
-/// Maximum number of checkpoints that are rewritten each time offsets are committed (one commit round).
+/// Maximum number of checkpoints that `rewrite_old_checkpoints` writes again in one call. The POP service calls it at
+/// the start of each round of offset commits.
 const REWRITES_MAX: usize = 4_096;
 
 /// Leases of one checkpoint that have ended.
@@ -65,7 +66,8 @@ pub(super) struct Journal {
     pub end: PhysicalOffset,
     /// The body size of the responses that wait for durability, with the end offset of their records.
     waiting_responses: VecDeque<(PhysicalOffset, usize)>,
-    /// The sum of the sizes in `waiting_responses`.
+    /// The sum of the sizes in `waiting_responses`. The POP service starts no further reads while this sum is at its
+    /// limit.
     pub waiting_bytes: usize,
 }
 
@@ -129,8 +131,8 @@ impl PopService {
     /// Ends the lease of a message.
     pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if let Some(key) = self.leases.release(queue, offset) {
-            // A checkpoint from before this service started may still arrive through a timer, and must not put the
-            // message in flight again.
+            // Remember that the message is finished. Its checkpoint is older than this run of the service, so it may
+            // still arrive through a timer, and must not put the message in flight again.
             if key.pop_time < self.started_at && !key.is_ordered {
                 self.timer_records.mark_finished(&key, offset);
             }
@@ -149,6 +151,8 @@ impl PopService {
         self.journal.checkpoints.entry(id).or_insert(false);
     }
 
+    /// Writes the checkpoints whose records are too far back in the revive topic again, to keep the replay at startup
+    /// short (see `REPLAY_RECORDS_BASE`).
     pub fn rewrite_old_checkpoints(&mut self) {
         let live_checkpoints = self.leases.checkpoints().len() as i64;
         let before = self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)

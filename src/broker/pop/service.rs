@@ -35,6 +35,7 @@ pub(super) const RETRY_MILLIS: i64 = 1_000;
 
 #[derive(Debug)]
 pub(super) struct PopService {
+    /// The number of this run. Reads and appends carry it, so that the results of an earlier run can be recognized.
     pub id: u64,
     /// Whether the service can append to the commit log. False at a slave that acts as master.
     pub can_write: bool,
@@ -60,9 +61,11 @@ pub(super) struct PopService {
     pub journal: Journal,
     pub commit_rounds: OffsetCommits,
     pub revive_state: ReviveState,
-    /// The state for checkpoints and acks that arrive through timers. An *early ack* arrived before its checkpoint.
+    /// The state for checkpoints and acks that reach the revive topic as timer messages. An *early ack* is one that
+    /// arrived before its checkpoint.
     pub timer_records: TimerRecords,
-    /// The earliest time for the next warning about a late poll.
+    /// The earliest time for the next warning about a request whose `pollTime` had already run out when it arrived.
+    /// This limits the rate of those warnings.
     pub next_late_warning: Moment,
     read_results: Vec<ReadResult>,
     next_commit_round: Moment,
@@ -118,6 +121,8 @@ impl PopService {
         }
     }
 
+    /// Does the service's work for a turn, after the turn's events: applies admin changes, delivers the messages that
+    /// were read, expires leases, serves waiting polls, commits offsets, writes the journal and revives messages.
     pub fn run_maintenance(
         &mut self,
         admin_changes: &mut Vec<AdminChange>,
@@ -188,7 +193,8 @@ impl PopService {
         if !self.commit_rounds.is_round_in_progress() {
             return;
         }
-        // A broker that is shutting down flushes everything that it has written.
+        // During a shutdown, everything dispatched counts as durable, because the broker flushes all that it has
+        // written before it stops.
         let durable_end = if self.is_stopping { cx.turn.view.dispatched() } else { progress.durable_end };
         let Some(round) = self.commit_rounds.finish(cx.turn.view.log_range().1, durable_end) else { return };
         for (queue, position) in round.offsets {

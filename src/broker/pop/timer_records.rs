@@ -82,7 +82,7 @@ impl TimerRecords {
 }
 
 impl PopService {
-    /// Keeps an ack from a timer whose checkpoint is not known.
+    /// Keeps an early ack: one that a timer delivered before its checkpoint is known.
     pub fn keep_early_ack(
         &mut self,
         ack_id: (GroupQueue, Millis, QueueOffset),
@@ -107,7 +107,8 @@ impl PopService {
         checkpoint.leases.retain(|lease| {
             let is_acked = self.timer_records.early_acks.contains_key(&(key.queue.clone(), key.pop_time, lease.offset));
             if is_acked {
-                // A restart may begin to read between the early ack and this checkpoint, so the ack is written again.
+                // Write the ack again. After a restart, the replay of the revive topic may start between the early ack
+                // and this checkpoint, and would then miss the ack.
                 self.journal.ended(key.clone(), lease.offset, AckOptions::default());
             }
             !is_acked && !is_own_twin && !self.timer_records.is_finished(key, lease.offset)

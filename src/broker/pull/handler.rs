@@ -50,9 +50,9 @@ const HOLD_MILLIS_MAX: i64 = 120_000;
 /// rejected, as in Java, because the heartbeat with the new subscription is probably in transit. Afterwards the pull is
 /// served without tag filtering, which is safe because clients filter by tag again.
 ///
-/// Java rejects such pulls until the next heartbeat. However, Java clients skip the heartbeat after a rebalance if
-/// another one is in progress, and then receive nothing for 30 s (apache/rocketmq#3434). They start pulling 500 ms
-/// after a rebalance.
+/// A Java broker rejects such pulls until the next heartbeat. However, Java clients skip the heartbeat after a
+/// rebalance if another one is in progress, and then receive nothing for 30 s (apache/rocketmq#3434). They start
+/// pulling 500 ms after a rebalance, so this shorter grace period has ended by then.
 const HEARTBEAT_GRACE_MILLIS: i64 = 200;
 
 /// Capacity preallocated for a response header: the number of fields, and the bytes for their names and typical values.
@@ -161,6 +161,7 @@ impl Core {
             if within_grace_period || (is_sql_enabled && !filter::is_tag_type(Some(expression_type))) {
                 return Err(Error::SubscriptionNotLatest { group: group(), topic: topic() });
             }
+            // This call only rejects an expression type that is unknown or disabled.
             self.consumption.filters.get_or_parse_filter(is_sql_enabled, expression_type, "")?;
             return Ok((TagFilter::All, None));
         }
@@ -288,7 +289,8 @@ pub(in crate::broker) fn on_empty_pull(
     // holding.
     let range = turn.view.queue_range(&pull.topic, pull.queue);
     if (range.min.0..range.max.0).contains(&pull.from.0) {
-        // An SQL92 pull at the end of the queue may still be held afterwards, since the new message may not match.
+        // Clear the deadline, so that the pull is not held after this read. An SQL92 pull at the end of the queue keeps
+        // it, because the new message may not match.
         pull.hold_until.take_if(|_| pull.sql_search.is_none() || !is_at_end);
         actions.push(Action::Pull { pull });
         return;
@@ -350,8 +352,9 @@ struct PullOutcome {
 
 impl PullOutcome {
     /// Derives the outcome from a read (Java: `PullMessageProcessor.composeResponseHeader`,
-    /// `DefaultPullMessageResultHandler`, `nextOffsetCorrection`). A slave without messages redirects the consumer to
-    /// its master while that is online, and does not correct consumer offsets unless `offsetCheckInSlave` is set.
+    /// `DefaultPullMessageResultHandler`, `nextOffsetCorrection`). While its master is online, a slave redirects the
+    /// consumer to it unless the read is cold. A slave does not correct consumer offsets unless `offsetCheckInSlave` is
+    /// set.
     fn from_read(pull: &Pull, read: &ReadResult) -> PullOutcome {
         let BrokerSuggestion { hot_read_broker: hot_broker, cold_read_broker: cold_broker, slave, may_lag } =
             pull.suggestion;

@@ -45,8 +45,8 @@ pub struct Pull {
     pub tags: TagFilter,
     /// The SQL92 filter and its search progress, if the subscription filters by properties.
     pub sql_search: Option<SqlSearch>,
-    /// Set when the topic is a retry topic of the group. It hides the retries that an offset reset or a deletion has
-    /// discarded.
+    /// Set when the topic is a retry topic of the group. It hides the retries of other groups that share the topic, and
+    /// those that an offset reset or a deletion has discarded.
     pub retry_filter: Option<Arc<RetryFilter>>,
     /// The long-poll deadline, or `None` if the pull may not be held, or not held again.
     pub hold_until: Option<Moment>,
@@ -62,15 +62,15 @@ pub struct Pull {
 /// corrected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BrokerSuggestion {
-    /// The broker suggested for recent messages: 0, or with `slaveReadEnable` the group's `brokerId`.
+    /// The broker suggested for recent messages: 0, or with `slaveReadEnable` the consumer group's `brokerId`.
     pub hot_read_broker: i64,
-    /// The broker suggested for cold messages (too old to be in memory): 0, or with `slaveReadEnable` the group's
-    /// `whichBrokerWhenConsumeSlowly`.
+    /// The broker suggested for cold messages (too old to be in memory): 0, or with `slaveReadEnable` the consumer
+    /// group's `whichBrokerWhenConsumeSlowly`.
     pub cold_read_broker: i64,
     /// Present if this broker is a slave.
     pub slave: Option<SlavePullPolicy>,
-    /// Whether another replica of this broker may have delivered later messages. If so, a consumer that is ahead of
-    /// this broker waits instead of being rewound.
+    /// Whether another replica may already have delivered messages that are not in this broker's queues yet. If so, a
+    /// consumer that is ahead of this broker waits instead of being rewound.
     pub may_lag: bool,
 }
 

@@ -22,8 +22,8 @@ use crate::broker::pop;
 use crate::broker::pop::handler::assignment;
 use crate::broker::scheduled::timer::handler;
 
-/// These requests also affect in-flight POP messages and retries. Those changes are commit log records, so the
-/// responses wait until the records are durable.
+/// The admin requests that also change in-flight POP messages and retries. The broker writes those changes as commit
+/// log records, so it holds the responses until the records are durable.
 const CODES_AFFECTING_IN_FLIGHT_MESSAGES: [i32; 4] = [
     request::DELETE_TOPIC_IN_BROKER,
     request::DELETE_SUBSCRIPTIONGROUP,
@@ -32,7 +32,8 @@ const CODES_AFFECTING_IN_FLIGHT_MESSAGES: [i32; 4] = [
 ];
 
 impl Core {
-    /// Dispatches all requests other than those for sending and consuming. Unknown codes are rejected.
+    /// Dispatches the admin requests. The caller passes on every code that it does not handle itself, so unknown codes
+    /// are rejected here.
     pub(super) fn dispatch_admin(
         &mut self,
         now: Millis,

@@ -9,7 +9,8 @@
 //!
 //! Appends arrive in log order, so each lane is sorted by end offset. A waiter is released exactly once: when its
 //! requirement is met, or with a timeout at its deadline (the message then stays stored and visible, as in Java). Lanes
-//! are independent, and a late waiter does not block those behind it, unlike in Java's `GroupTransferService`.
+//! are independent, and a waiter whose requirement is not met yet does not delay later waiters whose requirement is
+//! met, unlike in Java's `GroupTransferService`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -50,7 +51,7 @@ pub struct Deadlines {
 pub enum DurabilityTimeout {
     /// The flush timed out.
     Flush,
-    /// Replication timed out. As in Java, this is reported if the flush timed out too.
+    /// Replication timed out. As in Java, this takes precedence if the flush has also timed out.
     Replicas,
     /// The DLedger commit timed out. The message may still be committed later.
     Commit,
@@ -66,7 +67,7 @@ struct Waiter<T> {
 #[derive(Debug)]
 struct Lane<T> {
     queue: VecDeque<Waiter<T>>,
-    /// The offset up to which the required number of followers have the log.
+    /// The offset up to which the required number of followers have the log, or `i64::MAX` if none are required.
     replicated: PhysicalOffset,
 }
 

@@ -4,7 +4,8 @@
 //! Response code 0 is SUCCESS. Field `j` of SEND_MESSAGE_V2 is `reconsumeTimes`, and 17 exceeds the default maximum of
 //! 16. `bodies` concatenates the message bodies of a topic. "Full properties" are message properties with the maximum
 //! length that the broker accepts. A drained broker is one without write permission, and a permission of 4 means
-//! read-only. `%LMQ%$t$l` is lite topic `l` of topic `t`.
+//! read-only. Such a broker still accepts a send that reaches it, unless the topic is ordered and not a retry topic.
+//! `%LMQ%$t$l` is lite topic `l` of topic `t`.
 
 use crate::broker::testing::messages::{
     advance_seconds, bodies, broker_with_topic, messages, property, send, update_topic,

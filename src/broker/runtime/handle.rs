@@ -253,7 +253,8 @@ impl Handle {
 
 impl Service for Handle {
     fn request(&self, request: Request) {
-        // A request waits if it was authenticated against users that may be outdated.
+        // If the request was authenticated against a user table that may be outdated, hold it until the table is
+        // current.
         if self.users.must_delay(&request.command) {
             let handle = self.clone();
             self.users.delay(request, move |request| handle.route(request));

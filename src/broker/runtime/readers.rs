@@ -39,8 +39,8 @@ use crate::protocol::ids::PhysicalOffset;
 /// broker's share of the I/O pool.
 pub const COLD_READS_PER_IO_WEIGHT: usize = 16;
 
-/// The maximum size of a pull's messages, in addition to the store's limits (Java: `MAX_PULL_MSG_SIZE` is 128 MiB; a
-/// frame is 16 MiB).
+/// The maximum size of a pull's messages, in addition to the store's limits. Java's `MAX_PULL_MSG_SIZE` is 128 MiB, but
+/// a response must fit in a remoting frame of 16 MiB.
 const PULL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The maximum number of completed pulls buffered for the actor's next turn. Any further one wakes the actor.
@@ -196,8 +196,9 @@ impl Readers {
         });
     }
 
-    /// Runs a scan once all connections that will receive its data have outbound capacity. A connection may already
-    /// come with a permit, which reserves that capacity.
+    /// Runs a scan if all connections that will receive its data have outbound capacity. A connection may already come
+    /// with a permit, which reserves that capacity. If a connection is congested, the reader reports the scan as
+    /// postponed, or waits for capacity if the scan has no `postponed_event`.
     pub(super) fn scan_for_recipients(&self, scan: Arc<dyn Scan>, recipients: Vec<(Connection, Option<ReadPermit>)>) {
         let readers = self.clone();
         self.spawn(async move {

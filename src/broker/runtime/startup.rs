@@ -56,8 +56,8 @@ use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metrics::stages::StageMetrics;
 use crate::broker::requests::unsupported::unsupported_data_warnings;
 
-/// The capacity of the control queue (snapshots, stops, closed connections). If close notifications overflow it, the
-/// actor checks all connections.
+/// The capacity of the control queue, which carries requests for metrics, stop requests and notifications of closed
+/// connections. If close notifications overflow it, the actor checks all connections.
 const CONTROL_LIMIT: usize = 256;
 
 /// The capacity of the queue of results from readers and jobs.
@@ -462,9 +462,10 @@ fn new_dledger_member(
 
 /// Returns a master's known slaves, and those it must wait for before accepting writes.
 ///
-/// It waits for all known slaves after an unclean shutdown, or if one may have been acting master. It waits for any
-/// slave if it must resync. The list comes from a file because the NameServers may have just restarted too and may not
-/// know the slaves yet.
+/// The master waits for all known slaves after an unclean shutdown, or if one of them may have been acting master,
+/// because they may be ahead of it. If the master must resync, it waits for a slave to copy the log from, even if it
+/// knows none. The list comes from a file because the NameServers may have just restarted too and may not know the
+/// slaves yet.
 fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<SlavesFile>), StartError> {
     if initial_role(config).0 == Role::Slave {
         return Ok((SlavesFile::default(), None));

@@ -21,7 +21,8 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
         return Ok(());
     }
     let Some(list) = properties::get(properties, key::INNER_MULTI_DISPATCH) else { return Ok(()) };
-    // Java stores such a message without any effect. A list that mixes LMQs and other names is an error, though.
+    // Accept a list that names no LMQ, because Java stores the message and ignores the list. A list that mixes LMQs and
+    // other names is rejected below.
     if !list.contains(crate::protocol::topic_name::LMQ_PREFIX) {
         return Ok(());
     }

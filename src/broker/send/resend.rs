@@ -32,7 +32,8 @@ pub(super) fn without_stale_properties(
     if is_committed_by_other_group(header, client_properties) {
         stale.push(key::TRANSACTION_PREPARED);
     }
-    // A broker sets WAIT=false on a retry; the new message must be acknowledged as safely as any other.
+    // Remove the WAIT=false that a broker sets on a retry. The response to the new message must wait for the flush and
+    // for replication like any other.
     if properties::get(client_properties, key::RETRY_TOPIC).is_some() {
         stale.push(key::WAIT_STORE_MSG_OK);
     }
@@ -52,6 +53,8 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
     let numeric_property = |name| properties::get(client_properties, name)?.parse::<i64>().ok();
     let is_time_in_future = numeric_property(key::TIMER_DELIVER_MS).is_some_and(|time| Millis(time) > turn.time.wall);
     let Some(slot) = numeric_property(key::TIMER_OUT_MS) else {
+        // The message has never been a timer. `REAL_TOPIC` shows that a broker has already handled its delay level,
+        // which would override a new delivery time.
         let has_new_time = is_time_in_future || has(key::TIMER_DELAY_SEC) || has(key::TIMER_DELAY_MS);
         return if has(key::REAL_TOPIC) && has_new_time { &[key::DELAY_TIME_LEVEL] } else { &[] };
     };
@@ -75,8 +78,9 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
     }
 }
 
-/// Returns whether `TRAN_MSG` is left over from a committed transaction of another producer group. A half message read
-/// from a system topic does not count: it is uncommitted and still names its destination in `REAL_TOPIC`.
+/// Returns whether `TRAN_MSG` (`key::TRANSACTION_PREPARED`) is left over from a committed transaction of another
+/// producer group. A half message read from a system topic does not count: it is uncommitted and still names its
+/// destination in `REAL_TOPIC`.
 fn is_committed_by_other_group(header: &SendRequest<'_>, client_properties: &str) -> bool {
     let has = |name| properties::get(client_properties, name).is_some();
     let is_of_other_group = !header.producer_group.is_empty()

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use crate::protocol::ids::Millis;
 use crate::protocol::message_id::push_hex;
 
-/// About a month: Java counts milliseconds from the start of the month, so that the number fits in 32 bits.
+/// The period, 31 days, after which the time in a key wraps around, so that it fits in 32 bits. Java instead counts
+/// milliseconds from the start of the calendar month.
 const MONTH_MILLIS: i64 = 31 * 24 * 3_600_000;
 
 /// Generates hexadecimal keys from the IP address, a seed (in place of Java's process id and class loader hash), the

@@ -1,8 +1,9 @@
 //! Transaction check-backs (Java: `TransactionalMessageServiceImpl.check`).
 //!
 //! Every `transactionCheckInterval`, a *check round* copies each open half message to the end of the commit log and
-//! asks its producer group for the outcome. The copy carries the check count, and the old file is no longer needed.
-//! While the disk is too full for sends, producers are asked without a copy, and those checks are not counted.
+//! asks its producer group for the outcome. The copy carries the check count and replaces the original, so the
+//! transaction no longer needs the commit log file that holds the original. While the disk is too full for sends,
+//! producers are asked without a copy, and those checks are not counted.
 //!
 //! A *rescue round* only copies the half messages that retention is about to delete, without asking producers. A slave
 //! acting as master cannot write, so it forwards each half message to another master (an *escape*).
@@ -46,7 +47,8 @@ pub(super) struct Checker {
     in_flight: usize,
     /// Copies of half messages whose check request is sent once they are dispatched.
     pending_checks: VecDeque<(NewMessage, Appended)>,
-    /// The number of rounds that sent checks without making a copy. The check count in a half message excludes them.
+    /// The number of rounds that sent checks without making a copy. The check count in a half message excludes them, so
+    /// `next_check` adds this number to keep rotating through the producers.
     uncounted_rounds: usize,
     /// Whether the current round has sent a check without making a copy.
     has_checked_without_copy: bool,
@@ -105,7 +107,7 @@ impl Transactions {
             return;
         }
         let now = turn.time.steady;
-        // The interval may have been shortened.
+        // Bring the next round forward if `transactionCheckInterval` was shortened at run time.
         self.checker.next_round = self.checker.next_round.min(now.plus(turn.config.transactions.check_interval_millis));
         self.begin_rescue_if_needed(turn);
         if self.checker.next_deadline().is_none_or(|due| now < due) {
@@ -214,8 +216,8 @@ impl Transactions {
             let stored = match queue {
                 Some(Ok(Some(_))) => stored,
                 Some(Ok(None)) | None => None,
-                // The topic is being deleted. A copy would come after the deletion's position in the commit log, and so
-                // would survive the deletion.
+                // Skip the half message, because its topic is being deleted. A copy would come after the deletion's
+                // position in the commit log, and so would survive the deletion.
                 Some(Err(_)) if self.role == TransactionRole::Leader => continue,
                 Some(Err(_)) => return self.checker.finish_round(turn),
             };
@@ -238,8 +240,9 @@ impl Transactions {
         }
     }
 
-    /// Copies a half message to the end of the commit log, or gives it up after too many checks. If `stored` is `None`,
-    /// only writes its op record.
+    /// Copies a half message to the end of the commit log, or gives it up after too many checks. `stored` is `None` if
+    /// the half message is gone or already committed, or its topic was deleted. Then only the op record that ends the
+    /// transaction is written.
     fn copy_forward_or_give_up(
         &mut self,
         turn: &Turn,

@@ -1,6 +1,6 @@
 //! Transaction checkpoint: the position from which the commit log is replayed after a restart or failover to find the
-//! open transactions. It is stored as the consumer offsets of Java's system group, which are saved and replicated like
-//! all other offsets.
+//! open transactions. It is stored as the consumer offsets of Java's system group `CID_RMQ_SYS_TRANS`, which are saved
+//! and replicated like all other offsets.
 //!
 //! `turn` is the context that all handlers share: time, configuration and a view of the store.
 
@@ -37,9 +37,9 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Starts checkpointing for a replay that begins at `from`. `saved` differs from it if, for example, it was saved
-    /// before the commit log lost its tail. It must then be replaced immediately, or new half messages would get
-    /// offsets below the checkpoint.
+    /// Starts checkpointing for a replay that begins at `from`. `saved` is the stored checkpoint. The two differ if,
+    /// for example, the commit log lost its tail after the checkpoint was stored. `from` must then replace the stored
+    /// checkpoint immediately, or new half messages would get offsets below that checkpoint.
     pub(super) fn begin(&mut self, from: CheckpointOffsets, saved: CheckpointOffsets) {
         self.max_offsets =
             CheckpointOffsets { half_offset: self.max_offsets.half_offset.max(from.half_offset), ..from };

@@ -2,9 +2,10 @@
 //! `resumeCheckHalfMessage`).
 //!
 //! A transaction is *given up* after too many check-backs; an operator can *resume* its checks. A request is *parked*
-//! (queued for later) while the table of open transactions is incomplete. Each check-back copies the half message, and
-//! a *fingerprint* is a hash that all those copies share. A half message is *inherited* if it was stored before this
-//! broker became the master. `destination` resolves the queue in which a committed message is stored.
+//! (queued for later) while the table of open transactions is incomplete, or if it repeats a decision that may not be
+//! written yet. Each check-back copies the half message, and a *fingerprint* is a hash that all those copies share. A
+//! half message is *inherited* if it was stored before this broker became the master. `destination` resolves the queue
+//! in which a committed message is stored.
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ use crate::protocol::short_text::ShortText;
 use crate::protocol::topic_name;
 use crate::store::NewMessage;
 
-/// The maximum number of requests that may wait for the table of open transactions to be complete.
+/// The maximum number of requests that may be parked.
 const PARKED_MAX: usize = 512;
 
 const TOPIC_DELETED: Error = Error::TransactionClosed { why: "its topic was deleted" };
@@ -150,7 +151,7 @@ impl Transactions {
     }
 
     /// Continues a request after its half message was read. Returns the request if it repeats a decision that is
-    /// already in the commit log.
+    /// already in the commit log, so that the caller can respond with success.
     pub(super) fn on_requested_half_read(
         &mut self,
         turn: &Turn,
@@ -175,7 +176,7 @@ impl Transactions {
         match result {
             Ok(Disposition::Appending) => {}
             Ok(Disposition::Duplicate) if self.recently_ended.are_all_written() => return Some(request),
-            // The append of the first decision may still fail.
+            // Park the duplicate and check it again later, because the append of the first decision may still fail.
             Ok(Disposition::Duplicate) => self.park(request, effects),
             Err(error) => {
                 tracing::debug!(broker = %turn.identity, at = %request.physical, %error, "transaction request rejected");
@@ -202,7 +203,8 @@ impl Transactions {
             self.open_half_at(offset, request.physical).or_else(|| Some(self.table.open_copy_of(fingerprint)?.offset));
         // Outcomes are ordered so that `max` picks the most final one.
         let outcome = match (open_offset, half_offset) {
-            // A Java broker may have copied the half message after its commit, so that it only appears open.
+            // A commit found in the key index overrides the table of open transactions. A Java broker may have copied
+            // the half message after its commit, so that the transaction only appears open.
             (Some(_), _) if outcome == TransactionOutcome::Committed => outcome,
             (Some(_), _) => TransactionOutcome::Unknown,
             (None, Some(_)) => outcome.max(self.recently_ended.outcome(half_offset, fingerprint)),
@@ -279,8 +281,8 @@ fn validate_end(turn: &Turn, end: &EndRequest, half: &PendingMessage) -> Result<
     if end.must_know_id && !end.ids.contains(&half.id) {
         return Err(invalid_request("The transaction id wrong"));
     }
-    // After the commit log has lost its tail, another transaction may have the same offsets. `ids[0]` is
-    // `transactionId`.
+    // Compare the ids too, because another transaction may have the same offsets after the commit log has lost its
+    // tail. The check is skipped if the producer sent no `transactionId` (`ids[0]`).
     if !end.ids.contains(&half.id) && !end.ids[0].is_empty() {
         return Err(invalid_request(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
     }

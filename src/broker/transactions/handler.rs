@@ -1,5 +1,5 @@
-//! Handlers for END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323), and the connection between transactions and
-//! the rest of the broker.
+//! Handlers for END_TRANSACTION (37) and RESUME_CHECK_HALF_MESSAGE (323), and the code that connects the transaction
+//! state to the rest of the broker.
 //!
 //! A transaction is *given up* after too many check-backs. An *escape* forwards a half message from a slave acting as
 //! master to another master. `GROUP` is the system consumer group whose offsets store the transaction checkpoint.
@@ -112,6 +112,8 @@ pub(in crate::broker) fn on_write_done(
 ) {
     let Core { transactions, metadata: catalogue, stats, turn, .. } = core;
     if let (Some(topic), Ok(appended)) = (write.committed_topic(), &result) {
+        // A commit may append an op record, which marks the half message as finished, after the message itself. The
+        // topic's statistics count only the message.
         let op_record_bytes = appended.physical.get(1).map_or(0, |start| (appended.end - *start).unsigned_abs());
         stats.put(turn.time.steady, topic, None, 1, appended.bytes() - op_record_bytes);
     }

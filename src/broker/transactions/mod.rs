@@ -14,8 +14,9 @@
 //! open transactions to another master.
 //!
 //! Records have Java's format (`records.rs`). The commit log is the source of truth: a new master replays it from the
-//! oldest half message that may be open (`replay.rs`). Two consumer offsets store that position (`checkpoint.rs`). A
-//! *turn* is one batch of events processed by the broker's actor.
+//! oldest half message that may be open (`replay.rs`). The checkpoint offsets, two consumer offsets of a system group,
+//! store that position (`checkpoint.rs`). A *check round* is the periodic pass over the open half messages that sends
+//! the check-backs. A *turn* is one batch of events processed by the broker's actor.
 //!
 //! Invariants:
 //! - A transaction has only one open half message. A producer may name any of its copies to end it.
@@ -157,7 +158,7 @@ impl TransactionWrite {
         self.request_id.is_none() && matches!(self.kind, WriteKind::Copy { sends_check: false, .. })
     }
 
-    /// Whether a transaction is given up.
+    /// Returns whether the append gives up a transaction after too many check-backs.
     #[must_use]
     pub fn is_give_up(&self) -> bool {
         matches!(self.kind, WriteKind::GiveUp(_))
@@ -219,8 +220,9 @@ impl Transactions {
     ) {
         let open = written.closed_half.as_ref().map(|half| half.offset);
         let op_record = match written.kind {
-            // The transaction may have been given up, now or earlier. Only a rollback record in the key index keeps a
-            // late commit or a resume from reopening it.
+            // A rollback always gets an op record with an index key, even if no half message is open. The transaction
+            // may have been given up, now or earlier, and only that key keeps a late commit or
+            // RESUME_CHECK_HALF_MESSAGE from reopening it.
             WriteKind::Rollback {
                 ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. },
                 ..
@@ -271,8 +273,8 @@ impl Transactions {
         }
     }
 
-    /// Applies a role change and advances the replay, parked requests and check round. `saved` returns the offsets of
-    /// [`GROUP`].
+    /// Applies a role change and advances the replay, parked requests and check round. `saved` returns the stored
+    /// checkpoint offsets, which are the consumer offsets of [`GROUP`].
     pub fn maintain(
         &mut self,
         turn: &Turn,
@@ -306,8 +308,9 @@ impl Transactions {
         };
     }
 
-    /// Handles the result of a store read. Returns a request that repeats an earlier decision; it succeeds once the
-    /// commit log is durable up to its current end.
+    /// Handles the result of a store read. If the read shows that a request repeats an earlier commit or rollback, this
+    /// method returns the request. The caller must respond with success once the commit log is durable up to its
+    /// current end.
     pub fn on_read_done(
         &mut self,
         turn: &Turn,

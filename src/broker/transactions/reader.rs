@@ -1,9 +1,9 @@
 //! Store reads for transactions, which run outside the broker's actor.
 //!
-//! There are three kinds: a chunk of the commit log for the replay that finds the open transactions after a takeover
-//! (`Log`), the half message that a request names (`Requested`), and the half messages that are due for a check-back
-//! (`Due`). A transaction is *given up* after too many check-backs. A *fingerprint* is a hash that all copies of a half
-//! message share. `generation` changes with the broker's role, so that stale results can be ignored.
+//! There are three kinds: a chunk of the commit log for the replay that finds the open transactions after a start or a
+//! role change (`Log`), the half message that a request names (`Requested`), and the half messages that are due for a
+//! check-back (`Due`). A transaction is *given up* after too many check-backs. A *fingerprint* is a hash that all
+//! copies of a half message share. `generation` changes with the broker's role, so that stale results can be ignored.
 
 use std::sync::Arc;
 
@@ -70,7 +70,8 @@ pub(super) struct StoredHalf {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TransactionOutcome {
     /// No outcome was found: the transaction is open, was handed to another master, or was rolled back while its half
-    /// message was still cached, which leaves no index entry. Also used if the index was not queried or is disabled.
+    /// message was still cached in memory. Such a rollback is written without an index key. `Unknown` is also used if
+    /// the index was not queried or is disabled.
     Unknown,
     GivenUp,
     RolledBack,
@@ -133,6 +134,7 @@ fn read_due_halves(
 }
 
 fn read_half(view: &View, lookup: HalfLookup, read_mode: ReadMode) -> Result<Option<StoredHalf>, ReadError> {
+    // A key index lookup may block, so it must run on the I/O pool.
     if lookup.needs_outcome && read_mode == ReadMode::CacheOnly {
         return Err(ReadError::WouldBlock);
     }

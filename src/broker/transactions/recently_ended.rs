@@ -51,7 +51,8 @@ impl RecentlyEnded {
         self.unwritten == 0
     }
 
-    /// Returns the most final outcome that is remembered for the half message with this queue offset or fingerprint.
+    /// Returns the remembered outcome of the half message with this queue offset or fingerprint. If several entries
+    /// match, `Committed` takes precedence over `RolledBack`, and both take precedence over `GivenUp`.
     pub(super) fn outcome(&self, half: Option<QueueOffset>, fingerprint: Fingerprint) -> TransactionOutcome {
         let matching = self
             .entries

@@ -1,9 +1,10 @@
 //! Commit log replay that finds the open transactions when a broker starts or takes over as master. The half messages
 //! that it finds are called *inherited*.
 //!
-//! The half message and op queues alone are not enough: Java writes op records seconds after the commits, and never
-//! writes them if it stops in between. A *fingerprint*, a hash that all copies of a half message and its committed
-//! message share, links these records. A transaction is *given up* after too many check-backs.
+//! Reading only the half message queue and the op queue would not be enough: Java writes op records seconds after the
+//! commits, and never writes them if it stops in between. The replay therefore also matches committed messages to their
+//! half messages by *fingerprint*, a hash that all copies of a half message and its committed message share. A
+//! transaction is *given up* after too many check-backs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -104,8 +105,8 @@ impl Transactions {
             let [halves, op_records] =
                 [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| turn.view.queue_range(topic, QUEUE));
             let saved = saved();
-            // The checkpoint may have been saved before the commit log lost its tail. It may then have passed half
-            // messages that are open again.
+            // Ignore a checkpoint that lies beyond the end of either queue. It was saved before the commit log lost its
+            // tail, so it may have passed half messages that are open again.
             let is_ahead = saved.half_offset > halves.max || saved.op_offset > op_records.max;
             let trusted = if is_ahead { CheckpointOffsets::default() } else { saved };
             // Half messages already in the table arrived after the role change and need no replay.
@@ -234,7 +235,7 @@ pub(super) fn read_chunk(
 fn collect_entries(record: &RecordView<'_>, entries: &mut Vec<ReplayEntry>) {
     let real_topic = || record.property(key::REAL_TOPIC).unwrap_or_default();
     match (sys_flag::transaction(record.sys_flag), record.topic) {
-        // The store uses the rollback flag to mark a corrupt record.
+        // Skip corrupt records, which the store marks with the rollback flag.
         (sys_flag::TRANSACTION_ROLLBACK, _) => {}
         (_, TRANSACTION_HALF) => entries.push(ReplayEntry::Half(ReplayedHalf {
             topic: real_topic().into(),

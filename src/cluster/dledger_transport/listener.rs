@@ -103,7 +103,7 @@ async fn classify(stream: Stream, security: &LinkSecurity) -> io::Result<(Stream
         match connection.stream.peek(&mut first_bytes).await? {
             4 => break,
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            // A greeting is written at once, so this is rare.
+            // Fewer than four bytes have arrived. That is rare, because a peer sends its greeting in one write.
             _ => tokio::time::sleep(PEEK_INTERVAL).await,
         }
     }

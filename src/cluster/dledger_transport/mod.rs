@@ -14,8 +14,8 @@
 //!   members), which is sent again whenever it changes. A container that knows one member's address therefore learns of
 //!   all of them, and one stream carries all groups.
 //! - A container dials every peer that it has no route to, immediately and then with a backoff of up to one second. If
-//!   two containers have dialed each other, the stream dialed by the one with the lower id stays. Of two streams dialed
-//!   by the same side, the newer stays. Both sides reach the same decision.
+//!   two containers have dialed each other, the stream dialed by the one with the lower container id (from the
+//!   greeting) stays. Of two streams dialed by the same side, the newer stays. Both sides reach the same decision.
 //! - A member has certainly stopped when its container's roster no longer lists it, when it appears in another process,
 //!   or when its stream was closed and its port refuses connections. Only then are its peers notified
 //!   ([`MemberSink::on_peer_stopped`]), after all its messages have been delivered.

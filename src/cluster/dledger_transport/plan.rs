@@ -446,7 +446,8 @@ mod tests {
 
     #[test]
     fn both_sides_keep_the_same_of_two_duplicate_streams() {
-        // Both sides have dialed. Whichever greeting arrives first, the stream dialed by the lower id stays.
+        // Both sides have dialed. Whichever stream opens first, the one dialed by the container with the lower id
+        // stays.
         let check = |me: u128, other: u128, first_is_outbound: bool, first_stays: bool| {
             let (mut plan, mut actions) = (plan(me), Vec::new());
             let address = |is_outbound: bool| is_outbound.then_some("b:1");

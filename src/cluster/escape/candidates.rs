@@ -51,7 +51,7 @@ pub(crate) enum SendOutcome {
     /// The message is in that master's commit log. This includes FLUSH_DISK_TIMEOUT, SLAVE_NOT_AVAILABLE and
     /// FLUSH_SLAVE_TIMEOUT (not yet flushed or replicated), because resending would create a duplicate.
     Stored,
-    /// Refused, possibly because that master does not have the queue id.
+    /// The master refused the message, possibly because its topic has no queue with the requested id.
     MaybeInvalidQueue,
     /// The message was not stored.
     Refused,

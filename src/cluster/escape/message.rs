@@ -53,9 +53,10 @@ impl EscapeMessage {
         let retry_topic = topic.strip_prefix(topic_name::DLQ_PREFIX).map(topic_name::retry_topic);
         let is_dead_letter = retry_topic.is_some();
         topic = retry_topic.unwrap_or(topic);
-        // A message that a consumer sent back (a dead letter or a delayed retry) keeps its `WAIT` property, because no
-        // caller waits for it. Any other message counts as delivered once the master responds. Removing the property
-        // makes that master wait for its usual flush and replication first.
+        // A message that a consumer sent back (a dead letter or a delayed retry) keeps its property `WAIT=false`,
+        // because a send-back does not wait for the flush or replication. Any other message counts as delivered once
+        // the other master responds. Its `WAIT` property is removed, so that the other master waits for its usual flush
+        // and replication before it responds.
         if !is_dead_letter && *message.topic != *topic_name::SCHEDULE {
             properties::remove(&mut properties, key::WAIT_STORE_MSG_OK);
         }
@@ -67,7 +68,8 @@ impl EscapeMessage {
             queue,
             producer_group,
             write_queue_count,
-            // The IPv6 flags describe the host fields of the stored record, and the new record has other hosts.
+            // Clear the IPv6 flags. They describe the host fields of the stored record, and the new record has other
+            // hosts.
             sys_flag: message.sys_flag & !(sys_flag::BORN_HOST_V6 | sys_flag::STORE_HOST_V6),
             born_timestamp: message.born,
             flag: message.flag,

@@ -1,5 +1,5 @@
-//! Escape bridge: forwards messages that a slave acting as master may not store to another master (Java:
-//! `EscapeBridge`).
+//! Escape bridge (Java: `EscapeBridge`). A slave that acts as master may not store messages itself, so the bridge
+//! forwards them to another master.
 //!
 //! ```text
 //! broker --EscapeRequest--> mailbox --> one task per message --send (310)--> each candidate in order:

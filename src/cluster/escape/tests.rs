@@ -81,6 +81,7 @@ fn flush_and_replication_timeouts_count_as_stored() {
     };
     check(&[0, 10, 11, 12], SendOutcome::Stored);
     check(&[1, 29], SendOutcome::MaybeInvalidQueue);
+    // These are SYSTEM_BUSY, MESSAGE_ILLEGAL, SERVICE_NOT_AVAILABLE, NO_PERMISSION and TOPIC_NOT_EXIST.
     check(&[2, 13, 14, 16, 17], SendOutcome::Refused);
 }
 
@@ -90,6 +91,7 @@ fn a_message_is_sent_as_it_would_have_been_stored() {
         let escape = EscapeMessage::new(&message, &identity(), 8);
         let command = escape.command(escape.queue);
         let actual = SendRequest::decode(&command.ext).unwrap();
+        // Request code 310 is SEND_MESSAGE_V2.
         assert_eq!((command.code, actual, command.body.to_bytes()), (310, expected, message.body));
     };
     let sent = SendRequest {
@@ -120,10 +122,12 @@ fn a_message_is_sent_as_it_would_have_been_stored() {
     let text = "DELAY\u{1}3\u{2}REAL_TOPIC\u{1}U\u{2}REAL_QID\u{1}5\u{2}";
     let delayed_request = SendRequest { topic: "U", queue_id: QueueId(5), ..properties(text) };
     check(message("SCHEDULE_TOPIC_XXXX", &schedule), delayed_request);
-    // The message was sent back three times, which is within the retry limit.
+    // The message was sent back three times. The request sets the retry limit to 3, so that the master does not turn it
+    // into a dead letter.
     let retry_request = SendRequest { topic: "%RETRY%g", max_reconsume_times: Some(3), ..sent.clone() };
     check(message("%RETRY%g", &[]), retry_request);
-    // The message has exceeded the retry limit.
+    // A dead letter is sent to the retry topic with a limit below its three retries, so that the master itself moves it
+    // to the dead letter topic.
     let dead_letter_request = SendRequest { topic: "%RETRY%g", max_reconsume_times: Some(2), ..sent.clone() };
     check(message("%DLQ%g", &[]), dead_letter_request);
     let group = SendRequest { producer_group: "p", ..properties("PGROUP\u{1}p\u{2}") };

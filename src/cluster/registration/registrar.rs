@@ -28,7 +28,7 @@ const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long [`Registrar::update_and_wait`] waits for unresponsive NameServers.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Timeout of a member query (Java: 3 s).
+/// Timeout for asking a NameServer for the members of a broker group, the brokers that share a name (Java: 3 s).
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Handle to the registrar; clones share the same task.
@@ -198,8 +198,8 @@ impl Registrar {
         self.masters.clone()
     }
 
-    /// Watches the group members of this container's brokers, merged from the responding NameServers. The last result
-    /// stays while none responds. A broker has no entry before the first response.
+    /// For each broker of this container, watches the members of its broker group, merged from the responding
+    /// NameServers. The last result stays while none responds. A broker has no entry before the first response.
     #[must_use]
     pub fn members(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, Members>> {
         self.members.clone()
@@ -305,7 +305,7 @@ impl RegistrarActor {
             publish(&self.masters_sender, self.plan.masters());
             publish(&self.members_sender, self.plan.members());
             publish(&self.duplicates_sender, self.plan.duplicates());
-            // Publish first, so that a caller waiting for a removal sees no stale state.
+            // Notify the waiters only after publishing, so that a caller that waits for a removal sees no stale state.
             self.notify_waiters();
         }
     }

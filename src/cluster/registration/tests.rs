@@ -14,6 +14,7 @@ use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
 enum Event {
     /// Advances the time by this many seconds.
     Wait(u64),
+    /// Adds a broker, or reports that its topics have changed.
     Update(&'static str),
     /// Updates a broker without `forceRegister`, which queries its data version before registering.
     UpdateUnforced(&'static str),
@@ -342,7 +343,8 @@ fn group_change_triggers_an_immediate_member_query() {
         [
             NameServers(&["n"]),
             UpdateActingMaster("a", true),
-            // The response to the query in flight may predate the change.
+            // The group changes while a query is in flight. Its response may predate the change, so a second query must
+            // follow.
             QueryMembers("a"),
             MembersResponse("n", "a", Some(&[1])),
             MembersResponse("n", "a", Some(&[0, 1])),
@@ -368,7 +370,7 @@ fn member_is_removed_when_every_reachable_name_server_has_dropped_it() {
     let after_both = |more: Vec<Event>| both_respond().into_iter().chain(more).collect::<Vec<_>>();
     check(vec![], None);
     check(vec![MembersResponse("n", "a", None)], None);
-    // This NameServer may have just started, so wait for the other one.
+    // An empty list may only mean that this NameServer has just started, so the plan waits for the other one.
     check(vec![MembersResponse("n", "a", Some(&[]))], None);
     check(vec![MembersResponse("n", "a", Some(&[])), MembersResponse("m", "a", Some(&[1]))], Some(&[1]));
     check(vec![MembersResponse("n", "a", Some(&[])), MembersResponse("m", "a", None)], Some(&[]));
@@ -504,7 +506,8 @@ fn slave_registers_frequently_until_it_learns_its_master() {
     // The latest response that names a master wins, from any NameServer; a response without one changes nothing.
     check(&[("n", Some("x"), 0), ("m", Some("y"), 0)], &initial_calls, Some("y"));
     check(&[("n", Some("x"), 0), ("m", None, 0)], &initial_calls, Some("x"));
-    // A slave that knows its master returns to its normal period and only queries an up-to-date NameServer.
+    // A slave that knows its master returns to its normal period and sends a NameServer that already has its
+    // registration only a data version query.
     check(&[("n", Some("x"), 29), ("m", Some("x"), 0)], &initial_calls, Some("x"));
     check(
         &[("n", Some("x"), 30), ("m", Some("x"), 0)],

@@ -1,5 +1,5 @@
-//! Options of one broker (Java: `BrokerConfig`). Every type here holds settings, not run-time state. A field's comment
-//! begins with the configuration key that sets it.
+//! Options of one broker (Java: `BrokerConfig`). Every type here holds settings, not run-time state. If a single
+//! configuration key sets a field, the field's comment begins with that key.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -157,7 +157,8 @@ impl Broker {
         let controller_mode = ControllerMode::from_values(&values);
         let member_id = dledger.as_ref().map(|dledger| BrokerId(dledger.me.into()));
         let dledger_port = dledger.as_ref().and_then(Dledger::local_peer).map(Peer::port);
-        // Java's examples of Controller mode use -1 for "none", which has always been shown as the default id.
+        // Java's example configurations for Controller mode set `brokerId = -1` to mean "no id". mqcontainer treats
+        // that value as the default id, 0.
         let configured_id = match values.number("brokerId") {
             -1 => BrokerId::MASTER,
             id => BrokerId(id),

@@ -22,7 +22,8 @@ pub struct Container {
     pub home: Option<PathBuf>,
     /// The admin ports.
     pub ports: ContainerPorts,
-    /// `bindAddress` of every port of the process except HTTP and the NameServer.
+    /// `bindAddress` of the admin and broker ports. It is also the default for the NameServer, the Controller and the
+    /// Proxy, but not for HTTP.
     pub bind: IpAddr,
     /// `namesrvAddr`: `host:port` of each NameServer; empty means that brokers do not register.
     pub namesrv_addrs: Vec<String>,
@@ -108,8 +109,8 @@ pub struct ContainerLimits {
     pub connections: usize,
     /// Maximum total size of in-flight requests across all brokers.
     pub inbound_bytes: usize,
-    /// Maximum total size of partially received frames across all connections. It fits at least two frames of maximum
-    /// size.
+    /// Maximum total size of partially received frames across all connections. The limit is always large enough for two
+    /// frames of the maximum size.
     pub partial_bytes: usize,
     /// Maximum total size of unsent data across all connections.
     pub outbound_bytes: usize,
@@ -130,7 +131,8 @@ pub struct LogFile {
     pub files: usize,
 }
 
-/// `[http]`: the process's HTTP endpoint, which serves /metrics, /livez, /readyz and /brokers.
+/// `[http]`: the process's HTTP endpoint, which serves /metrics, /livez, /readyz, /brokers, the status page and its
+/// JSON API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
     /// `listen`.
@@ -163,8 +165,8 @@ pub struct Controller {
     /// `enableElectUncleanMaster`: whether a replica outside the SyncStateSet may be elected if no replica in it is
     /// alive.
     pub elects_unclean: bool,
-    /// `election.rebalance_delay`: how long a replica with a better priority must be in sync before it replaces a
-    /// working master. `None` if it never does.
+    /// `election.rebalance_delay`: how long a replica with a better (lower) election priority than the master's must be
+    /// in sync before it replaces a working master. `None` if it never does.
     pub rebalance_delay: Option<Duration>,
     /// `notifyBrokerRoleChanged`: whether Java brokers are notified of a new master immediately.
     pub notifies: bool,
@@ -400,7 +402,7 @@ pub struct Proxy {
     /// Access control and quotas on both ports.
     pub access: BrokerAccess,
     /// `enableAclRpcHookForClusterMode`: whether the Proxy signs forwarded requests with its own credentials even if
-    /// its own access control is off, so that it has not authenticated the client.
+    /// its own access control is off. Clients that it has not authenticated then act with the Proxy's rights.
     pub signs_for_clients: bool,
     pub(in crate::config) values: Values,
 }

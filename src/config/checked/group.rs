@@ -8,6 +8,7 @@ use crate::config::values::Values;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// `enableSlaveActingMaster`: the live broker with the smallest id performs the duties reserved for the master.
+    /// Always `false` in Controller mode.
     pub acting_master: bool,
     /// `skipPreOnline`: go online immediately instead of first catching up with the other brokers of the group.
     pub skip_pre_online: bool,

@@ -1,5 +1,5 @@
 //! Limits and timeouts of lite topics, the lightweight sub-topics of a parent topic (Java: `BrokerConfig`,
-//! `MessageStoreConfig`). A field's comment begins with the configuration key that sets it.
+//! `MessageStoreConfig`). A field's comment names the configuration key that sets it.
 
 use crate::config::values::Values;
 

@@ -1,5 +1,5 @@
-//! Configuration keys that Java accepts, taken from the setters in the 5.5.0 jars. A key may stay in these lists after
-//! mqcontainer implements it.
+//! Configuration keys that Java accepts and mqcontainer does not implement, taken from the setters in the 5.5.0 jars. A
+//! key may stay in these lists after mqcontainer implements it, because `Section::known_to_java` filters such keys out.
 
 use super::{Refused, Section};
 
@@ -48,7 +48,8 @@ pub(super) const OBSOLETE_KEYS: &[(&str, &str)] = &[
     ("mapedFileSizeConsumeQueue", "Java 5 ignores this spelling: write mappedFileSizeConsumeQueue"),
 ];
 
-/// Returns the keys that Java accepts in `section`, except the refused ones. The result may include implemented keys.
+/// Returns the keys that Java accepts in `section` and mqcontainer does not implement, except those in `REFUSED`. The
+/// result also includes some implemented keys, which the caller must filter out.
 pub(super) fn key_names(section: Section) -> impl Iterator<Item = &'static str> {
     let lists: &[&'static str] = match section {
         Section::Container => &[CONTAINER_CONFIG, NETTY_SERVER_CONFIG, NETTY_CLIENT_CONFIG],

@@ -111,6 +111,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
 ];
 
-/// The key of Java's `NettyClientConfig` that every kind of server reads from its own file.
+/// `useTLS` (Java: `NettyClientConfig`). Unlike the keys above, it belongs to the settings of the container, the
+/// NameServer, the Controller and each broker.
 pub(super) const USE_TLS: &[Key] =
     &[Key::new("useTLS", Kind::Bool, "false", "Sets enable in [tls], which applies to the whole process.")];

@@ -1,4 +1,5 @@
-//! Tests with properties files as users publish and save them, all of which Java accepts.
+//! Tests of loading Java's `.conf` (properties) files, including the variations that occur in practice and that Java
+//! accepts, such as other encodings and misspelled keys.
 
 use std::path::Path;
 
@@ -29,7 +30,7 @@ const EXPECTED_SUMMARY: [&str; 4] = [
 #[test]
 fn the_file_kind_is_detected_from_its_keys() {
     check(BROKER.as_bytes(), &EXPECTED_SUMMARY);
-    // Java's default port for a standalone broker.
+    // Without `listenPort`, the broker gets 10911, Java's default for a standalone broker.
     let standalone_row = EXPECTED_SUMMARY[3].replace("20911  20909  20912", "10911  10909  10912");
     check(
         BROKER.replace("listenPort=20911\n", "").as_bytes(),

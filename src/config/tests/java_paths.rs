@@ -1,11 +1,15 @@
-//! Tests of paths with non-ASCII letters, which Java reads as ISO-8859-1.
+//! Tests of paths with non-ASCII letters in `.conf` files. Java reads these files as ISO-8859-1 and mqcontainer as
+//! UTF-8, so the same path names a different directory for each.
 
 use super::{fake_host, load};
 
+/// A file of an existing store under the path as mqcontainer reads it.
 const UTF_8_STORE: &str = "/caf\u{e9}/checkpoint";
+/// The same file under the path as Java reads it.
 const JAVA_STORE: &str = "/caf\u{c3}\u{a9}/checkpoint";
 
-/// Returns the commit log directory of a broker whose file has `root` as its store, on a host with the `existing` files.
+/// Returns the commit log directory of a broker whose `.conf` file sets `storePathRootDir` to `root`, on a host that
+/// has the `existing` files.
 fn commit_log_dir(root: &str, existing: &[&str]) -> Result<String, String> {
     let conf = format!("brokerName=b\nstorePathRootDir={root}\n");
     let files: Vec<_> = existing.iter().map(|path| (*path, "")).chain([("b.conf", conf.as_str())]).collect();

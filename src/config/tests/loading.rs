@@ -300,7 +300,7 @@ fn ports_must_not_collide() {
         ],
     );
     check("[container]\nbindAddress = \"127.0.0.1\"\n[namesrv]\nbindAddress = \"127.0.0.2\"\nlistenPort = 10811", &[]);
-    // A master and its slave.
+    // A master and its slave collide if both inherit `listenPort` from `[defaults]`.
     check(
         "[defaults]\nbrokerName = \"a\"\nlistenPort = 20911\nstorePathRootDir = \"/d/${brokerId}\"\n\
          [[broker]]\nhaListenPort = 1\n[[broker]]\nbrokerId = 1\nbrokerRole = \"SLAVE\"\nhaListenPort = 2\n",

@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //!
-//! - A member first registers with the NameServers when it knows its role, and registers again after each role change.
+//! - A member does not register with the NameServers until it knows its role, and registers again after each role
+//!   change.
 //! - The voters are those that the group has agreed on, whatever the configuration files list. Only the leader changes
 //!   them.
 

@@ -49,7 +49,8 @@ fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
     if disk.read(&path).is_ok_and(|before| before == text.as_bytes()) {
         return;
     }
-    // A failed write is not fatal: without the saved list, the next start uses only the configured peers.
+    // A failed write is not fatal: the next start uses the previously saved list or, if there is none, only the
+    // configured peers.
     if let Err(error) = disk.replace(&path, text.as_bytes(), None) {
         tracing::warn!(path = %path.display(), %error, "the addresses of the group's members were not saved");
     }
@@ -58,7 +59,7 @@ fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
 fn load_effective_peers(disk: &dyn Disk, broker: &Arc<Broker>) -> Arc<Broker> {
     let (Some(dledger), root) = (&broker.dledger, &broker.store.root) else { return Arc::clone(broker) };
     let state = disk.read(&root.join("raftState")).unwrap_or_default();
-    // A corrupt `raftState` is reported, with advice, when the broker starts.
+    // Ignore a corrupt `raftState` here. The broker reports it, with advice, when it starts.
     let Ok(HardState { membership, .. }) = HardState::from_file(&String::from_utf8_lossy(&state)) else {
         return Arc::clone(broker);
     };

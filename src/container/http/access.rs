@@ -16,8 +16,8 @@ pub(super) enum Caller {
     Admitted,
     /// The request has no `Authorization` header.
     Anonymous,
-    /// The header is malformed, or its credentials are wrong. `user` is set only for a configured name, because a
-    /// mistyped name may be a password.
+    /// The header is malformed, or its credentials are wrong. `user` goes into the audit log. It is set only if the
+    /// name is that of a configured user, because an unknown name may be a password typed into the wrong field.
     Invalid { user: Option<String> },
 }
 

@@ -3,8 +3,9 @@
 //! A `Source` is a callback that adds samples to the `/metrics` response. It is called once for each family (metric
 //! name). Each time, `out` collects only that family and ignores other samples; `out.wants` says which one it is. The
 //! `owner` of a sample is the set of labels that identifies its broker. In a snapshot, `incoming` counts stored
-//! messages by topic, and `outgoing` counts delivered messages by topic and group. Topics and groups beyond the limit
-//! on series are summed under the label `OTHERS`. Held pulls are suspended long polls.
+//! messages by topic, and `outgoing` counts delivered messages by topic and group. Only a limited number of topics and
+//! groups get series of their own, and the rest are summed under the label value `OTHERS`. Held pulls are suspended
+//! long polls.
 //!
 //! A Java broker has several POP revive queues. mqcontainer reports all revive metrics under the `queue_id` label "0".
 //! The POP labels "CK" and "ACK" stand for checkpoint and acknowledgement, and "PUT_OK" is Java's status of a

@@ -154,7 +154,8 @@ impl Scraper {
             };
             let is_fast_port = port.address.port() == self.config.container.ports.fast;
             let owner = OwnerLabels::new(["", node_type, &port.owner, "", ""]);
-            // The two admin ports share one guard.
+            // The container's main and fast admin ports share one guard. Remove it from the list, so that its metrics
+            // are added only once.
             if let Some(position) = guards.iter().position(|guard| guard.owner() == &*port.owner) {
                 port_guards.push((owner.clone(), guards.swap_remove(position)));
             }

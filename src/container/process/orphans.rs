@@ -1,11 +1,12 @@
-//! Reaping of orphaned processes. The kernel makes PID 1 the parent of every orphan in its container, such as a health
-//! probe whose shell was killed, and each stays a zombie until PID 1 waits for it.
+//! Reaping of orphaned processes. The kernel makes PID 1 the parent of every orphan in its PID namespace (a Docker
+//! container, for example), such as a health probe whose shell was killed, and each stays a zombie until PID 1 waits
+//! for it.
 
 use rustix::process::{WaitOptions, getpid, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Reaps every child that exits, if this process is PID 1. Otherwise returns at once. A container starts no processes
-/// itself, so no other code needs their exit status.
+/// Reaps every child that exits, if this process is PID 1. Otherwise returns at once. The server starts no child
+/// processes itself, so no other code needs their exit status.
 pub(super) async fn reap() {
     if !getpid().is_init() {
         return;

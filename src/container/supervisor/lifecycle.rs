@@ -12,11 +12,13 @@
 //!
 //! The startup gate responds to clients with `SYSTEM_BUSY` until it is opened. A broker's "upstream" is the known
 //! addresses of its master. Its `owner` is its name in logs and metrics. Its `presence` says whether it is pre-online
-//! or online, or whether its commit log has diverged from another broker's, which `Serving::apart` shows to operators.
+//! or online, or whether its commit log has diverged from another broker's. The status field `Serving::apart` holds the
+//! description of such a divergence for operators.
 //!
-//! A pre-online (or "joining") broker has started but waits for the other brokers of its group. A broker with
-//! `enableSlaveActingMaster` reports when this phase is over. Until then it is not registered with any NameServer, and
-//! its status shows what it is waiting for. It goes online once per run and leaves its group only by stopping.
+//! A pre-online (or "joining") broker has started but waits for the other brokers of its group. The broker reports the
+//! end of this phase through its `presence` or, in a DLedger group, through its Raft status. Until then it is not
+//! registered with any NameServer, and its status shows what it is waiting for. It goes online once per run and leaves
+//! its group only by stopping.
 //!
 //! Invariant: outside the states Starting, Serving and Stopping, the broker holds no port, lock or registration.
 
@@ -414,8 +416,9 @@ impl LifecycleTask {
                     if let Some(member) = &mut dledger_member {
                         member.update_peers(&self.shared.env, &self.config).await;
                     }
-                    // A member of a DLedger group that has no role yet is not registered (Java:
-                    // `DLedgerRoleChangeHandler`).
+                    // A pre-online broker, such as a DLedger member that has no role yet, is not registered (Java:
+                    // `DLedgerRoleChangeHandler`). With `enableSlaveActingMaster`, the registrar still gets the update,
+                    // marked as pre-online, because it queries the members of the group for the broker.
                     if online || self.config.group.acting_master {
                         self.shared.registrar.update(registration(&self.shared, &self.config, &started, online)).await;
                     }

@@ -16,7 +16,7 @@
 //!
 //! - A broker is in the table from before it binds its first port until after it releases its store lock, so two
 //!   brokers never share a port or a directory.
-//! - The table's lock is held only for lookups, never while waiting.
+//! - The table's lock is held only to read or change the table, never while waiting for a broker.
 
 mod announce;
 pub(super) mod display_name;
@@ -106,7 +106,8 @@ impl Supervisor {
         let _timed_out = tokio::time::timeout(PRE_ONLINE_TIMEOUT, all_online).await;
     }
 
-    /// Adds a broker and returns when it is serving. If it fails to start, all its resources are released.
+    /// Adds a broker and returns when it has started, even if it is still pre-online. If it fails to start, all its
+    /// resources are released.
     ///
     /// # Errors
     /// Returns an error if the broker conflicts with another one in this container or does not start.

@@ -1,5 +1,5 @@
-//! The two client ports of a broker, and the startup gate between them and the broker. The second is called the fast
-//! port (RocketMQ's VIP channel). The guard enforces access control and quotas, and admission control limits the
+//! The two client ports of a broker, and the startup gate between them and the broker. The second port is called the
+//! fast port (RocketMQ's VIP channel). The guard enforces access control and quotas, and admission control limits the
 //! requests in flight.
 //!
 //! ```text
@@ -13,8 +13,9 @@
 //! clients fail over and later reconnect with fresh state.
 //!
 //! A NameServer sends `NOTIFY_MIN_BROKER_ID_CHANGE` (905) when the broker's group changes. The gate handles it by
-//! having the registrar query all NameServers for the members. The notification may be late, lost or forged, so its
-//! content is ignored. A master also registers again, and so learns whether its name is routed to another master.
+//! having the registrar (the task that registers brokers) query all NameServers for the members. The notification may
+//! be late, lost or forged, so its content is ignored. A master also registers again, and so learns whether its name is
+//! routed to another master.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};

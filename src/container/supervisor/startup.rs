@@ -74,8 +74,9 @@ pub(super) async fn resolve_hosts(broker: &Arc<config::Broker>, bind: IpAddr) ->
     Arc::new(broker.with_addresses(Addresses { client, ha }))
 }
 
-/// Resolves the `name` in `key`, preferring IPv4, because older clients do not support IPv6. Without a name or an
-/// address, returns the first of `fallbacks` that is not a wildcard, or else the machine's own address.
+/// Resolves the host `name`, which is the value of the configuration key `key`. It prefers IPv4, because older clients
+/// do not support IPv6. Without a name or an address, returns the first of `fallbacks` that is not a wildcard, or else
+/// the machine's own address.
 async fn resolve(key: &str, name: Option<&str>, fallbacks: [IpAddr; 2]) -> IpAddr {
     let fallback = || fallbacks.into_iter().find(|ip| !ip.is_unspecified()).unwrap_or_else(local_address);
     let Some(name) = name else { return fallback() };

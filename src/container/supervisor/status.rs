@@ -95,7 +95,8 @@ pub struct Serving {
     /// registered and serves no clients.
     pub joining: Option<Arc<str>>,
     /// Set if the commit log has, or may have, diverged from that of the master or a slave. The text describes the
-    /// divergence and how to resolve it.
+    /// divergence and how to resolve it. It is also set while a master that started with an empty store checks the
+    /// other brokers of its group.
     pub apart: Option<Arc<str>>,
 }
 
@@ -159,7 +160,7 @@ impl BrokerStatus {
     /// have its disk replaced.
     ///
     /// A ready broker serves clients and is not hung. It has caught up with its master or leader, unless that one is
-    /// unreachable, and no slave's commit log has diverged from its own.
+    /// unreachable. Its commit log has not diverged from that of its master or of a slave.
     #[must_use]
     pub fn is_ready(&self, now: Duration) -> bool {
         let lacks_messages = match (self.replication_progress(), self.replication_source()) {

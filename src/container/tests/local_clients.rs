@@ -1,4 +1,5 @@
-//! Tests that in-process clients get the same broker state as socket clients, and that it is released when they close.
+//! Tests that a broker keeps the same state for in-process clients as for socket clients (group membership and held
+//! pulls), and releases it when their connections close.
 //!
 //! The one-letter fields of a send are those of `SEND_MESSAGE_V2`: a = producer group, b = topic, c = default topic, d
 //! = its queue count, e = queue id, f = sysFlag, g = born time, h = flag. Held pulls are suspended long polls.
@@ -88,7 +89,8 @@ async fn connect(fixture: &Fixture, is_local: bool, from: SocketAddr) -> (Client
     let transport = if is_local { Arc::clone(fixture.shared.dispatch.transport()) } else { separate_transport() };
     let service = Arc::clone(&notifications) as Arc<dyn Service>;
     let client = Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, Some(service.clone()));
-    // `brokers[1]` is the only running broker. The fixture does not start `brokers[0]`.
+    // `brokers[1]` is the only running broker. The fixture does not start `brokers[0]`, so `lifecycles[0]` belongs to
+    // `brokers[1]`.
     let address = SocketAddr::from(([127, 0, 0, 1], fixture.brokers[1].ports.main));
     let connection = match client.open_local(address, from, &service) {
         Some(opened) => opened.unwrap(),

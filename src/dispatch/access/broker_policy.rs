@@ -39,7 +39,7 @@ pub enum Rules {
 }
 
 impl Rules {
-    /// Returns the secret of an enabled user or of an account.
+    /// Returns the secret of an enabled ACL 2.0 user or of an ACL 1.0 account.
     #[must_use]
     pub fn secret(&self, name: &str) -> Option<Secret> {
         match self {
@@ -135,7 +135,8 @@ impl BrokerPolicy {
         &self.quotas
     }
 
-    /// Returns whether `name` is an access key of the container, an account, or a user, even a disabled one.
+    /// Returns whether `name` is an access key of the container, an ACL 1.0 account, or an ACL 2.0 user, even a
+    /// disabled one.
     pub(super) fn knows_user(&self, name: &str) -> bool {
         self.security.accepted_credentials().any(|credentials| credentials.access_key == name)
             || self.table.get().user(name).is_some()
@@ -260,7 +261,8 @@ impl BrokerPolicy {
         }
     }
 
-    /// Returns whether a recognized caller has a right, in a request that is subject to authorization.
+    /// Returns whether a caller that has passed `recognizes` has `right`. The check assumes that the request is subject
+    /// to authorization.
     pub(super) fn permits(rules: &Rules, caller: &Caller, right: &Right<'_>, source: IpAddr) -> bool {
         match (caller, rules) {
             (Caller::Container | Caller::Proxy | Caller::ListedAddress { .. }, _) => true,
@@ -272,7 +274,7 @@ impl BrokerPolicy {
         }
     }
 
-    /// Returns whether a recognized caller could send to a topic.
+    /// Returns whether a caller that has passed `recognizes` would be allowed to send to `topic`.
     pub(super) fn may_publish(&self, rules: &Rules, caller: &Caller, topic: &str, source: IpAddr) -> bool {
         let code = request::SEND_MESSAGE_V2;
         if matches!(rules, Rules::Table(_)) && !self.authorizes(code) {

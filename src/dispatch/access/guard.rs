@@ -121,6 +121,7 @@ impl Guard {
         if self.port().policy(command.code).is_none() {
             return Err(Box::new(not_supported(command.code)));
         }
+        // Remove an unverified access key, so that the service does not take it for the caller's identity.
         if !allowed.caller.is_authenticated() {
             command.ext.remove(ACCESS_KEY_FIELD);
         }
@@ -211,7 +212,8 @@ impl Guard {
     fn record(&self, verdict: AuditVerdict, command: &Command, connection: &Connection) -> AuditRecord {
         let name = codes::request_name(command.code).map_or_else(|| command.code.to_string(), str::to_owned);
         AuditRecord {
-            // An unknown name may be the secret of a client whose keys are swapped.
+            // Record the access key only if it names a known user. An unknown one may be the secret key of a client
+            // that has swapped its two keys, and must not appear in the audit log.
             user: command.ext.get(ACCESS_KEY_FIELD).filter(|name| self.knows_user(name)).map(shorten),
             request: Some(name),
             ..AuditRecord::new(self.owner(), connection.remote().ip(), verdict)
@@ -232,6 +234,7 @@ fn decide_for_broker(
     let Allowed { caller, rights } = broker.decide(&rules, command, connection.remote().ip())?;
     let is_authorized_by_policy = rights.is_some();
     if matches!(kind, RequestKind::Poll | RequestKind::Registration) {
+        // With ACL 1.0 (`Rules::Plain`), the decision does not list the rights, so derive them from the request.
         let rights = match (&rules, &caller) {
             (Rules::Plain(_), Caller::User { .. }) => broker.required_rights(command).ok(),
             _ => rights,

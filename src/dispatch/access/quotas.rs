@@ -71,7 +71,7 @@ impl Quotas {
             SEND_MESSAGE | SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE | SEND_REPLY_MESSAGE | SEND_REPLY_MESSAGE_V2
                 if self.send.is_some() =>
             {
-                // The broker rejects a header that cannot be decoded.
+                // Admit a send with an undecodable header without charging it, because the broker rejects it anyway.
                 let Ok(header) = SendRequest::decode(&command.ext) else { return Ok(None) };
                 let messages = if header.batch { batch::messages(&command.body.to_bytes()).count().max(1) } else { 1 };
                 let bytes = command.body.len() + header.properties.map_or(0, str::len);

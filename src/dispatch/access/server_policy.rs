@@ -16,7 +16,8 @@ pub(super) struct ServerPolicy {
     /// The addresses from which requests need no signature.
     unsigned_addresses: AddressList,
     security: Arc<Security>,
-    /// The access control (guards) of this container's ports, through which the brokers' users are found.
+    /// The guards of all ports of this container, used to look up the brokers' users. A guard controls access to a
+    /// port.
     brokers: Registry,
 }
 
@@ -28,16 +29,16 @@ impl ServerPolicy {
 
     pub(super) fn decide(&self, command: &Command, source: IpAddr) -> Result<Caller, Box<Denial>> {
         let is_route_query = self.port.policy(command.code).is_some_and(|it| it.permission == Permission::Route);
-        // `closes_routes` means that route queries need credentials too.
+        // Route queries need no credentials unless the configuration sets `namesrv.close_routes`.
         if is_route_query && !self.security.closes_routes {
             return Ok(Caller::Anonymous);
         }
         let authenticated = Signature::from_command(command).and_then(|signature| {
             match verify_container(&self.security, &signature) {
                 Some(verified) => verified.map(|()| Caller::Container),
-                // A broker's user may also query routes. The signature covers the body and is checked against each
-                // broker's secret for that user, which would hash the body once per broker. A genuine route query has
-                // no body, so only requests without one are checked.
+                // A broker's user may also query routes, but only without a body, which a genuine route query never
+                // has. A body would be hashed once per broker, because the signature covers it and is checked against
+                // each broker's secret for that user.
                 None if is_route_query && command.body.is_empty() => self.authenticate_user(&signature),
                 // Verifying without a secret always fails, but takes as long as a real check. The response time
                 // therefore does not show which users exist.

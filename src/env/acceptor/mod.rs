@@ -6,10 +6,11 @@
 //!              '-----> error --> backoff.rs: retry at once or after a delay; log a repeated error only once
 //! ```
 //!
-//! According to man 2 accept, network errors on the new connection are reported as errors of `accept`, and that
-//! connection leaves the backlog. When file descriptors run out, the connection stays in the backlog and the next call
-//! also fails immediately. Tokio's `accept` waits while the backlog is empty and returns every other error, including a
-//! failure to register the socket with epoll, in which case it has closed the socket.
+//! Errors of `accept` are of two kinds. According to man 2 accept, a network error on the new connection removes that
+//! connection from the backlog, so the call can be retried at once. When file descriptors run out, the connection stays
+//! in the backlog and the next call would also fail immediately, so the retry is delayed. Tokio's `accept` waits while
+//! the backlog is empty and returns every other error, including a failure to register the socket with epoll, in which
+//! case it has closed the socket.
 
 mod backoff;
 mod limit;

@@ -40,7 +40,8 @@ pub(super) struct Devices {
 }
 
 impl Devices {
-    /// Returns the device of a path. Its syncs cover everything written from now on.
+    /// Returns the `Device` for the file system that holds `path`, opening it on first use. A `syncfs` on it covers
+    /// everything that is written after this call.
     pub(super) fn open(&self, disk: &dyn Disk, path: &Path) -> io::Result<Arc<Device>> {
         let id = disk.device(path)?;
         let mut by_id = self.by_id.lock().unwrap_or_else(PoisonError::into_inner);

@@ -18,7 +18,7 @@ const CREDIT_MAX_NANOS: u64 = 1_000_000;
 /// Maximum lead in virtual time that a share can build up by running while the others are idle. Any excess is
 /// discarded, so that the share is not held back for long afterwards.
 const DEBT_MAX_NANOS: u64 = 10_000_000;
-/// Maximum time charged for one poll. A poll that seems longer was descheduled by the kernel.
+/// Maximum time charged for one poll of a task. If a poll takes longer, the kernel has probably descheduled its thread.
 const RUN_MAX_NANOS: u64 = 500_000;
 /// How often a share compares its virtual time with the others'.
 const CHECK_INTERVAL_NANOS: u64 = 100_000;
@@ -224,7 +224,8 @@ mod tests {
             late.charge(100_000);
             !early.try_admit_task(poll * 100_000)
         });
-        // The lead of `early` is capped at 10 ms, and it may run again at 0.5 ms. `late` gains 0.1 ms per poll.
+        // The lead of `early` is capped at 10 ms, and `early` may run again once its lead has fallen to 0.5 ms. `late`
+        // catches up by 0.1 ms per poll.
         assert_eq!(polls.count(), 95);
     }
 }

@@ -251,8 +251,8 @@ mod tests {
         .await;
     }
 
-    /// At low load, disk I/O moves the task out of the LIFO slot only if there is one, because that wakes a second
-    /// thread. It therefore needs to know whether the slot is occupied.
+    /// Before disk I/O, a thread empties its LIFO slot, which wakes a second thread. `run_disk_io_at_low_load` saves
+    /// that wakeup if the slot is already empty, so it needs to know whether the slot is occupied.
     #[tokio::test]
     async fn lifo_slot_occupancy_is_tracked() {
         for tasks in [Tasks::new(), Tasks::new().with_cpu_share(1)] {

@@ -4,9 +4,10 @@
 //! runtime considers it busy and never wakes it. When a commit log append hangs, the watchdog returns the thread to the
 //! runtime.
 //!
-//! Invariant: the blocked thread holds no other task, and another worker has taken over sockets and timers
-//! ([`try_hand_over_tasks`]). Tokio keeps a task that has yielded in a list from which other workers cannot steal, so
-//! the hand-over could miss it. Server code therefore never calls `yield_now`.
+//! Invariant: the blocked thread holds no other task, and another worker has taken over sockets and timers. Before it
+//! blocks, the thread therefore hands its tasks over by letting the other workers steal them ([`try_hand_over_tasks`]).
+//! Tokio keeps a task that has yielded in a list from which other workers cannot steal, so the hand-over could miss it.
+//! Server code therefore never calls `yield_now`.
 //!
 //! Tokio also uses that list when a task has exhausted its cooperative budget (the number of operations allowed in one
 //! poll). The hand-over wakes such tasks, but not a nested future that is polled with its own waker. Server code
@@ -54,8 +55,8 @@ pub(super) fn start(watchdog: Arc<DiskWatchdog>) {
 
 /// Offers this thread's tasks to the other workers, and returns whether they have stolen all of them, so that the
 /// caller may block the thread. Workers steal the oldest task first, so an empty task is spawned last: once it has
-/// finished, all earlier tasks have been stolen too. The worker that is woken to steal polls sockets and timers from
-/// then on.
+/// finished, all earlier tasks have been stolen too. Tokio wakes another worker to steal them, and that worker polls
+/// sockets and timers from then on.
 fn try_hand_over_tasks() -> bool {
     // Other workers steal only from the run queue. Move two kinds of tasks there: those that have exhausted their
     // budget, and the most recently woken one, which tokio keeps in its "LIFO slot".

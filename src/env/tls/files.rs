@@ -27,7 +27,7 @@ impl Contents {
         self.0.get(path).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns each file that contains certificates, with the Unix time at which the first of them expires.
+    /// Returns each file that contains certificates, with their earliest expiry time in Unix seconds.
     fn expiry_times(&self) -> Vec<(PathBuf, i64)> {
         let earliest = |(path, content): (&PathBuf, &Vec<u8>)| {
             let certificates = pem::certificates(path, content).ok()?;
@@ -93,7 +93,7 @@ impl TlsFiles {
         }))
     }
 
-    /// Returns each file of certificates in use, with the Unix time at which the first of them expires.
+    /// Returns each certificate file in use, with the earliest expiry time of its certificates in Unix seconds.
     #[must_use]
     pub fn expiry_times(&self) -> Vec<(PathBuf, i64)> {
         locked(&self.expiry_times).clone()

@@ -26,7 +26,8 @@ const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// too coarse for shorter pauses.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
-/// The longest pause. A longer computation time means that the thread was preempted.
+/// The longest pause. If a longer computation time was measured, the thread was preempted, and the excess is not CPU
+/// time.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// The handshakes in progress.

@@ -116,7 +116,8 @@ impl Verifier {
         if ParsedCertificate::try_from(der).is_ok() {
             return rustls::crypto::verify_tls12_signature(message, der, signed, &self.algorithms);
         }
-        // For TLS 1.2, rustls has no function that takes a bare public key.
+        // For TLS 1.2, rustls has no function that takes a bare public key, so try each algorithm of the signature
+        // scheme directly.
         let certificate = pem::parse(der).ok_or(CertificateError::BadEncoding)?;
         let key = &certificate.public_key().subject_public_key.data;
         let scheme_entries = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
@@ -158,7 +159,8 @@ impl ServerCertVerifier for Verifier {
             })?;
         }
         if self.verifies_host_name {
-            // A version 1 certificate has no subject alternative names.
+            // Report a certificate that rustls cannot parse as not valid for the name: it has X.509 version 1, and so
+            // has no subject alternative names.
             let parsed = ParsedCertificate::try_from(end_entity).map_err(|_| CertificateError::NotValidForName)?;
             verify_server_name(&parsed, server_name)?;
         }

@@ -72,7 +72,8 @@ impl Table {
     }
 
     /// Returns the names of all clusters and brokers, each of which is a system topic, and the address of a broker to
-    /// query for further system topics (GET_SYSTEM_TOPIC_LIST_FROM_NS).
+    /// query for further system topics (GET_SYSTEM_TOPIC_LIST_FROM_NS). `network` names the client's network, for which
+    /// the broker may advertise a separate address.
     #[must_use]
     pub fn system_topics(&self, network: Option<&str>) -> (BTreeSet<String>, Option<String>) {
         let names: BTreeSet<String> =

@@ -65,7 +65,8 @@ pub struct SetMessageRequestMode {
     pub consumer_group: String,
     /// Whether the group pulls or pops the topic.
     pub mode: MessageRequestMode,
-    /// The number of clients that may share a queue in POP mode.
+    /// In POP mode, a client also pops the queues of this many clients that follow it in the list of client ids. With 0
+    /// or less, every client pops all queues.
     pub pop_share_queue_num: i32,
     /// Topic.
     pub topic: String,

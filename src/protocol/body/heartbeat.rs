@@ -62,7 +62,7 @@ pub enum ConsumeFromWhere {
     ConsumeFromLastOffset,
     /// Deprecated; starts at the max offset.
     ConsumeFromLastOffsetAndFromMinWhenBootFirst,
-    /// Deprecated; starts at the min offset.
+    /// Deprecated. Despite the name, Java's push consumer starts at the max offset.
     ConsumeFromMinOffset,
     /// Deprecated; starts at the max offset.
     ConsumeFromMaxOffset,

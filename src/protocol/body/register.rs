@@ -111,7 +111,7 @@ impl RegisterBrokerBody {
     }
 }
 
-/// Decompresses at most `limit` bytes.
+/// Decompresses `body`, and fails if the result is longer than `limit` bytes.
 pub(super) fn inflate(body: &[u8], limit: u64) -> Result<Vec<u8>, RegisterError> {
     let mut inflated = Vec::new();
     ZlibDecoder::new(body).take(limit + 1).read_to_end(&mut inflated).map_err(RegisterError::Inflate)?;

@@ -99,7 +99,7 @@ fn heartbeats_of_java_go_and_cpp_clients_are_parsed() {
     };
     let written = r#"{"clientID":"c","consumerDataSet":[{"consumeFromWhere":"CONSUME_FROM_FIRST_OFFSET","consumeType":"CONSUME_PASSIVELY","groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{"classFilterMode":false,"codeSet":[-98,97],"expressionType":"TAG","subString":"a || b","subVersion":5,"tagsSet":["a","b"],"topic":"t"}],"unitMode":false}],"heartbeatFingerprint":0,"producerDataSet":[{"groupName":"p"}],"withoutSub":false}"#;
     check(written, &heartbeat, written);
-    // The members are in another order, and one is unknown and null.
+    // The JSON fields are in a different order, and `filterClassSource` is an unknown field that is null.
     check(
         r#"{"producerDataSet":[{"groupName":"p"}],"clientID":"c","consumerDataSet":[{"groupName":"g","consumeType":"CONSUME_PASSIVELY","messageModel":"CLUSTERING","consumeFromWhere":"CONSUME_FROM_FIRST_OFFSET","subscriptionDataSet":[{"classFilterMode":false,"topic":"t","subString":"a || b","tagsSet":["b","a"],"codeSet":[97,-98],"subVersion":5,"expressionType":"TAG","filterClassSource":null}],"unitMode":false}]}"#,
         &heartbeat,

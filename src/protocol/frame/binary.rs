@@ -7,7 +7,7 @@
 //!
 //! An empty remark is decoded as `None`, as in Java. An empty field value is decoded as an empty string (Java decodes
 //! it as null), because the client included it as "" in the request's ACL signature. As in Java, bytes that are not
-//! UTF-8 become U+FFFD.
+//! UTF-8 become U+FFFD, but a header larger than `REPAIR_BYTES_MAX` is rejected if it has such bytes.
 
 use std::borrow::Cow;
 
@@ -29,7 +29,7 @@ pub(super) fn decode(header: &[u8]) -> Result<Command, FrameError> {
     Ok(command)
 }
 
-/// Decodes only the numbers at the start of the header.
+/// Decodes only the envelope, which is the fixed-size start of the header: code, language, version, opaque and flag.
 pub(super) fn decode_envelope(header: &[u8]) -> Result<Command, FrameError> {
     read_envelope(&mut Reader::new(header))
 }

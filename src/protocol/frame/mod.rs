@@ -44,7 +44,7 @@ pub enum FrameError {
         /// The first four bytes as text.
         first: String,
     },
-    /// The length word is negative or above [`MAX_FRAME`].
+    /// The length word is less than 4, the size of the header word, or the frame would exceed [`MAX_FRAME`].
     #[error("a frame of {length} bytes is outside 4..={} bytes", MAX_FRAME - 4)]
     Length {
         /// The length word.
@@ -74,7 +74,8 @@ pub enum FrameError {
         /// Bytes left in the enclosing part.
         left: usize,
     },
-    /// Text of the binary header is not UTF-8, and the header is too long to be repaired.
+    /// Text of the binary header is not UTF-8. Such text is normally repaired, but not in a header of more than 1 MiB
+    /// (`REPAIR_BYTES_MAX`).
     #[error("binary header: {field} is not UTF-8")]
     NotUtf8 {
         /// The name of the field that is not UTF-8.

@@ -74,8 +74,8 @@ fn json_envelope(header: &[u8]) -> Option<Command> {
     Some(Command { opaque, flag, version, ..Command::default() })
 }
 
-/// Finds the last unquoted number that follows `quoted_key` and a colon in text that may be invalid JSON. Header fields
-/// of the same name normally do not match, because clients quote their values.
+/// Finds the last unquoted number that follows `quoted_key` and a colon in text that may be invalid JSON. Entries of
+/// `extFields` with the same key normally do not match, because clients quote their values.
 fn search_number(text: &[u8], quoted_key: &[u8]) -> Option<i32> {
     (0..text.len()).rev().find_map(|start| {
         let (key, rest) = text[start..].split_at_checked(quoted_key.len())?;

@@ -59,7 +59,7 @@ header! {
         topic: &'a str => "topic",
         /// Consumer group.
         group: &'a str => "group",
-        /// Restricts the request to this client.
+        /// Restricts the request to one client. Despite its name, the value is a client id.
         client_address: Option<&'a str> => "clientAddr",
     }
 }

@@ -45,7 +45,7 @@ header! {
 }
 
 header! {
-    /// Extra field of 352 GET_SUBSCRIPTIONGROUP_CONFIG. Java ignores it.
+    /// A field that mqcontainer adds to 352 GET_SUBSCRIPTIONGROUP_CONFIG. Java ignores it.
     GroupLookup = "GetSubscriptionGroupConfigRequestHeader" {
         /// Whether an unknown group is an error even with `autoCreateSubscriptionGroup`, so that the query changes
         /// nothing.

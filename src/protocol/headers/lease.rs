@@ -58,8 +58,9 @@ header! {
     /// On CONTROLLER_APPLY_BROKER_ID the same field has another meaning: the replica applies for the id that it already
     /// had. A Controller that has lost its files then accepts that id.
     AlterFence = "AlterFence" {
-        /// Whether this is a fencing request. Such a request may leave the SyncStateSet unchanged. Its purpose is to
-        /// raise the set's epoch, which invalidates earlier requests that are still in flight.
+        /// Whether this is a fencing request, as is every request with which an mqcontainer master alters the set. The
+        /// Controller then raises the set's epoch even if the set is unchanged, which invalidates earlier requests that
+        /// are still in flight.
         fences: bool => "fences" or false,
     }
 }

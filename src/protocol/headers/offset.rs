@@ -77,7 +77,7 @@ header! {
         queue_id: QueueId => "queueId",
         /// Store time.
         timestamp: Millis => "timestamp",
-        /// Selects among messages with the same store time; `Lower` if absent.
+        /// Whether to find the first message at or after the time, or the last one at or before it; `Lower` if absent.
         boundary: Option<Boundary> => "boundaryType",
         /// The lite topic (a lightweight topic under `topic`), if the request concerns one (since RocketMQ 5.5).
         lite_topic: Option<&'a str> => "liteTopic",

@@ -11,7 +11,8 @@ use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 pub mod init_mode {
     /// Start with the oldest message.
     pub const MIN: i32 = 0;
-    /// Start with the newest message. As an exception, a new queue is read from its oldest message.
+    /// Start with the newest message. As an exception, with `initPopOffsetByCheckMsgInMem` the group starts at offset 0
+    /// if that message still exists and is recent.
     pub const MAX: i32 = 1;
 }
 
@@ -195,9 +196,10 @@ header! {
     /// Extra field that an mqcontainer Proxy adds to a pop for a push consumer. The Proxy keeps renewing the invisible
     /// time of such messages, and calls each short period a lease. Java ignores the field.
     LeaseTime = "PopMessageRequestHeader" {
-        /// A short invisible time in milliseconds, so that messages are soon redelivered if the Proxy dies. A broker
-        /// uses it instead of `invisibleTime` only if a receipt handle stays valid at that broker after the invisible
-        /// time was renewed. The `invisibleTime` of the response shows which of the two was applied.
+        /// A short invisible time in milliseconds, so that messages are soon redelivered if the Proxy dies. An
+        /// mqcontainer broker uses it instead of `invisibleTime`, which is safe because the consumer's receipt handle
+        /// stays valid there after a renewal. The `invisibleTime` of the response shows which of the two the broker
+        /// applied.
         lease_time: Option<i64> => "leaseTime",
     }
 }

@@ -31,7 +31,8 @@ header! {
         properties: Option<&'a str> => "properties" | "i",
         /// The number of consumption retries so far.
         reconsume_times: Option<i32> => "reconsumeTimes" | "j",
-        /// Java's unit mode (multi-site deployments), which current brokers ignore.
+        /// Whether the client runs in Java's unit mode (multi-site deployments). If it does, a topic that the send
+        /// auto-creates gets the system flag `UNIT`, or `UNIT_SUB` for a retry topic.
         unit_mode: bool => "unitMode" | "k" or false,
         /// The maximum number of consumption retries.
         max_reconsume_times: Option<i32> => "maxReconsumeTimes" | "l",

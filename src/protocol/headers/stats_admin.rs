@@ -16,7 +16,7 @@ header! {
 header! {
     /// Queries the consumption statistics of all groups (317 GET_BROKER_CONSUME_STATS).
     BrokerConsumeStatsRequest = "GetConsumeStatsInBrokerHeader" {
-        /// Selects ordered topics if true, and all other topics if false.
+        /// Selects only ordered topics if true, and all topics if false.
         is_order: bool => "isOrder" or false,
     }
 }

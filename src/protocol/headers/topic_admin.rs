@@ -1,4 +1,4 @@
-//! Headers for topic administration (request codes 17, 21, 202, 215, 300, 303, 305, 351).
+//! Headers for topic administration (request codes 17, 21, 202, 215, 217, 300, 303, 351).
 
 use super::header;
 
@@ -23,7 +23,8 @@ header! {
         order: bool => "order" or false,
         /// Attribute changes, separated by commas: `+name=value` sets an attribute and `-name` removes one.
         attributes: Option<&'a str> => "attributes",
-        /// Whether to bypass the name checks.
+        /// Whether to skip the checks of a static topic's queue mapping. Java reads it only for
+        /// UPDATE_AND_CREATE_STATIC_TOPIC, which shares this header, and mqcontainer ignores it.
         force: bool => "force" or false,
     }
 }
@@ -53,7 +54,7 @@ header! {
 }
 
 header! {
-    /// Response to 21 GET_ALL_TOPIC_CONFIG when a page was requested.
+    /// Response to 21 GET_ALL_TOPIC_CONFIG. Only a client that requests pages needs it.
     AllTopicConfigResponse = "GetAllTopicConfigResponseHeader" {
         /// The total number of topics in all pages.
         total_topic_num: Option<i32> => "totalTopicNum",

@@ -47,8 +47,9 @@ fn find_name(names: &[&'static str], given: &str) -> Option<&'static str> {
     exact.or_else(|| names.iter().find(|name| is_same_name(name, given))).copied()
 }
 
-/// `#[serde(deserialize_with = "enum_or_default")]`: reads an unknown enum constant as the default, where fastjson reads
-/// it as null. It is not for an enum that selects an action, because a guess would do something unintended.
+/// `#[serde(deserialize_with = "enum_or_default")]`: reads an unknown enum constant as the default, where fastjson
+/// reads it as null. Do not use it for an enum that selects an action, because the default would then do something that
+/// the client did not ask for.
 pub(crate) fn enum_or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
@@ -163,8 +164,8 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Lenient<A> {
     }
 }
 
-/// Wraps the visitor of a struct, and then its members, so that each key is replaced with the field name that it
-/// matches.
+/// Wraps a struct's `Visitor`, and also the `MapAccess` that is passed to it, so that each key is replaced with the
+/// field name that it matches.
 struct Struct<T> {
     fields: FieldNames,
     inner: T,
@@ -194,7 +195,8 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Struct<A> {
     }
 }
 
-/// The field names of a struct. As a seed, it reads a key as one of them, or as the empty name, which structs ignore.
+/// The field names of a struct. As a `DeserializeSeed`, it reads a key as one of them, or as the empty name, which
+/// structs ignore.
 #[derive(Clone, Copy)]
 struct FieldNames(&'static [&'static str]);
 
@@ -290,7 +292,7 @@ visitor!(NumberVisitor {
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> Result<V::Value, E> {
-        // From 2^53 on, the parser may already have rounded the number.
+        // Convert only numbers below 2^53, because the parser may already have rounded a larger one.
         let is_exact_integer = number.fract() == 0.0 && number.abs() < (1_u64 << f64::MANTISSA_DIGITS) as f64;
         if is_exact_integer { self.0.visit_i64(number as i64) } else { self.0.visit_f64(number) }
     }

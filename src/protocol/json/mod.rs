@@ -83,7 +83,8 @@ fn decode<T: DeserializeOwned>(body: &[u8], invalid_text: InvalidText) -> Result
     {
         return Ok(value);
     }
-    // Report the error from before deduplication, whose line and column refer to the received body.
+    // Report the error from before deduplication, which reorders the members. Its position refers to the rewritten
+    // body, which keeps the order of the received one.
     Ok(result?)
 }
 

@@ -8,6 +8,8 @@
 //!   an unescaped control character  that character   only in requests
 //!   bytes that are not UTF-8        U+FFFD           only in requests
 //! ```
+//!
+//! The last two repairs apply only to a request header or body of at most `REPAIR_BYTES_MAX` bytes.
 
 use std::borrow::Cow;
 

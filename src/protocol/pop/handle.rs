@@ -85,7 +85,8 @@ impl Source {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Handle<'a> {
-    /// The start offset of the checkpoint that contains the message.
+    /// The first queue offset that the message's checkpoint covers. It is an offset in `queue`, not in the revive
+    /// topic.
     pub start: QueueOffset,
     /// The time at which the message became invisible.
     pub pop_time: Millis,

@@ -1,7 +1,7 @@
 //! Big-endian encoding of Raft messages. The format version is the one in the stream's handshake. Each line gives a
 //! message, its first byte and its fields. `XAnswer` is the response to `X`, and `TakeOver` starts a leadership
 //! transfer. `sent` is the leader's send time, `committed` is its commit offset, `log` is the end of the sender's log,
-//! and `id` is the version of a membership.
+//! and `id` identifies a membership by its term and version.
 //!
 //! ```text
 //! PreVote 1          term i32 | log | membership

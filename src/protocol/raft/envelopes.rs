@@ -138,7 +138,7 @@ fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) -> bool {
     let at = out.len();
     out.extend_from_slice(&[0; 2]);
     message.encode(out);
-    // `MEMBERS_MAX` limits a message to about 200 bytes, so the length fits.
+    // A group has at most `MEMBERS_MAX` members, which limits a message to about 200 bytes. The length therefore fits.
     let length = u16::try_from(out.len() - at - 2).unwrap_or(u16::MAX);
     out[at..at + 2].copy_from_slice(&length.to_be_bytes());
     true

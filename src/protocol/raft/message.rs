@@ -80,7 +80,7 @@ pub enum Message {
         sent: Moment,
         /// The version of the membership that the responder has persisted.
         membership: MembershipId,
-        /// Whether the responder has disk space for messages. A member without space should not become leader.
+        /// Whether the responder has disk space for more log data. A member without space should not become leader.
         has_room: bool,
     },
     /// Leadership transfer: the leader asks its successor to start an election at once (TimeoutNow in Ongaro's thesis,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! GREETING i32 | version u16 | flags u16 | container u128   the handshake, once in each direction
-//! length u32 | 0xFFFF u16 | count u16 | count x member      next, and after every change: the roster (roster.rs)
+//! length u32 | 0xFFFF u16 | count u16 | count x member      the roster (roster.rs), next and whenever it changes
 //! length u32 | count u16 | count x envelope                 afterwards: all envelopes of one tick for one container
 //! envelope = group (u16 + UTF-8) | from u32 | to u32 | message   (codec.rs)
 //! ```
@@ -58,7 +58,8 @@ impl Term {
     }
 }
 
-/// The id of a member within its group. It is the number in `dLegerSelfId`, so `n0` is 0 (Java: `DLedgerCommitLog`).
+/// The id of a member within its group. It is the number in `dLegerSelfId`, so `n0` is 0. Java's `DLedgerCommitLog`
+/// parses the same number, and adds 1 to get the broker id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u32);
 

@@ -28,7 +28,8 @@ fn encoded(record: &NewRecord<'_>) -> BytesMut {
     bytes
 }
 
-/// Checks that `record` is unchanged by encoding and parsing, with both the full and the minimal parser.
+/// Checks that `record` is unchanged by encoding and parsing, with both the full parser (`RecordView`) and the minimal
+/// one (`RecordFrame`).
 fn check(record: &NewRecord<'_>) {
     let bytes = encoded(record);
     let view = RecordView::parse(&bytes, BodyCrc::Check).unwrap();

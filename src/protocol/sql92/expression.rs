@@ -178,7 +178,8 @@ impl Expression {
                 Ok(properties[*property].map(|text| is_listed(text) != *negated))
             }
             Expression::Substring { position, operand, pattern, negated } => {
-                // If the property is absent, substring conditions are false, whereas other conditions are unknown.
+                // If the property is absent, substring conditions are false, whereas most other conditions are unknown.
+                // With an empty pattern, a substring condition is always false, even with NOT.
                 let found = if pattern.is_empty() { None } else { operand.value(properties)? };
                 Ok(Some(matches!(found, Some(Value::Text(text)) if position.matches(text, pattern) != *negated)))
             }

@@ -78,8 +78,8 @@ impl<'t> Parser<'t> {
         if self.nesting > NESTING_MAX { Err(self.error("more than 100 levels")) } else { Ok(()) }
     }
 
-    /// Counts chained operators as nesting, because in `a = b = c` each one has the previous one as its operand. The
-    /// first two operators of a chain are not counted.
+    /// Counts chained operators as nesting, because in `a = b = c` each one has the previous one as its operand. Each
+    /// operator of a chain except the first adds one level. These levels remain counted for the rest of the expression.
     fn count_chained_operator(&mut self, operators_so_far: usize) -> Result<(), SyntaxError> {
         if operators_so_far < 2 { Ok(()) } else { self.enter_nesting() }
     }

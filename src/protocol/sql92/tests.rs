@@ -1,4 +1,4 @@
-//! Tests of the language's semantics. `tests/interop/sql92.rs` checks that Java agrees.
+//! Tests of the semantics of SQL92 filter expressions. `tests/interop/sql92.rs` checks that Java agrees.
 
 use super::*;
 

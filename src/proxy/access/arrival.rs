@@ -160,7 +160,8 @@ fn find_secret(
     signature: &Signature<'_>,
     secrets: impl Iterator<Item = Secret>,
 ) -> Result<Secret, AuthenticationError> {
-    // Most brokers have the same secret for a name, and each attempt hashes the whole request.
+    // Each distinct secret is tried only once, because most brokers have the same secret for a name and each attempt
+    // hashes the whole request.
     let mut rejected = Vec::new();
     for secret in secrets {
         if !rejected.contains(&secret) {

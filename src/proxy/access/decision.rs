@@ -117,7 +117,8 @@ pub(super) fn decide(
     })
 }
 
-/// Decides by ACL 1.0 rules, under which a whitelisted client address needs no signature.
+/// Decides by ACL 1.0 rules, under which a client needs no signature if the ACL files list its address
+/// (`whiteRemoteAddress` or `globalWhiteRemoteAddresses`).
 fn decide_plain(acl: &PlainAcl, identity: &Identity, rights: &[Right<'_>]) -> Result<(), Denial> {
     if acl.lists_address(identity.name.as_deref(), identity.source) {
         return Ok(());

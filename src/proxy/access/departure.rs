@@ -60,7 +60,7 @@ impl Access {
         self.prepare_cached(grant, master, command)
     }
 
-    /// Like [`Access::prepare`], but without I/O.
+    /// Like [`Access::prepare`], but uses only cached accounts and therefore does no I/O.
     pub(in crate::proxy) fn prepare_cached(
         &self,
         grant: &Grant,
@@ -117,7 +117,8 @@ impl Access {
         credentials.map_or(Signing::Keep, |credentials| Signing::Replace(Some(credentials)))
     }
 
-    /// Returns whether a client's route query may carry the Proxy's signature.
+    /// Returns whether the Proxy signs a client's route query itself before it forwards the query to a NameServer.
+    /// Otherwise the client's own signature stays in place.
     pub(in crate::proxy) fn signs_route_queries(&self) -> bool {
         self.is_closed() || self.credentials.is_some()
     }
@@ -147,7 +148,8 @@ impl Access {
         }
     }
 
-    /// Like [`Access::check`], but without I/O and without an audit record.
+    /// Returns whether [`Access::check`] would succeed, but does no I/O and does not write a refusal to the audit log.
+    /// An `Unchecked` grant names no user, so it passes only if neither the Proxy nor a local `master` is closed.
     pub(in crate::proxy) fn allows(&self, grant: &Grant, master: &Master) -> bool {
         let is_closed_broker = || self.local_broker(master).is_some_and(|broker| broker.enforced_policy().is_some());
         match grant {

@@ -10,13 +10,17 @@
 //! remote_users  caches the users of brokers in other processes
 //! ```
 //!
+//! Each broker has its own users, and a request's target broker is not yet known on arrival. The request is therefore
+//! admitted if at least one broker would allow it, and is checked again on departure.
+//!
 //! The Proxy or a broker is *closed* if its own settings require credentials, and otherwise *open*. A grant says on
 //! whose behalf a request goes to a broker, and which rights the request needs.
 //!
 //! Invariants:
 //! - Every request to a broker names a [`Grant`]. A client's grant is checked against that broker's users.
 //! - A closed broker in this process applies its settings to the Proxy's clients, even if the Proxy is open.
-//! - An open Proxy signs its clients' requests with its own credentials only with `enableAclRpcHookForClusterMode`.
+//! - An open Proxy signs its clients' requests with its own credentials only if `enableAclRpcHookForClusterMode` is
+//!   set.
 
 mod arrival;
 mod decision;

@@ -1,8 +1,8 @@
 //! The users of brokers in other processes, fetched by name with AUTH_GET_USER (3004) and AUTH_GET_ACL (3009).
 //!
-//! A name is *known* once a broker has a user with it. Known names are refreshed in the background, so that a check
-//! needs no I/O. Any other name is a *candidate*. Candidates have a small table of their own, so that made-up names can
-//! neither flood the brokers nor displace a known one.
+//! A name is *known* once a broker has a user with it. Known names are refreshed in the background, so that an access
+//! check needs no I/O. Any other name is a *candidate*. Candidates have a small table of their own, so that made-up
+//! names can neither flood the brokers nor displace a known one.
 //!
 //! An *account* is what one broker has stored for a user name: the password and the policies.
 
@@ -128,7 +128,8 @@ impl UserNames {
         Ok(Arc::clone(&self.known.entry(Arc::clone(&user.name)).or_insert((user, now)).0))
     }
 
-    /// Returns the entry for the name in a request that could not be authenticated.
+    /// Returns the entry for the user name of a request that could not be authenticated. A name without an entry is
+    /// added as a candidate.
     fn find_or_add_candidate(&mut self, name: &str, source: IpAddr, now: Duration) -> Result<Arc<RemoteUser>, Error> {
         // A lookup in progress holds a second reference to the entry.
         let is_in_lookup = |candidate: &Candidate| Arc::strong_count(&candidate.user) > 1;

@@ -19,7 +19,7 @@ impl Access {
     /// If `master` is `None`, waits until no broker allows it. This method is cancel safe.
     pub(in crate::proxy) async fn revoked(&self, grant: &Grant, master: Option<&Master>) -> Error {
         match grant {
-            // Boxed, so that a poll takes no more memory while access control is off.
+            // The future is boxed, so that its size does not add to every long poll while access control is off.
             Grant::Client(client) => Box::pin(self.wait_for_denial(client, master)).await,
             _ => pending().await,
         }

@@ -2,8 +2,8 @@
 //! as in `10.0.0.1:8081,10.0.0.2:8081`. That is not a valid URI authority, so `h2` would reset every call. The Proxy
 //! does not need the header, so it overwrites the value before `h2` reads it.
 //!
-//! Masking changes no length on the wire. The decoded value is no longer than the original, so the HPACK dynamic table
-//! still holds every entry that the client expects.
+//! Masking changes no length on the wire. The masked value is at most as long as the decoded original, so it evicts no
+//! additional entries from the HPACK dynamic table, which still holds every entry that the client expects.
 
 use super::header_filter::{self, FRAME_HEADER_BYTES, HEADERS, PADDED, PRIORITY, PRIORITY_BYTES};
 use super::metadata::PendingMetadata;
@@ -22,8 +22,8 @@ pub struct AuthorityMask {
     /// The number of bytes left before the next frame starts.
     frame_remaining: usize,
     state: HpackState,
-    /// Whether the previous frame ended with padding. If so, `state` is not valid for a CONTINUATION frame that
-    /// follows.
+    /// Whether the previous frame ended with padding. The parser reads padding as if it were header data, so `state` is
+    /// then not valid for a CONTINUATION frame that follows.
     was_padded: bool,
 }
 

@@ -4,6 +4,9 @@
 //! ```text
 //! socket --one read--> header_filter, authority --> h2 --> output of one poll of the task --one write--> socket
 //! ```
+//!
+//! Before `h2` sees the input, the module `header_filter` removes request headers and extracts the values that the
+//! Proxy uses, and `authority` overwrites the `:authority` header.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;

@@ -37,7 +37,8 @@ use crate::proxy::{Error, Shared};
 pub(super) const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// Requests and responses up to this size are not charged to the memory budget. The limit on concurrent calls already
-/// bounds them, and this way an ack is never rejected for lack of memory.
+/// bounds them, and this way an ack is never rejected for lack of memory. The later responses of a streaming call are
+/// an exception; see `Responses::charge_and_write`.
 pub(super) const SMALL_MESSAGE_BYTES: usize = 2 * 1024;
 
 /// How long a request may take to arrive, and how long a client may take to accept the next bytes of a response.
@@ -279,7 +280,8 @@ impl Responses {
     pub(super) async fn charge_and_write(&mut self, frame: Vec<u8>) -> Result<(), GrpcFailure> {
         let frame = match (frame.len() <= SMALL_MESSAGE_BYTES, &self.stream) {
             (true, None) => frame.into(),
-            // A stream can queue many responses, so the limit on concurrent calls does not bound them.
+            // An open stream can queue many small responses, which the limit on concurrent calls does not bound. Only a
+            // fixed number of them at a time are therefore free of charge.
             (true, Some(_)) => self.peer.response_account.charge_small_buffer(frame)?,
             (false, _) => self.peer.response_account.charge_buffer(frame)?,
         };

@@ -1,5 +1,5 @@
-//! The request headers that the Proxy uses, and the queue through which they bypass `h2`, which would copy and hash
-//! each name and value. This module does no I/O.
+//! The request headers that the Proxy uses. They are extracted before the `h2` crate sees them, because it would copy
+//! and hash each name and value, and are queued until `h2` yields their stream. This module does no I/O.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};

@@ -120,8 +120,8 @@ async fn send(call: &mut Call) -> Result<Code, GrpcFailure> {
     serve_unary!(service::send, call, read_send_request(call))
 }
 
-/// Reads a `SendMessage` request. Only the message bodies may make it large, because all other fields take many times
-/// their encoded size in memory once decoded.
+/// Reads a `SendMessage` request. It limits the number of messages and the size of everything except their bodies
+/// before decoding, because those other fields take many times their encoded size in memory once decoded.
 async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, GrpcFailure> {
     const MESSAGES_FIELD: u32 = 1;
     const BODY_FIELD: u32 = 4;

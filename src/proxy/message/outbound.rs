@@ -95,8 +95,11 @@ fn apply_system_property(system: &mut SystemProperties, name: &str, value: &str)
 }
 
 /// Returns the body to deliver and its encoding. Remoting producers compress long bodies with zlib. The gRPC API has no
-/// such encoding and not all of its clients detect it, so those bodies are decompressed here. A body that would
-/// then be too large for the client is converted to gzip instead.
+/// such encoding and not all of its clients detect it, so those bodies are decompressed here. A body that would then be
+/// too large for the client is converted to gzip instead.
+///
+/// A compressed body that is not zlib, or that reaches `INFLATED_BYTES_MAX`, is delivered as stored and labelled as
+/// gzip. Java's Proxy gives that label to every compressed body (`GrpcConverter`).
 fn decode_body(record: &RecordView<'_>, response_body: &Bytes, language: u8) -> (Bytes, Encoding) {
     if record.sys_flag & sys_flag::COMPRESSED == 0 {
         return (response_body.slice_ref(record.body), Encoding::Identity);

@@ -38,7 +38,7 @@ impl QueueLayout {
     }
 
     /// Returns the new layout, given that only the brokers in `writable` accept writes. Any other broker keeps its
-    /// queues until it has been absent for `timeout_millis`.
+    /// queues until it has been absent for `timeout_millis`, so that a brief outage moves no key to another queue.
     pub fn updated<'a>(
         &self,
         writable: impl Iterator<Item = (&'a str, u16)>,

@@ -34,8 +34,9 @@ use layout::QueueLayout;
 /// How long a send waits for the layout from the NameServers when the Proxy has a cached one to fall back on.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a send with a cached layout waits to learn whether a missing broker has deleted the topic. Together with
-/// [`REFRESH_TIMEOUT`], this stays below the cache's one-second refresh timeout.
+/// How long a send with a cached layout waits to learn whether a broker that has left the route has deleted the topic.
+/// Together with [`REFRESH_TIMEOUT`], this stays below the one second after which `Cache` stops waiting for a refresh
+/// and returns the stale layout.
 const DELETION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// When a send is rejected because its broker is absent, a route of at least this age is refreshed, so that sends
@@ -113,8 +114,8 @@ async fn update_watched(shared: &Arc<Shared>) {
     }
 }
 
-/// Returns those of the `missing` brokers that are running but no longer have the topic. There is no reason to wait for
-/// them to return.
+/// Returns those of the `missing` brokers (in the layout but not writable in the route) that are running but no longer
+/// have the topic. There is no reason to wait for them to return.
 async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master], missing: &[&str]) -> Vec<String> {
     let mut deleted = Vec::new();
     for master in masters {
@@ -186,7 +187,8 @@ async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, deleted
     let newest = stored.as_ref().filter(|stored| stored.version >= cached.version).unwrap_or(&cached);
     let mut layout = newest.without(&deleted, now).updated(writable_brokers(route), now, absence_timeout_millis);
     match &stored {
-        // Keep the version, so that a layout computed without the stored one does not replace it later.
+        // The NameServers' layout is unknown. Do not raise the version, or this layout could later be taken for the
+        // newer one and overwrite theirs.
         None => layout.version = cached.version,
         // Nothing is stored if the layout is unchanged, or if the topic has only ever had one broker.
         Some(stored) if *stored == layout || stored.brokers.is_empty() && layout.brokers.len() <= 1 => {}

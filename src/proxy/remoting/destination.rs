@@ -22,7 +22,8 @@ pub(super) enum Destination {
     OnlyBrokerOf(String),
     /// Any broker of this topic.
     AnyBrokerOf(String),
-    /// The next broker of this topic. The client repeats the same request once for each broker.
+    /// Each broker of this topic in turn. The client sends the same request once for each broker, and the Proxy
+    /// forwards each copy to the next one.
     EachBrokerOf(String),
     /// Any broker that knows the consumers of this group.
     BrokerOfGroup(String),

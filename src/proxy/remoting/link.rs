@@ -201,9 +201,10 @@ async fn replay_heartbeat(
     let signing = relay.shared.access.signing(&heartbeat.grant, master);
     let mut command = heartbeat.command.clone();
     if heartbeat.is_edited && !signing.allows_changes(&command) {
-        // The Proxy's edit has invalidated the client's signature, so remove it. An open broker needs none. A closed
-        // broker would count it towards the connection's limit of wrong signatures; that broker registers the client at
-        // its next heartbeat instead.
+        // The Proxy has edited the stored heartbeat, which invalidates the client's signature, so remove the signature.
+        // An open broker needs none. A closed broker would count an invalid one towards the connection's limit of wrong
+        // signatures. It refuses the unsigned heartbeat too, and registers the client only when the client sends its
+        // next heartbeat.
         [ACCESS_KEY_FIELD, SIGNATURE_FIELD].iter().for_each(|name| command.ext.remove(name));
     }
     let response = broker.call(signing.apply(command), RESPONSE_TIMEOUT).await?;

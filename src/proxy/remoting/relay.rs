@@ -276,7 +276,8 @@ impl Relay {
         brokers
     }
 
-    /// Selects the broker for a query by key. Repetitions of the same query go to each broker in turn.
+    /// Selects the broker for a query by key. A client sends the same query once for each broker of the topic, so each
+    /// repetition goes to the next broker.
     fn next_broker_for_query(&self, brokers: Vec<String>, query: &Command) -> Option<String> {
         let queries = &mut self.state().queries;
         let key = queries.hasher().hash_one((query.ext.get("topic"), query.ext.get("key")));
@@ -337,6 +338,7 @@ impl Relay {
         for group in groups {
             brokers.extend(self.brokers_of_group(&group).await);
         }
+        // This empty HEART_BEAT is not forwarded. It only makes each link send the stored heartbeat to its broker.
         Ok(self.broadcast(brokers, &Command { code: request::HEART_BEAT, ..Command::default() }, &grant).await)
     }
 

@@ -1,9 +1,8 @@
-//! The calls that manage a client's session, the Proxy's state for one gRPC client: Telemetry, Heartbeat and
-//! NotifyClientTermination.
+//! Telemetry, Heartbeat and NotifyClientTermination: the calls that manage a session, which is the Proxy's state for
+//! one gRPC client.
 //!
 //! The outbox queues the commands to send over the telemetry stream. A client's profile is its group and topics. A
-//! stream guard counts a stream as open. If a guard is aborted, the client is unregistered from its brokers as soon as
-//! it has no open stream. A grant names the caller's user and the rights that the call needs.
+//! grant names the caller's user and the rights that the call needs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,15 +15,16 @@ use crate::proxy::grpc::{Call, Caller, GrpcFailure, Responses};
 use crate::proxy::receipts::VisibilityChange;
 use crate::proxy::session::{self, Session};
 
-/// How long the telemetry stream stays open after its session has ended. A terminating client closes the stream itself,
-/// but would open a new one if the Proxy closed it first.
+/// How long the telemetry stream stays open after its session has ended or access control has refused it. A terminating
+/// client closes the stream itself, but would open a new one if the Proxy closed it first.
 const STREAM_CLOSE_DELAY: Duration = Duration::from_secs(5);
 
-/// How long, and at what interval, the Proxy retries a client's settings while brokers are starting. Some clients send
-/// their settings only once.
+/// How long, and at what interval, the Proxy retries the handling of a client's settings while brokers are starting.
+/// The Proxy must retry by itself, because some clients send their settings only once.
 const BROKER_STARTUP_WAIT: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(500));
 
-/// How long a terminating consumer keeps its messages, as in Java. Its last acks may still be in transit.
+/// How long the unacknowledged messages of a terminating consumer stay invisible, as in Java, because its last acks may
+/// still be in transit.
 const FINAL_ACK_GRACE_MILLIS: i64 = 1_000;
 
 pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFailure> {
@@ -38,10 +38,12 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFai
         let peer = &call.caller.peer;
         session.on_connection_lost(peer.remote, peer.last_call(), peer.shared.monotonic_now());
     }
-    // Unsubscribe only if the client has gone. When the Proxy shuts down, the client continues through another Proxy.
+    // End the client's lite topic subscriptions only if the client has gone. When the Proxy shuts down, the client
+    // continues through another Proxy.
     if matches!(outcome, Err(GrpcFailure::Cancelled)) && !session.has_telemetry() && !session.has_ended() {
         Box::pin(lite::unsubscribe(&call.caller, &session)).await;
     }
+    // However the stream ended, unregister the client from its brokers as soon as it has no other open stream.
     stream_guard.abort();
     match outcome? {
         Some(refusal) => Box::pin(refuse(call, refusal)).await,

@@ -15,8 +15,8 @@ use crate::proxy::error::require;
 /// After a call has parsed an expression longer than this, it yields to other tasks.
 const SHORT_EXPRESSION_BYTES: usize = 1024;
 
-/// Yields to other tasks if [`to_subscription`] had a long expression to parse. One connection may send many such
-/// expressions at once.
+/// Yields to other tasks if the expression is long. Call it after [`to_subscription`], because one connection may send
+/// many long expressions at once, and parsing them would delay other tasks.
 pub(super) async fn yield_if_long(filter: Option<&FilterExpression>) {
     if filter.is_some_and(|filter| filter.expression.len() > SHORT_EXPRESSION_BYTES) {
         let_others_run().await;
@@ -43,7 +43,8 @@ pub(super) fn to_subscription(
     };
     if kind == FilterType::Sql {
         require!(!text.is_empty(), IllegalFilterExpression, "Expression can't be null! SQL92; the filter is empty");
-        // In Java the broker parses the expression, so the error starts with the Java broker's text.
+        // With Java's Proxy, it is the broker that rejects an invalid expression. The error starts with that broker's
+        // text, so that clients see the same message.
         sql92::Filter::parse(text)
             .map_err(|error| illegal_filter(&error).with_prefix("parse the consumer's subscription failed"))?;
         subscription.expression_type = "SQL92".to_owned();

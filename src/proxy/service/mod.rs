@@ -1,4 +1,5 @@
-//! RocketMQ's gRPC `MessagingService`, which translates each call into requests to brokers.
+//! RocketMQ's gRPC `MessagingService`, which translates each call into requests to brokers. The table lists each module
+//! with the calls that it handles, and its helper modules in parentheses.
 //!
 //! ```text
 //! route    QueryRoute, QueryAssignment

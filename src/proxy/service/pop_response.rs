@@ -26,7 +26,8 @@ pub(super) fn decode_pop<'a>(
     let popped = records(body, BodyCrc::Trust).map(|record| {
         let mut record = record.map_err(Error::malformed_response)?;
         // A retried message carries its handle in `POP_CK`. The property can also be left over from an earlier pop, if
-        // a consumer re-sent a message with all its properties, so its pop time is checked.
+        // a consumer re-sent a message with all its properties. A stored handle with a different pop time is therefore
+        // used only if no handle can be derived.
         let stored_handle = record.property(key::POP_CK).and_then(|text| Handle::parse(text).ok());
         let derived_handle = || receipts.handle(record.topic, record.queue_id, record.queue_offset);
         let handle =

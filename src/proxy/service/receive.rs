@@ -252,7 +252,9 @@ impl<'a> ReceivePoll<'a> {
             }
             other => other,
         };
-        // A `born_time` of 0 means the current time on the broker's clock, except in a lite pop at a Java broker.
+        // The broker rejects a pop that arrives after `born_time + poll_time`, so a pop that does not wait is sent with
+        // a `born_time` of 0, which means the current time on the broker's clock. A lite pop carries the real time,
+        // because a Java broker does not give 0 that meaning there.
         let omits_time = poll_time.is_zero() && self.group.lite_parent().is_none();
         let mut born_time = if omits_time { 0 } else { self.caller.shared().wall_now().0 };
         loop {
@@ -355,6 +357,7 @@ impl<'a> ReceivePoll<'a> {
         };
         responses.end(outcome.as_ref().err());
         let early_result = tokio::time::timeout(LATE_RESPONSE_WAIT, &mut pop).await;
+        // If this is the session's last open call, close its links, so that the broker drops the poll.
         stream_guard.abort();
         let response = match early_result {
             Ok(response) => response,
@@ -457,8 +460,8 @@ impl<'a> ReceivePoll<'a> {
     }
 }
 
-/// Refuses a push consumer that holds too many messages. Before it does, it drops the leases of messages that were
-/// finished through another Proxy.
+/// Refuses a push consumer that holds too many messages. Before refusing, it drops the leases of messages that the
+/// consumer has acknowledged or otherwise finished through another Proxy, and checks again.
 async fn enforce_lease_limits(caller: &Caller, session: &Arc<Session>, is_lite: bool) -> Result<(), Error> {
     let shared = caller.shared();
     let check = || {

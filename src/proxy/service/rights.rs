@@ -11,7 +11,8 @@ pub(in crate::proxy) trait Rule {
     const NAME: &'static str;
 
     /// Returns the rights that the request needs. The user must have all of them. A missing topic or group counts as
-    /// one with an empty name, so that leaving it out never avoids a check.
+    /// one with an empty name, so that leaving it out does not avoid a check. The exception is the group of
+    /// NotifyClientTermination, because producers have none.
     fn rights(&self) -> Vec<Right<'_>>;
 }
 
@@ -72,7 +73,7 @@ fn publish(topic: &Option<api::Resource>) -> Right<'_> {
 }
 
 fn send_rights(messages: &[api::Message]) -> Vec<Right<'_>> {
-    // The handler rejects a request whose messages have different topics.
+    // Only the first message's topic is checked, because the handler rejects a request with several topics.
     let Some(first) = messages.first() else { return Vec::new() };
     let lists = messages.iter().filter_map(|message| message.user_properties.get(key::INNER_MULTI_DISPATCH));
     let mut rights: Vec<_> = lists.flat_map(|list| Right::dispatch(name(&first.topic), list)).collect();

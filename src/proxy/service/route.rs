@@ -43,7 +43,8 @@ pub(in crate::proxy) async fn route(
 }
 
 /// Handles QueryAssignment. Every consumer is assigned everything, because with POP the brokers distribute the
-/// messages. An ordered group gets one assignment per queue, because each poll locks a queue.
+/// messages. An ordered group gets one assignment per queue, because each poll locks a queue. That does not apply to a
+/// group that consumes lite topics.
 pub(in crate::proxy) async fn assignment(
     caller: &Caller,
     request: &api::QueryAssignmentRequest,

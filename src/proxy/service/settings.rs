@@ -79,8 +79,8 @@ async fn complete_consumer(
     let (options, name) = (&shared.options, required_group(&subscription.group)?.to_owned());
     let mut topics = Vec::new();
     for entry in &subscription.subscriptions {
-        // An invalid filter is skipped here and rejected when it is used, because some clients would wait for their
-        // settings forever.
+        // An invalid filter is skipped here and rejected only when it is used. If the settings were rejected instead,
+        // some clients would wait for them forever.
         topics.extend(
             filter::to_subscription(required_topic(&entry.topic)?, entry.expression.as_ref(), shared.wall_now()).ok(),
         );

@@ -36,6 +36,7 @@ pub(super) struct Lease {
     /// The user and access rights of the call that received the message. The lease is renewed only while the user still
     /// has those rights.
     grant: Grant,
+    /// Whether the broker applied the Proxy's short invisible time, which must be renewed. A Java broker does not.
     needs_renewal: bool,
     /// Whether a renewal or other visibility change is in progress.
     is_changing: bool,

@@ -116,8 +116,8 @@ impl Session {
         }
     }
 
-    /// Adds a topic seen in a call to the client's profile. The client may have sent its settings only to a previous
-    /// Proxy.
+    /// Adds a topic seen in a call to the client's profile. This is needed because the client may have sent its
+    /// settings only to a previous Proxy.
     pub(in crate::proxy) fn observe_topic(&self, group: Option<&str>, is_lite: bool, subscription: &SubscriptionData) {
         let mut state = self.state();
         let profile = &mut state.profile;
@@ -129,7 +129,8 @@ impl Session {
         }
     }
 
-    /// Records the group seen in a push consumer's heartbeat. All of its other calls may go to other Proxies.
+    /// Records the group seen in a push consumer's heartbeat. This Proxy may have no other way to learn the group,
+    /// because all of the consumer's other calls may go to other Proxies.
     pub(in crate::proxy) fn observe_group(&self, group: &str, is_lite: bool) {
         let profile = &mut self.state().profile;
         if profile.group.is_none() && profile.topics.is_empty() {

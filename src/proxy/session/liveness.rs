@@ -15,8 +15,8 @@ pub(super) struct LivenessCheck {
     silence_timeout: Duration,
     /// The time of the next check, or `None` while the brokers are being queried.
     next_check: Option<Duration>,
-    /// A negative result before this time is not final, because a new master learns of the consumer only after a few
-    /// seconds.
+    /// Before this time, the consumer does not count as dead even if no broker lists it, because a new master learns of
+    /// the consumer only after a few seconds.
     assumed_alive_until: Duration,
     is_dead: bool,
 }

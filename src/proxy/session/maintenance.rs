@@ -72,7 +72,8 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
             }
             LivenessStep::ReleaseMessages => {
                 drop(state);
-                // This delivery counts as an attempt, because the message may have crashed its consumer.
+                // `suspend: false` makes the delivery of each released message count as an attempt, because the message
+                // may have crashed its consumer.
                 return end_session(shared, session, VisibilityChange { suspend: false, ..VisibilityChange::RELEASE });
             }
         }
@@ -183,7 +184,8 @@ async fn change_leases(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<L
     }
 }
 
-/// Applies a visibility change to one lease. After a failure, the lease becomes due again until it expires.
+/// Applies a visibility change to one lease. If the receipt handle is invalid or access is denied, the lease is
+/// dropped. After any other failure, it keeps its old expiry time, so later maintenance can retry a renewal until then.
 async fn change_lease(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, change: VisibilityChange) {
     let is_held = || session.state().leases.contains(&lease);
     let (true, Ok(delivery)) = (is_held(), lease.delivery()) else { return };

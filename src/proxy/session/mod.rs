@@ -132,8 +132,10 @@ impl Sessions {
         locked(&self.table).get(&*self.key(id, grant)).cloned()
     }
 
-    /// Returns the key of a session. It depends on the secret too, because brokers may have different users with one
-    /// name. A header cannot contain a line break, so no client id is the key of another user's session.
+    /// Returns the key of a session: the client id, the user name and a hash of the secret, separated by line breaks.
+    /// The secret is included because brokers may have different users with one name. The client id comes from a
+    /// header, which cannot contain a line break, so a client cannot choose an id that equals the key of another user's
+    /// session.
     fn key<'i>(&self, id: &'i str, grant: &Grant) -> Cow<'i, str> {
         match grant.user() {
             Some((user, secret)) => format!("{id}\n{user}\n{:x}", self.secret_hasher.hash_one(secret.expose())).into(),
@@ -193,8 +195,9 @@ impl Session {
         !state.has_ended
     }
 
-    /// Handles an aborted telemetry stream, which shows that the client's own connection broke, even behind a load
-    /// balancer.
+    /// Marks the leased messages that may have been lost in transit when the connection from `peer` broke. `last_call`
+    /// is the start of that connection's last call. The Proxy calls this when a telemetry stream is aborted, which
+    /// shows that the client's own connection broke, even behind a load balancer.
     pub(super) fn on_connection_lost(&self, peer: SocketAddr, last_call: Duration, now: Duration) {
         self.state().leases.on_connection_lost(peer, last_call, now);
     }

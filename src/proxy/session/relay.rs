@@ -4,7 +4,7 @@
 //! A `Session` is the Proxy's state for that client, and its outbox queues the commands for the stream. The Proxy
 //! either responds to the broker itself (`Respond`), sends the client a command that needs no response (`Notify`), or
 //! sends a command and forwards the client's response (`Query`). When the client's dedicated connection to a broker
-//! closes, a heartbeat becomes due at once, which registers the client again.
+//! closes, the Proxy makes the client's next heartbeat due at once, so that the broker registers the client again.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

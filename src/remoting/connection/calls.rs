@@ -86,14 +86,16 @@ impl Connection {
         })
     }
 
-    /// Records the version in a request from the peer, which determines the language in requests to the peer.
+    /// Notes whether the peer, which sent a request with this `version`, is too old to know the language code RUST
+    /// (before RocketMQ 4.9.4). Requests to such a peer name JAVA as their language instead.
     pub(in crate::remoting) fn observe_peer_version(&self, version: i32) {
         if language::reported_to(version) != language::RUST {
             self.shared.peer_predates_rust.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Completes the header of a request. A forwarded request keeps its version, and its language if the peer knows it.
+    /// Sets the version and language of a request that has no version yet. A forwarded request already has both and
+    /// keeps them. In either case, JAVA replaces RUST if the peer does not know that language code.
     fn set_version_and_language(&self, command: &mut Command) {
         if command.version == 0 {
             command.version = version::CURRENT;

@@ -52,7 +52,8 @@ struct Shared {
     /// The client's address from a PROXY protocol header, set before the first request.
     proxy_source: OnceLock<SocketAddr>,
     local: SocketAddr,
-    /// Whether the peer has sent a request with a version that does not know the language `RUST`.
+    /// Whether the peer's requests show a RocketMQ version before 4.9.4, which does not know the language code `RUST`.
+    /// Requests to such a peer name `JAVA` instead.
     peer_predates_rust: AtomicBool,
     push_filter: OnceLock<Arc<dyn PushFilter>>,
     transport: Arc<Transport>,
@@ -476,8 +477,8 @@ impl Connection {
 }
 
 impl Outbox {
-    /// Returns the opaque for the next outgoing request; responses echo the peer's. Wraps around like Java's
-    /// `AtomicInteger`.
+    /// Returns the opaque (request id) for the next outgoing request. A response needs no new one, because it echoes
+    /// that of the peer's request. The counter wraps around like Java's `AtomicInteger`.
     fn next_opaque(&mut self) -> i32 {
         self.next_opaque = self.next_opaque.wrapping_add(1);
         self.next_opaque

@@ -1,13 +1,13 @@
 //! Replication link to a Java broker in Controller mode (AutoSwitchHA).
 //!
 //! Like mqcontainer's native protocol, AutoSwitchHA carries broker ids, epochs and the confirm offset, so only the
-//! frames need translating. It carries no terms (master epochs): a link belongs to the term in which this side opened
-//! it.
+//! frames need translating. Unlike the native protocol, it does not state the master's current term (its master epoch),
+//! so a link belongs to the term in which this side opened it.
 //!
 //! The hello is the slave's handshake, and the welcome is the master's response, whose field `reign` holds the master's
 //! term and address. `GREETING` is the magic number that starts a native handshake, and `FrameError::Greeting` means a
 //! frame of an unexpected kind. `confirms()` returns the confirm offset of a frame that carries nothing else. An epoch
-//! is the range of the log that one master wrote.
+//! is the range of the log that one master wrote, and it is empty if that master wrote nothing.
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -136,9 +136,10 @@ impl FrameSink {
         };
         let end = end_offset(at, &body);
         self.next_frame_offset = Some(end);
-        // A Java slave records the epoch of every frame, even a heartbeat, and never replaces it with another epoch
-        // that has the same start. An empty epoch may still be replaced here, so an epoch is announced only with its
-        // first byte.
+        // Label the frame with the newest epoch that has data before the frame's end, so that a new epoch is announced
+        // only with its first byte. While that epoch is empty, this log may still replace it with another that has the
+        // same start. A Java slave would not follow: it records the epoch of every frame, even a heartbeat, and keeps
+        // the first epoch that it saw for each start.
         let first = self.epochs.list().first().copied().filter(|first| first.start <= at);
         let epoch = self.epochs.newest_before(end).or(first).unwrap_or(Epoch { number: 0, start: PhysicalOffset(0) });
         self.sink.put_with(|out| {

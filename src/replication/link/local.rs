@@ -10,7 +10,7 @@ use super::{Frame, LinkError};
 use crate::env::mailbox::{self, Receiver, Sender, oneshot};
 use crate::protocol::ha::{Hello, Report, Welcome};
 
-/// Maximum number of frames in flight. At 32 KiB each, that is half a megabyte.
+/// Maximum number of frames in flight. At the default `haTransferBatchSize` of 32 KiB, that is half a megabyte.
 const FRAMES_MAX: usize = 16;
 
 /// A connection request from a follower in this process.

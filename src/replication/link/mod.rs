@@ -23,7 +23,8 @@ use bytes::Bytes;
 
 use crate::protocol::ha::{FrameError, Report, TransferHeader};
 
-/// A chunk of the log in transit. A frame with an empty body is a heartbeat.
+/// A chunk of the log in transit. A frame with an empty body is a heartbeat, or announces the leader's confirmed
+/// offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     /// The chunk's epoch, offset and length.

@@ -3,9 +3,9 @@
 //! The challenge is the handshake in which both ends prove that they have the container's credentials. A port is
 //! *closed* if it requires credentials, and otherwise *open*.
 //!
-//! The connecting side starts the challenge only if it must verify its peer, or if that peer has asked for credentials
-//! before. Links between open ports therefore stay compatible with Java brokers and older releases, and the members of
-//! a cluster can close their ports one at a time.
+//! The connecting side starts the challenge only if its own ports require credentials from that peer, or if the peer
+//! has asked for credentials before. Links between open ports therefore stay compatible with Java brokers and older
+//! releases, and the members of a cluster can close their ports one at a time.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -113,7 +113,8 @@ impl LinkSecurity {
     /// Returns the acceptor of a port, and the limits within which its connections must complete their handshakes.
     #[must_use]
     pub fn listen(port: TcpListener, owner: &Arc<str>, timeout: Duration) -> (Acceptor, Arc<Handshakes>) {
-        // An evicted connection holds its permit until its task runs, so there are more permits than handshakes.
+        // The limit is twice the number of pending handshakes, because an evicted connection still counts against it
+        // until its task runs again and closes it.
         let limit = ConnectionLimit::new(2 * PENDING_HANDSHAKES_MAX as u64, WhenFull::Wait);
         (Acceptor::new(port, owner, &limit), Handshakes::new(PENDING_HANDSHAKES_MAX, timeout))
     }

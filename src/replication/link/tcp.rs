@@ -143,7 +143,8 @@ pub struct FrameSink {
     header: Vec<u8>,
     header_bytes_sent: usize,
     body: Bytes,
-    /// Whether TLS may still hold the end of the frame.
+    /// Whether a queued frame has not been flushed yet. It stays set after the last byte is written, because TLS may
+    /// still buffer the end of the frame.
     needs_flush: bool,
 }
 
@@ -220,7 +221,7 @@ impl FrameSource {
                 None => size,
             };
             // Do not allocate the announced length before the bytes arrive: grow the buffer by at most its current
-            // size.
+            // size, or by `FRAME_BUFFER_BYTES` if that is more.
             self.buffer.reserve(missing.min(self.buffer.len()).max(FRAME_BUFFER_BYTES));
             if self.reader.read_buf(&mut self.buffer).await? == 0 {
                 return Err(LinkError::PeerClosed);

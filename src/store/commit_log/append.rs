@@ -81,7 +81,7 @@ pub(crate) struct AppendOutcome {
     pub(crate) failure: Option<Error>,
     /// End of the last record in which the part of the topic or properties that lies in one disk sector is all zeros.
     /// Recovery could mistake such a record for a torn (incomplete) write, so the fsync that covers it also saves the
-    /// flushed offset in the `durable` file.
+    /// flushed offset in the store's file named `durable`.
     pub(crate) zero_sector_end: Option<PhysicalOffset>,
 }
 
@@ -238,7 +238,8 @@ impl Writer {
                 records += 1;
             });
         }
-        // Releases the previous write's buffer so that it can be reused while it is still in the CPU cache.
+        // The tail cache holds the previous write's buffer. Release it, so that `reserve` can reuse that memory while
+        // it is still in the CPU cache.
         self.shared.log.tail_cache.clear();
         self.buffer.reserve(bytes);
         PendingWrite {

@@ -1,9 +1,9 @@
 //! The `durable` file, which stores a lower bound of the fsynced part of the commit log.
 //!
-//! After a power loss, recovery treats a record with an all-zero sector as a torn (incomplete) write. But a client may
-//! have sent those zeros. After an fsync that covers such a record, the fsynced offset is therefore saved here before
-//! the producer gets its response. Other fsyncs save the offset periodically, so that corruption in durable data is not
-//! mistaken for a torn write either.
+//! After a power loss, recovery treats a record with an all-zero sector as a torn (incomplete) write, unless it lies
+//! below this offset. The zeros may, however, be part of the message that the client sent. After an fsync that covers
+//! such a record, the fsynced offset is therefore saved here before the producer gets its response. Other fsyncs save
+//! the offset periodically, so that corruption in durable data is not mistaken for a torn write either.
 
 use std::path::{Path, PathBuf};
 

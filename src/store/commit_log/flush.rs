@@ -6,7 +6,7 @@
 //! ```text
 //!   dispatched <= confirmed <= written          flushed <= written
 //!   SYNC_FLUSH: confirmed = flushed             ASYNC_FLUSH: confirmed = written
-//!   in a DLedger group: confirmed is also limited to what the group has committed
+//!   in DLedger or Controller mode: confirmed is also limited to what the group has committed
 //! ```
 //!
 //! One fsync runs at a time. Appends made in the meantime wait for the next one, so the batch grows with the load and
@@ -23,10 +23,11 @@ const PAGE_BYTES: i64 = 4096;
 /// and writing that much at once stalls all writers on the device.
 const DIRTY_BYTES_MAX: i64 = 8 << 20;
 
-/// The commit progress of a log that belongs to a replication group.
+/// The commit progress of a log that belongs to a replication group, which here means DLedger or Controller mode.
 #[derive(Clone, Copy, Debug)]
 struct CommitState {
-    /// The commit offset. Every future leader of the group has the same bytes below it.
+    /// The commit offset. In a DLedger group, every future leader has the same bytes below it. A Controller may elect a
+    /// master that lacks some of them (see `lower_commit_offset`).
     committed: PhysicalOffset,
     /// End of the data that consumers may read: everything committed, plus what was already readable when the store was
     /// opened. A store taken over from a master or slave thus keeps its messages readable, although no group has
@@ -142,8 +143,8 @@ impl FlushState {
         self.written = written;
     }
 
-    /// Notes the end of a record with an all-zero sector, so that the fsync covering it also updates the `durable`
-    /// file. Without that, recovery would take the record for a torn write.
+    /// Notes the end of a record whose topic or properties are all zeros within one disk sector, so that the fsync
+    /// covering it also updates the `durable` file. Without that, recovery would take the record for a torn write.
     pub(crate) fn note_zero_sector(&mut self, end: Option<PhysicalOffset>) {
         self.zero_sector_end = self.zero_sector_end.max(end.unwrap_or_default());
     }

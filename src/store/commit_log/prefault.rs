@@ -59,8 +59,8 @@ mod tests {
     #[test]
     fn prefaults_each_range_once_and_only_when_the_log_grows_fast() {
         let mut prefault = Prefault::default();
-        // Takes the time and the end of the log in MiB, and returns the range to prefault in MiB. The file ends at 128
-        // MiB.
+        // `due` takes the time in milliseconds and the end of the log in MiB, and returns the range to prefault in MiB.
+        // The file ends at 128 MiB.
         let mut due = |millis: i64, mib: i64| {
             prefault.finish();
             let range = prefault.start_next_range(Moment(millis), PhysicalOffset(mib << 20), PhysicalOffset(128 << 20));

@@ -138,8 +138,8 @@ impl CommitLog {
     /// later file without this one.
     ///
     /// Both the writer and the preallocation job may call this, and only the first call fsyncs. The kernel reports a
-    /// writeback error only once, so a later fsync here could hide the error from the flush that acknowledges
-    /// producers.
+    /// writeback error only once, so a later fsync here could hide the error from the flush, which would then
+    /// acknowledge sends whose data was lost.
     pub(crate) fn create(&self, base: i64) -> Result<Arc<dyn File>, Error> {
         let mut newest_created_base = self.newest_created_base.lock().unwrap_or_else(PoisonError::into_inner);
         if *newest_created_base >= Some(base) {

@@ -7,9 +7,9 @@
 //! - Expired ends. Once all messages of a queue have expired locally, only the queue's files hold its max offset.
 //!   Operators delete those files to force a rebuild, so the offset is saved here too.
 //!
-//! Each line is `end queue topic`. Local data takes precedence: a message contains its own queue offset, and queue
-//! files determine the max offset. A reported end therefore applies only once this store is the leader (master) and
-//! assigns offsets, and only to queues without local data. Java ignores the file.
+//! Each line is `<max offset> <queue id> <topic>`. Local data takes precedence: a message contains its own queue
+//! offset, and queue files determine the max offset. A reported end therefore applies only once this store is the
+//! leader (master) and assigns offsets, and only to queues without local data. Java ignores the file.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -120,7 +120,8 @@ impl QueueEndsFile {
     }
 }
 
-/// Deletes the file when the log starts afresh, possibly as a replica of another log.
+/// Deletes the file. Recovery calls this when the commit log is empty: the store may go on to replicate a different
+/// log, to which the saved ends do not apply.
 pub(crate) fn remove_file(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
     if disk.exists(path) { disk.remove(path).map_err(Error::io("delete", path)) } else { Ok(()) }
 }
@@ -146,7 +147,8 @@ impl QueueTable {
 impl Store {
     /// Sets the max offsets reported by the broker that this store replicates. When this store becomes leader, queues
     /// that never received a message here continue from these offsets. They are durable once
-    /// [`Store::reported_ends_position`] returns the report's position.
+    /// [`Store::reported_ends_position`] returns `reported.position`, the other broker's commit log offset at the time
+    /// of the report.
     pub fn set_reported_ends(&mut self, reported: &QueueEnds) {
         if self.is_leading() {
             return;
@@ -183,8 +185,8 @@ impl Store {
             && (ends_file.is_partial.load(Ordering::Acquire) || !disk.exists(&ends_file.path))
     }
 
-    /// Returns the commit log position at which the other broker took the report that is now on disk, or `None` if none
-    /// were saved since the store was opened.
+    /// Returns the commit log position at which the other broker took the report that is now on disk, or `None` if no
+    /// report was saved since the store was opened.
     #[must_use]
     pub fn reported_ends_position(&self) -> Option<PhysicalOffset> {
         self.reported_ends_position
@@ -195,7 +197,8 @@ impl Store {
         self.maintenance.ends_to_save.take().map(|position| Work::SaveQueueEnds { position })
     }
 
-    /// Handles the result of saving the reported ends. After a failure they are requested again.
+    /// Handles the result of saving the reported ends. After a failure, `reported_ends_position` is not updated, so the
+    /// broker requests the ends again.
     pub(crate) fn on_ends_saved(&mut self, result: Result<PhysicalOffset, Error>) {
         self.maintenance.is_job_running = false;
         match result {

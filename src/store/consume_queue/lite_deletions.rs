@@ -65,9 +65,11 @@ impl fmt::Display for LiteDeletion<'_> {
     }
 }
 
-/// Removes the queues that a record deletes. A corrupt record deletes nothing. `offset_source` says whether this broker
-/// or a master assigned the record's queue offset. Returns the name of each removed queue and the number of entries
-/// that it held in memory. The caller must schedule the deletion of their files.
+/// Removes the queues that a record deletes. A corrupt record deletes nothing. Returns the name of each removed queue
+/// and the number of entries that it held in memory. The caller must schedule the deletion of their files.
+///
+/// `offset_source` says which broker assigned the record's queue offset. If this broker is the master, it may already
+/// have assigned offsets to later messages of a removed queue. That queue is then recreated to continue with them.
 pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
     if record.topic != topic_name::LITE_JOURNAL || record.queue_id != LITE_DELETIONS || corruption::is_lost(record) {
         return Vec::new();

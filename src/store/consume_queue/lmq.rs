@@ -79,8 +79,8 @@ pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<App
 /// Returns a message's properties with its offsets in the LMQs of `list`. `assigned_counts` holds the number of offsets
 /// that earlier messages of the same append take in each LMQ.
 ///
-/// The broker rejects a send that cannot be dispatched. A message may still have been accepted under other settings and
-/// delayed. It then gets no offsets, and reaches only its topic.
+/// A message that cannot be added to all of its LMQs gets no offsets, and reaches only its topic. The broker rejects
+/// such a send, but it may have accepted a delayed message earlier, under other settings.
 fn properties_with_offsets<'a>(
     shared: &Shared,
     message: &NewMessage,
@@ -102,7 +102,8 @@ fn properties_with_offsets<'a>(
     let Some(offsets) = lmq::elements(list).map(offset_in).collect::<Option<Vec<_>>>() else { return text };
     let length_without_offsets = text.len();
     properties::append(&mut text, key::INNER_MULTI_QUEUE_OFFSET, &offsets.join(","));
-    // A lite message that is too long must fail instead, because its consumers do not read the topic.
+    // If the offsets make the properties too long, omit them, so that the message still reaches its topic. A lite
+    // message keeps them and the append fails, because its consumers do not read the parent topic.
     if text.len() > properties::LENGTH_MAX && lite::split(list).is_none() {
         text.truncate(length_without_offsets);
         return text;
@@ -123,7 +124,7 @@ fn lmq_count(shared: &Shared) -> usize {
 }
 
 impl View {
-    /// Returns the sorted names of the lite queues of `parent`, or of all topics.
+    /// Returns the sorted names of the lite queues (the LMQs that store lite topics) of `parent`, or of all topics.
     #[must_use]
     pub fn lite_queues(&self, parent: Option<&str>) -> Vec<Arc<str>> {
         self.shared.queues.lite_queue_names(parent)

@@ -13,7 +13,8 @@
 //! and one of the queues with a long tail (`long`).
 //!
 //! To dispatch a commit log record is to add its entry to its queue. A message gets its queue offset earlier, when it
-//! is appended to the log. A queue's "end" is its max offset.
+//! is appended to the log. A queue's "end" is its max offset. A queue "restarts" when it drops entries to continue at
+//! an offset other than the next one, for example at 0 after its topic was recreated.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -107,18 +108,19 @@ struct State {
     tail: Tail,
     /// Queue offset at which the oldest file starts, or `None` if there is no file yet.
     first_file_start: Option<i64>,
-    /// The offset for the next message that is appended to the log, at or above `max`.
+    /// The offset for the next message that is appended to the log. It is at or above the max offset, except while the
+    /// log holds a former master's restart of the queue that is not dispatched yet.
     next_offset: i64,
-    /// Whether `assign_from` set `next_offset` from the log scan that runs when this store becomes master. The scan
-    /// covers records that may not be dispatched yet. It is false for a queue created after the scan, whose records are
-    /// all dispatched.
+    /// Whether `assign_from` set `next_offset`, so that it already accounts for records that are not dispatched yet.
+    /// The value comes from the log scan that runs when this store becomes master, or from the deleted queue that this
+    /// one replaces.
     is_next_offset_from_scan: bool,
     /// The max offset that another broker reported for this queue, or 0 if there is none. A replica whose log lacks the
     /// queue's messages continues from it instead of from 0 (see `end_offsets.rs`).
     reported_end: i64,
     /// Whether the topic was deleted. Jobs that still hold the queue must not touch its files.
     deleted: bool,
-    /// Number of truncations. Work based on an earlier state of the queue is discarded if this has changed.
+    /// Number of truncations and restarts. Work that was prepared at another count is discarded.
     truncations: u32,
     /// Whether the queue is on the list of queues with entries in memory.
     is_on_dirty_list: bool,
@@ -173,10 +175,11 @@ pub(crate) struct WriteLists {
     pub(crate) long: bool,
 }
 
-/// Larger offsets are corrupt, because their byte position in the queue's files would overflow.
+/// The largest valid queue offset. The byte position of a larger one in the queue's files would overflow.
 const QUEUE_OFFSET_MAX: i64 = i64::MAX / UNIT_BYTES as i64;
 
-/// The origin of a record's queue offset, which determines how a non-consecutive offset is handled.
+/// The origin of a record's queue offset, which determines how a non-consecutive offset is handled. Whatever the
+/// origin, an empty queue accepts a forward jump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OffsetSource {
     /// This store assigned the offset, so gaps and duplicates are errors.
@@ -186,8 +189,8 @@ pub(crate) enum OffsetSource {
     /// A former master assigned the offset. This store has since become master and assigns the offsets of later
     /// records.
     Inherited,
-    /// Recovery read the offset from a log that may be corrupt. The only jump that is accepted without further checks
-    /// is one back to 0, as for a recreated topic.
+    /// Recovery read the offset from a log that may be corrupt. A queue with messages therefore accepts only a jump
+    /// back to 0, as for a recreated topic.
     Recovered,
 }
 
@@ -265,15 +268,16 @@ impl Queue {
         QueueOffset(self.lock().next_offset)
     }
 
-    /// Called while a record that deletes this queue is dispatched. If this store may already have assigned offsets to
-    /// messages that follow that record, returns the next offset to assign, at which the replacement queue must
-    /// continue. `offset_source` says which broker assigned the offset of the deleting record.
+    /// Returns the offset from which the replacement of this queue must assign, or `None` if it can start at 0.
+    /// Dispatch calls this for a record that deletes the queue, and `offset_source` is that record's origin. The
+    /// replacement cannot start at 0 if this store may already have assigned offsets to messages after the record.
     pub(super) fn next_offset_for_replacement(&self, offset_source: OffsetSource) -> Option<QueueOffset> {
         let state = self.lock();
         let is_ahead = match offset_source {
             OffsetSource::Replicated | OffsetSource::Recovered => false,
             OffsetSource::Local => state.next_offset != state.max(),
-            // A former master may have restarted the queue and reached the same offset again.
+            // Equal offsets prove nothing after a scan: the former master's undispatched records may restart the queue
+            // and then reach the same offset again.
             OffsetSource::Inherited => state.next_offset != state.max() || state.is_next_offset_from_scan,
         };
         is_ahead.then_some(QueueOffset(state.next_offset))
@@ -320,7 +324,7 @@ impl Queue {
         PushResult { outcome, lists: state.mark_for_write_lists(), tail_growth }
     }
 
-    /// Starts assigning at `offset`. The former master's records below it are in the log, but not all are dispatched.
+    /// Starts assigning at `offset`. The records with lower offsets are in the log, but may not all be dispatched.
     pub(super) fn assign_from(&self, offset: QueueOffset) {
         let mut state = self.lock();
         (state.next_offset, state.is_next_offset_from_scan) = (offset.0, true);

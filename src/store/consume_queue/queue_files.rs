@@ -1,7 +1,8 @@
 //! Loading of consume queue files at startup, and removal of stale entries from them.
 //!
 //! A unit (`Unit`) is one 20-byte consume queue entry. A file is identified by the queue offset of its first entry
-//! (`file_start`).
+//! (`file_start`). A stale entry is one that a file holds after the end of its queue. At startup, these are the entries
+//! that point beyond the part of the commit log that is loaded.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -44,7 +45,8 @@ pub(crate) enum FileSearch {
     ListAll,
     /// Assume that an LMQ has no other file if the first file of queue 0 is not full. This saves two thirds of the
     /// system calls. The assumption fails after a power loss, and for an ordinary topic whose name starts with `%LMQ%`.
-    /// The caller must therefore be able to notice missing entries.
+    /// Loading then overlooks entries, so the caller must be able to detect or restore them (`file_search` in
+    /// recovery).
     AssumeSingleFile,
 }
 
@@ -60,8 +62,8 @@ pub(crate) struct StaleEntries {
 
 impl StaleEntries {
     /// Returns whether the queue has since received new entries at all these offsets. The next write of the queue then
-    /// overwrites the stale ones, so they need not be erased. That does not hold after a power loss, which may leave
-    /// further entries behind a page that was never written.
+    /// overwrites the stale ones, so they need not be erased. The caller must not rely on this after a power loss,
+    /// because there may then be more stale entries after `end`, beyond a page that never reached the disk.
     pub(crate) fn are_superseded(&self) -> bool {
         self.queue.truncations() == 0 && self.queue.range().max.0 >= self.end
     }
@@ -106,8 +108,8 @@ impl<'a> UnitPageReader<'a> {
         partition_point_near(file_start, file_end, |at| Ok(self.read_unit(at)?.is_written()))
     }
 
-    /// Opens the queue's first file, and returns whether it has the configured size and is partly filled. Errors are
-    /// left to the listing of the directory that follows otherwise.
+    /// Opens the queue's first file, and returns whether it has the configured size and is partly filled. An error also
+    /// returns `false`. The caller then lists the directory and loads the queue normally, which reports any real error.
     fn open_partly_filled_first_file(&mut self) -> bool {
         let file = self.disk.open_for_random_reads(&self.queues.path_of(self.queue, 0)).ok();
         self.file =
@@ -141,7 +143,8 @@ impl QueueTable {
     /// Loads all queues with their entries that point into `log_range`. Earlier entries have expired, and recovery
     /// rebuilds later ones from the log. Returns the queues that had such later entries.
     ///
-    /// Topics are loaded in parallel, because forty thousand queues mean as many directories and files.
+    /// Topics are loaded in parallel, because each queue has its own directory and files, and there may be forty
+    /// thousand queues.
     pub(crate) fn load(
         &self,
         disk: &dyn Disk,
@@ -211,8 +214,8 @@ impl QueueTable {
     ) -> Result<(LoadedQueue, Option<i64>), Error> {
         let is_valid = |unit: Unit| unit.is_written() && unit.physical < log_range.end;
         let mut used_file_count = file_starts.len();
-        // Any subset of the files that were never fsynced may survive a power loss, so gaps among them are not an
-        // error.
+        // Skip the newest files whose first entry is unwritten or points beyond `log_range`. They need not be
+        // contiguous, because any subset of the files that were never fsynced may survive a power loss.
         while used_file_count > 0 && !is_valid(reader.read_unit(file_starts[used_file_count - 1])?) {
             used_file_count -= 1;
         }
@@ -229,7 +232,8 @@ impl QueueTable {
             has_stale_entries |= end < file_end && reader.read_unit(end)?.is_written();
         }
         let stale_end = match file_starts.last().filter(|_| has_stale_entries) {
-            // A file without any entry is stale too, until the queue reaches it.
+            // A last file without entries counts as holding one stale entry, so that it is deleted unless the queue
+            // grows into it again.
             Some(&last) => Some(reader.written_end(last)?.max(last + 1)),
             None => None,
         };
@@ -281,7 +285,7 @@ impl QueueTable {
     }
 
     /// Erases stale entries from the queue's files: zeroes those after its last entry, and deletes the files that it no
-    /// longer uses. This is needed so that neither Java nor a later startup loads it.
+    /// longer uses. This is needed so that neither Java nor a later startup loads the stale entries.
     pub(crate) fn trim(&self, disk: &dyn Disk, queue: &Queue) -> Result<(), Error> {
         let dir = self.queue_dir(queue);
         let end = queue.file_end();

@@ -4,7 +4,7 @@
 //! A file is identified by the queue offset of its first entry (`file_start`). A queue's serial is a number that is
 //! unique within the store, so a recreated queue gets a new one. Two write lists hold the queues whose tails must be
 //! written: `dirty` has all of them, and `long` those with many entries. A lite topic is a lightweight sub-topic of a
-//! parent topic, with one queue that is stored like a topic of its own.
+//! parent topic, with one queue, its lite queue, that is stored like a topic of its own.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -56,7 +56,8 @@ impl TopicQueues {
     /// Adds a queue, replacing any with the same id.
     pub(crate) fn add(&mut self, queue: &Arc<Queue>) {
         if self.0.is_empty() {
-            // A light message queue never gets a second queue, and there may be a million of them.
+            // Allocate room for exactly one queue, instead of `Vec`'s minimum of four. A light message queue is stored
+            // as a topic that never gets a second queue, and there may be a million of them.
             self.0.reserve_exact(1);
         }
         match self.0.binary_search_by_key(&queue.id, |(id, _)| *id) {
@@ -84,7 +85,8 @@ pub(crate) struct QueueTable {
     pub(crate) table: RwLock<HashMap<Arc<str>, TopicQueues>>,
     /// Queues with entries in memory. May also contain queues that have been written since they were added.
     dirty: Mutex<Vec<Arc<Queue>>>,
-    /// Queues with tails long enough for a write of their own. Each is also in `dirty`.
+    /// Queues whose tails have at least `TAIL_UNITS_LONG` entries, so that they are worth writing before the other
+    /// tails. Each is also in `dirty`.
     long: Mutex<Vec<Arc<Queue>>>,
     /// The shared memory blocks from which small tails are allocated.
     pub(crate) slabs: Slabs,
@@ -280,7 +282,7 @@ impl QueueTable {
         i64::try_from(dirty.len()).unwrap_or(i64::MAX)
     }
 
-    /// Returns whether any tail is long enough for a write of its own.
+    /// Returns whether any queue is on the `long` write list.
     pub(crate) fn has_long_tails(&self) -> bool {
         !self.long.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }

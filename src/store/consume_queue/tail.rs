@@ -6,9 +6,9 @@
 //!  slab   |4 entries of a|4 of b|16 of a|4 of c|16 of b|64 of a| free ...
 //! ```
 //!
-//! Forty thousand separately allocated tails would fragment the heap and scatter all other allocations. With tails on
-//! the heap, glibc's `_int_malloc` took 10% of the time of a send. With slabs it takes 6%, compared with 3% for a
-//! single topic.
+//! Separately allocated tails of many queues would fragment the heap and scatter all other allocations. With 40,000
+//! tails on the heap, glibc's `_int_malloc` took 10% of the time of a send. With slabs it takes 6%, compared with 3%
+//! for a single topic.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -40,8 +40,8 @@ impl Slabs {
         std::mem::replace(&mut *slab, rest)
     }
 
-    /// Drops the allocator's reference to the current slab. Called before all tails are written, so that tails created
-    /// afterwards use a new slab and this one can be freed.
+    /// Drops the allocator's reference to the current slab. The store calls this when it is about to write all tails to
+    /// their files, so that tails created afterwards use a new slab and this one can be freed.
     pub(super) fn release_current(&self) {
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = BytesMut::new();
     }

@@ -130,7 +130,9 @@ pub(crate) fn remove_deleted_queues(
     }
     let topic = record.property(key::DELETED_TOPIC).filter(|topic| layout::check_topic(topic).is_ok());
     let remove_queues = |topic: &str| match is_light_queue(topic) {
-        // Messages that list a light queue do not wait for its deletion to commit, unlike sends to a topic.
+        // The leader holds back sends to a topic until the topic's deletion is committed, but not messages that list a
+        // light queue. It may therefore have assigned offsets in that queue after this record, which
+        // `remove_during_dispatch` preserves.
         true => shared.queues.remove_during_dispatch(topic, offset_source),
         false => shared.queues.remove(topic).iter().map(|queue| queue.delete()).sum(),
     };
@@ -225,7 +227,8 @@ pub(crate) fn dispatch_to_lmqs(
     if queues.is_empty() {
         return;
     }
-    // Java may have deleted the queue without a record in the log, so recovery accepts whatever offset the log has.
+    // A Java broker may have deleted the queue without a record in the log. Recovery therefore treats the offset as
+    // `Replicated`, for which the queue accepts any jump.
     let offset_source = if offset_source == OffsetSource::Recovered { OffsetSource::Replicated } else { offset_source };
     let props = DispatchProperties::parse(record.properties);
     for (queue, offset) in queues {

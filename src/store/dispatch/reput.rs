@@ -1,5 +1,6 @@
 //! The reput loop: dispatches confirmed records, which makes them readable (Java: `ReputMessageService`). A record is
-//! confirmed once it is written, fsynced if `SYNC_FLUSH` is set, and committed if the log belongs to a DLedger group.
+//! confirmed once it is written, fsynced if `SYNC_FLUSH` is set, and committed by the group in DLedger and Controller
+//! mode.
 //!
 //! ```text
 //!        dispatched                confirmed   written
@@ -87,7 +88,8 @@ pub(crate) struct ReputOutput<'a> {
     pub(crate) arrivals: &'a mut Vec<Arrival>,
     /// Change in the number of in-memory queue entries.
     pub(crate) tail_growth: isize,
-    /// Queues that dropped entries to restart at another offset. The caller must erase those entries from their files.
+    /// Queues that dropped their entries because a record's queue offset jumped, as when a topic was deleted and
+    /// recreated. The caller must erase those entries from their files.
     pub(crate) restarted: Vec<Arc<Queue>>,
     /// The dispatched DLedger metadata change records, each with its position.
     pub(crate) metadata_changes: &'a mut Vec<(PhysicalOffset, Bytes)>,
@@ -232,7 +234,8 @@ impl Reput {
                     self.dispatched = shared.log.file_end(position);
                 }
                 RecordParseResult::Incomplete { needed } if fits(position, needed, confirmed) => {
-                    // Only a chunk that was read back can end inside a record.
+                    // The chunk ends inside a confirmed record, which happens only if it was read back. Replace it with
+                    // a read-back that is long enough for the record.
                     self.drop_first_chunk();
                     self.request_read_back(needed);
                     break;
@@ -271,8 +274,9 @@ impl Reput {
     }
 
     /// Takes the queue assignment (the queue and offset that the append chose) and the digest (the precomputed tags
-    /// code and key hashes) of the next record, so that it need not be parsed. Returns `None` unless the record is
-    /// confirmed and its queue has not been deleted since the append.
+    /// code and key hashes) of the next record, so that it need not be parsed. Returns `None` if the record has no
+    /// digest or is not confirmed, if its queue was deleted since the append, or if any deleted topic still has
+    /// undispatched records.
     fn take_digested(&mut self, confirmed: PhysicalOffset) -> Option<(QueueAssignment, DigestedRecord)> {
         let (position, Chunk { assignments, digested, .. }) = (self.dispatched, self.chunks.front_mut()?);
         while digested.pop_front_if(|record| record.position < position).is_some() {}

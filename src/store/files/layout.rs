@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use crate::store::error::TopicError;
 
-/// Maximum topic length: Java's limit, and the longest directory name that all file systems support.
+/// Maximum topic length: Java's limit for retry and dead letter topics (127 applies to others), and the longest
+/// directory name that all file systems support.
 pub(crate) const TOPIC_BYTES_MAX: usize = 255;
 
 /// Returns the 20-digit name of the file that starts at byte `offset`.

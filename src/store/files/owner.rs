@@ -4,9 +4,12 @@
 //!
 //! ```text
 //! no marker (written by Java or an older release)  --> marked for the broker that opens it
-//! same cluster, broker name and DLedger member     --> opened, whatever the current role and id
+//! same cluster and broker name, no member conflict --> opened, whatever the current role and id
 //! anything else                                    --> refused, with instructions
 //! ```
+//!
+//! A member conflict means that the marker and the opening broker both have a DLedger member number, and the numbers
+//! differ.
 //!
 //! The marker is the file `owner/broker.json`. It is in `storePathRootDir`, and also in the commit log directory if
 //! that is located elsewhere. It has a subdirectory of its own, because a Java broker loads a commit log directory only
@@ -94,7 +97,7 @@ pub struct ForeignStore {
     pub marker: OwnerMarker,
     /// The broker that tried to open it.
     pub opener: StoreOwner,
-    /// The paths of all markers that name another owner.
+    /// The `owner` directories of all markers that name another owner.
     pub marker_paths: Vec<PathBuf>,
 }
 

@@ -281,7 +281,8 @@ impl Index {
             if item.seconds_since_begin < 0 {
                 break;
             }
-            // A key written during this query may already have been found among the pending keys.
+            // Skip duplicates, because a key written during this query may already have been found among the pending
+            // keys.
             if item.hash == hash && time >= begin && time <= end && !found.contains(&position) {
                 found.push(position);
             }

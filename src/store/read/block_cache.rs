@@ -28,7 +28,8 @@ const BLOCKS_MAX: usize = 256;
 /// Maximum total size of the blocks of all stores in the process.
 const PROCESS_BYTES_MAX: usize = 64 << 20;
 
-/// Reading a block takes about as long as reading this many records separately.
+/// A block is loaded once this many of its records are requested, because reading the block takes about as long as
+/// reading that many records separately.
 const BLOCK_READ_THRESHOLD: usize = 4;
 
 /// Current total size of the blocks of all stores.
@@ -173,7 +174,8 @@ mod tests {
         block
     }
 
-    /// The variants of `BlockLookup` as letters, so that a sequence of results can be compared as a string.
+    /// The block is cached. These letters stand for the variants of `BlockLookup`, so that a sequence of results can be
+    /// compared as a string.
     const HIT: char = 'H';
     /// The block is worth loading.
     const LOAD: char = 'W';

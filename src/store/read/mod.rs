@@ -8,7 +8,8 @@
 //!
 //! - Any number of tasks may read while the store's owner writes. No lock is held across I/O.
 //! - A cache-only read never waits for the disk. It fails with `ReadError::WouldBlock` instead.
-//! - Readers compare the log's truncation count before and after a read, and a truncation invalidates cached blocks.
+//! - Readers discard what they have read if the log was truncated meanwhile, which they detect by comparing the log's
+//!   truncation count before and after the read. A truncation also invalidates cached blocks.
 
 pub(super) mod block_cache;
 mod gather;

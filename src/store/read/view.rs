@@ -121,8 +121,9 @@ impl View {
         self.shared.queues.topics()
     }
 
-    /// Returns the record at `position`, or `None` if no record starts there or it is corrupt. The CRC is checked
-    /// because the caller may build a new message from the record.
+    /// Returns the record at `position`, or `None` if no dispatched record starts there, or the record is corrupt or is
+    /// the placeholder for a lost message. The CRC is checked because the caller may build a new message from the
+    /// record.
     ///
     /// # Errors
     /// [`ReadError::WouldBlock`] if a `ReadMode::CacheOnly` read would wait for the disk, or the error of a failed

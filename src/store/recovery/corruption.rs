@@ -5,8 +5,9 @@
 //! after    | record | repaired | record |   the original record or a placeholder
 //! ```
 //!
-//! The original record is restored if only its framing was corrupt. Otherwise, a placeholder that readers skip replaces
-//! it. The framing is a record's size, magic, position and length fields. A blank is the marker that ends a log file.
+//! The original record is restored if only its framing, or one bit of its stored CRC, was corrupt. Otherwise, a
+//! placeholder that readers skip replaces it. The framing is a record's size, magic, position and length fields. A
+//! blank is the marker that ends a log file.
 //!
 //! The replacement has the length of the corrupt bytes and is a valid record, so that consumers, slaves of any release
 //! and Java brokers can read past it. A lost message is rewritten as a rolled-back transaction message, which is never
@@ -45,7 +46,7 @@ const SYS_FLAG_AT: usize = 36;
 pub(crate) struct Repaired {
     /// The bytes to write over the corrupt ones. They have the same length, unless `ends_file` is set.
     pub(crate) bytes: Vec<u8>,
-    /// Whether the message was fully restored, because only its framing (such as size, magic or position) was corrupt.
+    /// Whether the message was fully restored, because only its framing or one bit of its stored CRC was corrupt.
     pub(crate) is_lossless: bool,
     /// Whether the replacement is an end-of-file blank, because the rest of the file is unreadable.
     pub(crate) ends_file: bool,
@@ -118,8 +119,7 @@ pub(crate) fn is_readable(bytes: &[u8], position: PhysicalOffset, check_body: bo
     })
 }
 
-/// Returns the length of the record at the start of `bytes` if its length fields are consistent. The body CRC is not
-/// checked.
+/// Returns the length of the record at the start of `bytes` if its framing is valid. The body CRC is not checked.
 pub(super) fn framed_len(bytes: &[u8], position: PhysicalOffset) -> Option<usize> {
     match record::parse_at(bytes, position, BodyCrc::Trust) {
         RecordParseResult::Record(record) => Some(record.bytes.len()),
@@ -190,7 +190,7 @@ fn fix_crc_or_mark_lost(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaire
 }
 
 /// Marks a record as that of a lost message: sets the body CRC, the rollback flag and `prepared_transaction_offset`.
-/// That field starts 12 bytes before the body, and each IPv6 host moves it by 12 bytes.
+/// That field starts 12 bytes before the end of the header, and each IPv6 host makes the header 12 bytes longer.
 fn mark_lost(record: &mut [u8], position: PhysicalOffset, crc: u32, flags: i32) {
     let ipv6_host_count =
         [sys_flag::BORN_HOST_V6, sys_flag::STORE_HOST_V6].iter().filter(|bit| flags & **bit != 0).count();

@@ -69,7 +69,8 @@ pub(super) struct Recovery<'a> {
     progress: &'a Progress,
     now: Millis,
     checkpoint: Checkpoint,
-    /// Entries that were in the queue files, but point to the part of the log that is replayed.
+    /// The stale entries: those in the queue files that point into the part of the log that is replayed. The replay
+    /// either replaces them, or they must be erased (trimmed).
     stale_entries: Vec<StaleEntries>,
     /// Queues whose files may hold stale entries beyond the queue's max offset.
     queues_to_trim: Vec<Arc<Queue>>,
@@ -191,6 +192,8 @@ impl Recovery<'_> {
         loop {
             self.load(&plan, search)?;
             let queues_complete = self.are_queues_complete(&plan);
+            // The fast file search may have overlooked queue files. Load again with a full search before concluding
+            // that the queues must be rebuilt.
             if std::mem::replace(&mut search, FileSearch::ListAll) != FileSearch::ListAll && !queues_complete {
                 continue;
             }
@@ -248,12 +251,14 @@ impl Recovery<'_> {
         Ok(())
     }
 
+    /// Returns false if the sum of the loaded queues' max offsets differs from the sum that the checkpoint recorded.
     fn are_queues_complete(&self, plan: &Plan) -> bool {
         plan.expected_offset_sum.is_none_or(|expected| expected == self.shared.queues.max_offset_sum())
     }
 
-    /// Reads and dispatches the log from `start` to its end, repairing corrupt records on the way. With `fill_gaps`, a
-    /// valid forward jump in a queue's offsets is accepted; without it, the scan stops there.
+    /// Reads and dispatches the log from `start` to its end, repairing corrupt records on the way. If an intact
+    /// record's queue offset is higher than its queue expects, the queue has a gap. With `fill_gaps`, the queue
+    /// continues at the record's offset. Without it, the scan stops and reports the gap.
     ///
     /// `window` holds the bytes read from `position` on. It is emptied after a repair, so that the repaired record is
     /// read again.

@@ -135,9 +135,11 @@ impl Store {
             disk.create_dir(dir).map_err(Error::io("create", dir))?;
         }
         let lock = lock(options, disk.as_ref())?;
-        // A crash may have left an incomplete quarantine copy (a copy of log data that a replica had to discard).
+        // Delete any incomplete quarantine copy (a copy of log data that a replica had to discard) that a crash has
+        // left.
         remove_unfinished(disk.as_ref(), &store.root);
-        // Check and write the marker that ties the directory to this broker. The copy id identifies a new replica.
+        // Check and write the marker that ties the directory to this broker. If the directory is new or was copied from
+        // another, the random `new_copy_id` becomes the id of this replica in the marker.
         if let Some((owner, new_copy_id)) = &options.owner {
             claim(disk.as_ref(), store, owner, *new_copy_id)?;
         }
@@ -155,7 +157,7 @@ impl Store {
         // fails earlier leaves the evidence for the next one.
         if disk_state.crashed {
             match write_abort() {
-                // The old abort file still marks the store as running.
+                // Tolerate a full disk, because the old abort file still marks the store as running.
                 Err(error) if error.is_disk_full() => {}
                 result => result?,
             }

@@ -92,8 +92,9 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
     }
 }
 
-/// Chooses how the first attempt to load the queues finds their files. The faster search may overlook entries. That is
-/// harmless if the sum of max offsets reveals it, or if the replay restores every entry that was ever written.
+/// Chooses how the first attempt to load the queues finds their files. `AssumeSingleFile` is faster, but may overlook
+/// entries of light message queues. That is harmless if the check against `expected_offset_sum` reveals it, or if the
+/// replay restores every entry that was ever written.
 pub(super) fn file_search(disk_state: &DiskState, plan: &Plan) -> FileSearch {
     let is_harmless = plan.expected_offset_sum.is_some() || plan.start == PhysicalOffset(0);
     if is_harmless && !disk_state.power_lost { FileSearch::AssumeSingleFile } else { FileSearch::ListAll }

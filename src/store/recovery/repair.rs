@@ -133,7 +133,8 @@ impl Recovery<'_> {
             Some(next) if next == found + 1 => true,
             Some(next) if next == gap.expected || next == gap.expected + 1 => false,
             _ if self.is_bit_flip(gap, position)? => false,
-            // There is no evidence either way. Accept the offset only if the queue can keep its existing entries.
+            // There is no evidence either way. Accept only a forward jump that is small enough to be filled with blank
+            // entries. Any other offset would cost the queue its existing entries.
             _ => found > gap.expected && found - gap.expected <= GAP_UNITS_MAX,
         };
         if is_valid {
@@ -153,9 +154,9 @@ impl Recovery<'_> {
         Ok(OffsetCheck::Repaired)
     }
 
-    /// Marks a record as lost if its topic is not a valid directory name. No broker accepts such a topic, so it must be
-    /// corrupt. The loss is recorded here because it leaves no offset gap if the message was the first of its queue.
-    /// Returns `true` if the record was rewritten and must be read again.
+    /// Hides a record whose topic is not a valid directory name, by marking it as a rolled-back transaction. No broker
+    /// accepts such a topic, so it must be corrupt. The loss is recorded here because it leaves no offset gap if the
+    /// message was the first of its queue. Returns `true` if the record was rewritten and must be read again.
     pub(super) fn repair_invalid_topic(&mut self, record: &RecordView<'_>) -> Result<bool, Error> {
         let is_rolled_back = sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK;
         if is_rolled_back || layout::check_topic(record.topic).is_ok() {

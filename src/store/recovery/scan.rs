@@ -21,8 +21,8 @@ use crate::store::read::view::store_time_of;
 const RECORD_HEADER_BYTES: usize = 91;
 
 /// Collects the facts from which recovery chooses where to start replaying the log. If the checkpoint has no usable
-/// position, it reads the consume queues after a graceful shutdown, and otherwise the first store time of each log file
-/// (segment).
+/// position, it collects a substitute: after a graceful shutdown, the highest log position in the consume queues; after
+/// a crash or without queues, the first store time of each log file (segment).
 pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<DiskState, Error> {
     let disk = shared_disk.as_ref();
     let store = &options.store;

@@ -12,9 +12,9 @@
 //! hold data followed by zeros. After a crash, that record could look complete, and the replica would diverge from its
 //! master.
 //!
-//! A frame that does not hold valid records for its position is rejected before any of it is written. If the master
-//! sends the same data again, its own log is corrupt there. The replica then writes a repaired record
-//! (`recovery/corruption.rs`) and continues after it.
+//! Data that is not a valid record for its position is rejected and not written, but the valid records before it are.
+//! If the master sends the same invalid data again, its own log is corrupt there. The replica then writes a repaired
+//! record, either the restored original or a placeholder (`recovery/corruption.rs`), and continues after it.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -301,8 +301,9 @@ impl Store {
             }
             Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
                 // Accept the master's data even above `diskSpaceWarningLevelRatio`, up to `pending_until`, the higher
-                // limit for finishing work that was already accepted. Retention can delete a file only after its
-                // undelivered messages have been delivered or appended again, and those records arrive in this data.
+                // limit for finishing work that was already accepted. Otherwise the replica could not free space:
+                // retention deletes a file only after its undelivered messages have been delivered or appended again,
+                // and a replica receives the records that do so from its master.
                 let is_admitted = self.written() < self.admission.byte_limits.pending_until;
                 self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
             }),

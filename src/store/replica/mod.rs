@@ -7,8 +7,8 @@
 //! Invariants:
 //!
 //! - Only whole, validated records are written, even if a replication frame ends in the middle of one.
-//! - The checkpoint is lowered before the log is truncated. After a crash, the log is either unchanged or truncated,
-//!   and recovery completes the work.
+//! - The checkpoint is lowered before the log is truncated. A crash during a truncation leaves a prefix of the old log,
+//!   which recovery can open.
 
 pub(super) mod append;
 pub(super) mod quarantine;

@@ -1,5 +1,5 @@
-//! Quarantine for log data that a replica has to discard. The data is kept next to the store, whereas a Java slave
-//! drops it.
+//! Quarantine for log data that a replica has to discard. The data is kept in a subdirectory of the store, whereas a
+//! Java slave drops it.
 //!
 //! On disk, the quarantine directory is named `set-aside`, and the marker file with which an operator requests a resync
 //! (the store starts empty and replicates from another broker) is named `give-way`.
@@ -47,7 +47,7 @@ pub(crate) fn remove_unfinished(disk: &dyn Disk, root: &Path) {
 }
 
 /// Durably copies the log from position `from` to its end, in whole files. The log must not be written meanwhile. A
-/// failed copy is removed, because it is retried every second and needs the space.
+/// failed copy is removed to free its space for the next attempt, which follows a second later.
 pub(crate) fn quarantine_tail(
     shared: &Shared,
     disk: &dyn Disk,
@@ -117,7 +117,7 @@ fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quaran
 
 /// Moves the store's contents to a quarantine directory if an operator has created the resync marker (`give-way`). The
 /// store then starts empty and can resync from another broker. Returns that directory, or `None` if there is no marker.
-/// If a crash interrupts the move, the next start resumes it.
+/// If a crash interrupts the move, the marker remains, and the next start moves the rest to a new quarantine directory.
 pub(crate) fn quarantine_store_if_requested(
     options: &StoreOptions,
     disk: &dyn Disk,

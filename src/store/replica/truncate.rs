@@ -8,9 +8,10 @@
 //!     -> zero and fsync the rest of the file -> trim and fsync the queue files -> truncate the index
 //! ```
 //!
-//! The checkpoint is lowered first. If it still pointed past the zeroed range after a crash, recovery would start after
-//! the hole. The zeroing follows the deletions, because recovery would take zeros before a valid file for corruption
-//! and keep the records after them. A crash at any point thus leaves a prefix of the old log.
+//! The checkpoint is lowered first. Recovery starts at the checkpoint, so after a crash it would miss the zeroed range
+//! if the checkpoint still pointed past it. The zeroing follows the deletions, because recovery would take zeros before
+//! a valid file for corruption and keep the records after them. A crash at any point thus leaves a prefix of the old
+//! log.
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -75,7 +76,8 @@ impl Store {
     ///
     /// # Errors
     /// The store is not following a master, has failed or is stopping; another truncation is in progress; `to` is
-    /// outside the log; or the truncation would remove committed records.
+    /// outside the log; or the truncation would remove committed records, which only Controller mode allows
+    /// (`revocable_commits`).
     pub fn truncate(&mut self, to: PhysicalOffset) -> Result<(), AppendError> {
         self.request_truncation(to, None)
     }

@@ -20,8 +20,8 @@
 use crate::env::{DiskSpace, Inodes};
 use crate::protocol::ids::PhysicalOffset;
 
-/// Disk usage is checked again whenever the log has grown by the disk size divided by this number. Other brokers may
-/// write to the same disk.
+/// Disk usage is checked again whenever the log has grown by the disk size divided by this number, because other
+/// brokers may write to the same disk and make the limits outdated.
 const CHECK_INTERVAL_DIVISOR: u64 = 200;
 
 /// Minimum size of the headroom, in log files. One file is not enough, because copying a file's pending messages

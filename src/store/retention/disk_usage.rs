@@ -29,8 +29,8 @@ pub(crate) struct DiskCheckInput {
     pub(crate) started_at: Moment,
     /// The write position of the commit log.
     pub(crate) written: PhysicalOffset,
-    /// A queue's files are created later than the queue itself. This counts the queues created since the store was
-    /// opened whose files exist, and whose inodes are therefore included in the measurement.
+    /// The number of queues that were created since the store was opened and already have their files. A queue gets its
+    /// files some time after its creation, so the measured inode usage includes only these new queues.
     pub(super) queues_with_files: u64,
     pub(super) backlog: Backlog,
 }
@@ -50,7 +50,7 @@ pub(crate) struct DiskReport {
 }
 
 /// Measures disk and inode usage, and finds the oldest log positions that pending messages still need. Also creates the
-/// reserve file, which holds back a little space for a start on a full disk, if it is missing.
+/// reserve file if it is missing. That file holds back a little space, so that the broker can start on a full disk.
 pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput) -> Result<DiskReport, Error> {
     let (log_dir, queues_dir) = (&shared.options.store.commit_log, &shared.options.store.consume_queue());
     let space = |dir: &PathBuf| disk.space(dir).map_err(Error::io("measure", dir));
@@ -93,7 +93,8 @@ fn oldest_pending_position(
     queue: QueueId,
     offset: QueueOffset,
 ) -> Option<PhysicalOffset> {
-    // Read this first, so that any message dispatched during the check lies after it.
+    // Read the dispatched offset before the queue's range, so that any message dispatched during the check lies after
+    // it.
     let dispatched = shared.dispatched();
     let queue = shared.queues.get(topic, queue)?;
     let range = queue.range();

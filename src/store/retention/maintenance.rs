@@ -36,10 +36,10 @@ use crate::store::store::{Event, Store};
 /// Maximum number of buffered queue entries, at 24 bytes each, before dispatch waits for them to be written. From half
 /// this number on, all tails are written regardless of length; forty thousand busy queues then have fifty entries each.
 pub(crate) const TAIL_UNITS_MAX: usize = 4 * 1024 * 1024;
-/// Interval at which long tails are written.
+/// Interval at which long tails, those with at least `TAIL_UNITS_LONG` entries, are written.
 const TAIL_INTERVAL_MILLIS: i64 = 1_000;
-/// Interval at which index keys are written. It is longer than for queue entries because the slots are spread over 20
-/// MB, and in a larger batch more keys share a page.
+/// Interval at which index keys are written. It is longer than for queue entries because an index file's hash slots are
+/// spread over 20 MB, and in a larger batch more keys share a page.
 const INDEX_INTERVAL_MILLIS: i64 = 5_000;
 /// Log growth after which a checkpoint is due. It bounds how much recovery has to replay.
 const CHECKPOINT_BYTES_MIN: i64 = 1 << 30;
@@ -54,7 +54,8 @@ const MANUAL_DELETE_CHECKS: u32 = 20;
 /// Interval of disk usage checks while the disk is full, or while a file waits for its pending work to be copied
 /// forward.
 const URGENT_INTERVAL_MILLIS: i64 = 1_000;
-/// After all files were copied forward once, copying pauses for this many disk usage check intervals.
+/// After the pending work of all files has been copied forward once, copying pauses for this many disk usage check
+/// intervals.
 const COPY_PAUSE_CHECKS: i64 = 60;
 
 /// Tracks data that is buffered, written but not yet fsynced, or waiting to be deleted.
@@ -77,7 +78,8 @@ pub(crate) struct Maintenance {
     /// in `backlog`.
     pinned_from: Option<PhysicalOffset>,
     backlog: Backlog,
-    /// Number of queues, counted since the store was opened, whose files exist. A checkpoint creates the missing files.
+    /// How many of the queues that were loaded or created since the store was opened have files on disk. A checkpoint
+    /// creates the files of the others.
     queues_with_files: u64,
     /// The value that `queues_with_files` gets once the running checkpoint is done.
     queues_being_checkpointed: u64,
@@ -254,7 +256,8 @@ impl Store {
 
     pub(crate) fn begin_disk_check(&mut self, now: Now) -> DiskCheckInput {
         (self.maintenance.is_checking_disk, self.maintenance.last_disk_check) = (true, Some(now.steady));
-        // Clear the position trigger, so that a failed check is retried only after the normal interval.
+        // A check is also due once the log reaches `check_at`. Clearing that position ensures that a failed check is
+        // retried only after the normal interval.
         self.admission.byte_limits.check_at = PhysicalOffset(i64::MAX);
         self.maintenance.clock_jumps.observe(now, millis(self.shared.settings().retention.file_reserved));
         let (queues_with_files, backlog) = (self.maintenance.queues_with_files, self.maintenance.backlog.clone());
@@ -406,8 +409,8 @@ impl Store {
         let totals =
             if self.reput.dispatched() <= flushed { Some(self.queue_totals()) } else { planned.filter(is_valid) };
         let position = totals.map_or(flushed, |totals| totals.position);
-        // If the log no longer belongs to a DLedger group, keep the old committed position: the log still has that
-        // data.
+        // `commits` is `None` if the store does not track a committed position, for example after it has left a DLedger
+        // group. The checkpoint then keeps the old committed position, because the log still has that data.
         let confirm_offset = match self.shared.options.commits {
             Some(_) => self.flush.committed().min(self.flush.flushed()).0,
             None => self.maintenance.checkpoint.confirm_offset,
@@ -466,8 +469,8 @@ impl Store {
         }
     }
 
-    /// Applies the result of a disk usage check: chooses the log files to delete, asks for pinned files to be copied
-    /// forward, and updates the limits for appends.
+    /// Applies the result of a disk usage check: chooses the log files to delete, asks the broker to copy the pending
+    /// work of pinned files forward, and updates the limits for appends.
     pub(crate) fn on_disk_checked(&mut self, report: &DiskReport, now: Millis, events: &mut Vec<Event>) {
         self.shared.set_disks(report.disks);
         self.shared.block_cache.clear_if_idle();
@@ -485,8 +488,8 @@ impl Store {
         let disk = self.log_disk(report.disks.log, report.input.written);
         let first_pinned_file_end = self.exclude_pinned(report, &disk, &mut decision);
         let is_copying = self.advance_copy_pass(first_pinned_file_end, &disk, report.input.started_at);
-        // On an almost full disk, the copies of another file may not fit until the files already copied forward are
-        // deleted.
+        // On an almost full disk, the copies from the next pinned file may fit only after the files in `to_delete` are
+        // gone, so copying waits for their deletion.
         let has_space = !disk.is_exhausted() || decision.to_delete.is_empty();
         // Ask the broker to copy the pending work below this position forward.
         let copy_forward_before = first_pinned_file_end.filter(|_| is_copying && has_space);
@@ -511,7 +514,8 @@ impl Store {
         self.schedule_segment_deletion(decision.to_delete);
     }
 
-    /// Removes the files with pending work from the decision. Returns the end of the first such file.
+    /// Removes the first file with pending work, and all later files, from `decision.to_delete`. Returns the end of
+    /// that first file, or `None` if no file is held back.
     fn exclude_pinned(
         &mut self,
         report: &DiskReport,

@@ -14,9 +14,9 @@
 
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// An error is logged when the same record has blocked a full disk for this long.
+/// An error is logged when the same pending record has prevented deletion on a full disk for this long.
 const STALL_REPORT_MILLIS: i64 = 30_000;
-/// The file of a record that blocks a full disk is deleted after this long.
+/// After a pending record has prevented deletion on a full disk for this long, its file is deleted anyway.
 const STALL_MILLIS_MAX: i64 = 600_000;
 
 /// The urgency of deleting log files.
@@ -69,7 +69,7 @@ impl RetentionPins {
 
     /// Starts, continues or ends the copy pass, and returns whether the pinned file should be copied forward now.
     /// `pinned_file_end` is the result of [`RetentionPins::exclude_pinned`]. After a full pass, copying pauses for
-    /// `pause_millis` or until the log has grown by one file. A pause does not count as a stall.
+    /// `pause_millis` or until the log has grown by one file. A pause resets the timer of the `Stall`.
     pub(super) fn advance_copy_pass(
         &mut self,
         pinned_file_end: Option<PhysicalOffset>,

@@ -113,7 +113,8 @@ pub(crate) struct Disks {
 pub(crate) struct RetentionDecision {
     /// Start offsets of the files to delete, oldest first.
     pub(crate) to_delete: Vec<i64>,
-    /// Description of the disk that is above the warning level, if any. Writes are rejected until it has more space.
+    /// Description of the disk that is above `diskSpaceWarningLevelRatio`, if any. Writes are rejected until it has
+    /// more space.
     pub(crate) full_disk: Option<&'static str>,
     /// Whether files are deleted because a disk is above `diskSpaceCleanForciblyRatio`.
     pub(super) is_forced: bool,
@@ -129,8 +130,8 @@ impl RetentionDecision {
 /// Chooses the files to delete from their ages, the local hour and the disk usage. `is_manual` overrides `deleteWhen`
 /// when an operator requests deletion (request code 329).
 ///
-/// `active_base` is the start of the file being written. That file and later ones are never deleted. File lengths
-/// cannot identify it, because a file being created has length 0.
+/// `active_base` is the start of the file being written. That file and later ones are never deleted. It cannot be
+/// inferred from file lengths, because a file being created has length 0.
 ///
 /// Above `diskSpaceCleanForciblyRatio`, only as many unexpired files are deleted as bring the disk below it, whereas
 /// Java deletes a full batch of ten. For a separate queue disk, the space freed per log file is not known in advance,
@@ -177,9 +178,9 @@ fn is_above(disk: DiskSpace, percent: u8) -> bool {
     u128::from(used) * 100 > u128::from(disk.total) * u128::from(percent)
 }
 
-/// Keeps only the files in `to_delete` that lie below `checkpointed_base`, the start of a log file up to which the
-/// consume queues and the index are durable. Otherwise a crash could lose state that the remaining log cannot restore,
-/// such as a queue's max offset.
+/// Limits `to_delete` to the files that lie below `checkpointed_base`, the start of a log file up to which the consume
+/// queues and the index are durable. Otherwise a crash could lose state that the remaining log cannot restore, such as
+/// a queue's max offset.
 ///
 /// If the disk is too full to write a checkpoint (`is_out_of_space`), the oldest file is deleted anyway to make space.
 pub(crate) fn limit_to_checkpointed(

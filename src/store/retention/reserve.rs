@@ -8,8 +8,8 @@ use std::path::Path;
 use crate::env::{Disk, DiskSpace, OpenMode};
 use crate::store::error::Error;
 
-/// Enough space for the small files that a start writes: `abort_path`, the epoch file (the history of masters), and the
-/// Raft state of a DLedger member.
+/// Enough space for the small files that a start writes: the `abort` file (which marks a running broker), the epoch
+/// file (the history of masters), and the Raft state of a DLedger member.
 const RESERVE_BYTES: usize = 64 << 10;
 /// The reserve is created when this many times its size is available.
 const FREE_SPACE_FACTOR: u64 = 64;
@@ -27,9 +27,9 @@ pub(crate) fn ensure(disk: &dyn Disk, reserve_path: &Path, space: DiskSpace) -> 
     file.write_all_at(0, &[b'.'; RESERVE_BYTES]).and_then(|()| file.sync()).map_err(Error::io("write", reserve_path))
 }
 
-/// Removes the `abort_path` file, which marks a running broker, at a graceful shutdown. If the reserve at
-/// `reserve_path` is used up, `abort_path` is renamed to be the new reserve, so that no other program takes the block
-/// and the inode that the next start needs.
+/// Removes the `abort` file, which marks a running broker, at a graceful shutdown. If the reserve at `reserve_path` has
+/// been deleted to free space, the `abort` file is renamed to be the new reserve, so that no other program takes the
+/// block and the inode that the next start needs.
 pub(crate) fn remove_abort(disk: &dyn Disk, abort_path: &Path, reserve_path: &Path) -> io::Result<()> {
     if !disk.exists(reserve_path) && disk.rename(abort_path, reserve_path).is_ok() {
         Ok(())

@@ -1,8 +1,10 @@
 //! The timer checkpoint: the file `config/timercheck`, and the form that brokers exchange (`GET_TIMER_CHECK_POINT`,
 //! request code 60).
 //!
-//! Both begin with Java's seven fields, and Java reads no further. In the file a checksum also covers those fields, so
-//! that a start detects whether a Java broker has used the store since.
+//! Both begin with Java's seven fields, and Java reads no further. In the file, mqcontainer adds a checksum that also
+//! covers those fields, so that the store detects at startup whether a Java broker has written them since.
+//!
+//! This file uses the following terms:
 //!
 //! - Progress is the set of timers that are done. It is external if the commit log has no record of it.
 //! - A slave that is acting master escapes due timers, which means that it sends them to other masters.

@@ -26,9 +26,10 @@ pub(super) struct ProgressExceptions {
     pub(super) left_to_master: Range<Millis>,
     /// Slots with timers that Java has rolled (appended again), so that one timer has several entries in the timer log.
     pub(super) rolled: Range<Millis>,
-    /// How far this broker, as a slave, had forwarded timers to other masters (Java: escape). After promotion, it
-    /// rescans the slots in which it had skipped timers. Within this progress it delivers only the skipped timers, so
-    /// that the forwarded ones are not delivered twice.
+    /// The timers that this broker processed as acting master: it forwarded them to other masters (Java: escape),
+    /// except for the POP timers, which it skipped. When it is promoted to master, it rescans the slots of
+    /// `left_to_master`. Of the timers in this set, it then delivers only the POP timers, so that the forwarded ones
+    /// are not delivered twice.
     pub(super) escaped: TimerProgress,
 }
 

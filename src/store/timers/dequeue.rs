@@ -106,8 +106,8 @@ pub(super) struct TickScan {
     next: Option<TimerLogOffset>,
     /// Number of pending timers found.
     timers_seen: usize,
-    /// The timer log position and queue offset of one pending timer per batch, newest first. With these, each batch
-    /// needs to read only its own part of the chain.
+    /// The timer log position and queue offset of every `APPEND_BATCH_TIMERS_MAX`-th pending timer, newest first. With
+    /// these bookmarks, each batch needs to read only its own part of the chain.
     bookmarks: Vec<(TimerLogOffset, QueueOffset)>,
     /// Keys of the recalls in the slot.
     recalled_keys: HashSet<String>,
@@ -157,8 +157,8 @@ impl TickScan {
 
 impl Wheel {
     /// Returns the next batch of timers that are due at `now` or that retention needs copied forward. The remaining
-    /// capacity of the batch goes to a single burst: the oldest of those whose size has the smallest order of
-    /// magnitude.
+    /// capacity of the batch goes to a single burst. Small bursts have priority: the function compares the bursts' unit
+    /// counts by order of magnitude, and picks the oldest burst in a tie.
     pub(super) fn next_due_batch(&mut self, now: Millis, delivery: Delivery) -> Result<Option<DueBatch>, Error> {
         let Some(indexed_until) = self.indexed_until else { return Ok(None) };
         let is_appending = delivery == Delivery::Append;
@@ -186,8 +186,8 @@ impl Wheel {
             },
             units_left: STEP_UNITS,
         };
-        // If the disk has no space for deliveries, the broker accepts only a batch that appends timers again so that
-        // retention can delete their file.
+        // If the disk has no space for deliveries, the broker accepts only a batch of requeued timers, which lets
+        // retention delete their old commit log file. The wheel therefore tries to build such a batch first.
         if let Some(before) = self.view.expiring_before().filter(|_| available_bytes == 0) {
             self.add_expiring(before, &mut builder)?;
             if builder.has_progressed {
@@ -232,7 +232,8 @@ impl Wheel {
             }
             finished_ticks.end = tick.next();
             builder.batch.progress.raise(finished_ticks.clone(), self.next_index_offset);
-            // A requeued recall must be back in the wheel before the slot of its timer is scanned.
+            // The batch takes no further ticks once it holds a record to requeue. That record may be a recall, which
+            // must be back in the wheel before the slot of its timer is scanned.
             if builder.batch.timers.iter().any(|timer| timer.should_requeue) {
                 break;
             }
@@ -312,8 +313,8 @@ impl Wheel {
         Ok(units)
     }
 
-    /// Adds the oldest timers and recalls whose records lie before `before` for requeueing, regardless of their due
-    /// time.
+    /// Adds the oldest timers and recalls whose records lie below the commit log offset `before` to the batch,
+    /// regardless of their due time. They are requeued so that retention can delete their commit log file.
     fn add_expiring(&mut self, before: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
         let (mut position, mut done_below) = (self.oldest_pending, QueueOffset(0));
         while position < self.log.end() && !builder.is_full() && builder.units_left > 0 {

@@ -56,7 +56,7 @@ pub struct WheelMetrics {
     pub dequeue_lag_millis: i64,
     /// Times of the slots that hold more timers than `timerCongestNumEachSlot`, in order.
     pub congested_slots: Vec<Millis>,
-    /// The encoded response to request code 60 (timer checkpoint).
+    /// The encoded response to GET_TIMER_CHECK_POINT (60).
     pub checkpoint: Vec<u8>,
 }
 
@@ -153,8 +153,8 @@ impl PublishedTimerState {
 }
 
 impl View {
-    /// Returns the time up to which due timers are readable in their target topics, except for very recent ones that
-    /// have not been added to the wheel yet. Returns `i64::MAX` if no timer is waiting.
+    /// Returns a time before which all due timers have been delivered and are readable in their target topics. Timers
+    /// that were just sent and are not in the wheel yet are not considered. Returns `i64::MAX` if no timer is waiting.
     #[must_use]
     pub fn timers_delivered_until(&self) -> Millis {
         Millis(self.shared.timers.delivered_until.load(Ordering::Acquire))

@@ -8,9 +8,9 @@
 //! ```
 //!
 //! Each message links back to its timer: its PREPARED_TRANSACTION_OFFSET field holds `-1 - position`, where `position`
-//! is that of the timer's record. No client can set that field. If the last progress record in the log starts a batch
-//! (`open_batch`), the batch is incomplete. The backlinks of the messages after that record then show which timers were
-//! delivered.
+//! is the commit log offset of the timer's record. No client can set that field. If the last progress record in the log
+//! starts a batch (`open_batch`), the batch is incomplete. The backlinks of the messages after that record then show
+//! which timers were delivered.
 
 use std::ops::ControlFlow;
 

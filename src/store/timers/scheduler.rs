@@ -26,6 +26,7 @@ const RETRY_MILLIS: i64 = 1_000;
 pub(in crate::store) struct TimerScheduler {
     /// Whether the log has timers.
     is_active: bool,
+    /// Whether a step is running. The step holds the wheel meanwhile.
     pub(in crate::store) is_running: bool,
     wheel: Option<Box<Wheel>>,
     status: WheelStatus,
@@ -118,8 +119,8 @@ impl TimerStep {
             None => None,
         };
         wheel.save_and_publish_if_due(disk, self.now)?;
-        // While timer records wait to be flushed or committed, newly due timers cannot be delivered. Wait briefly
-        // instead of retrying at once.
+        // Newly due timers cannot be delivered while timer records wait to be flushed or committed. In that case,
+        // postpone `next_due` briefly, because the next step would otherwise start at once and find nothing to do.
         let not_before =
             if wheel.awaits_confirmation() { self.now.wall.plus(BATCH_DELAY_MILLIS) } else { Millis(i64::MIN) };
         let status = WheelStatus {
@@ -143,9 +144,10 @@ impl TimerStep {
 }
 
 impl Store {
-    /// Sets how the broker can deliver timers now; `None` pauses delivery. Batches arrive as [`Event::TimersDue`]. The
-    /// broker requests the next batch once the progress record of the previous one is readable, or its progress has
-    /// been reported as external.
+    /// Sets how the broker can deliver timers now; `None` pauses delivery. Batches of due timers arrive as
+    /// [`Event::TimersDue`]. The broker passes `None` while it delivers a batch. It requests the next batch by passing
+    /// `Some` again, once the previous batch's progress record is readable or its progress has been reported as
+    /// external.
     pub fn deliver_timers(&mut self, delivery: Option<Delivery>) {
         self.timers.delivery = delivery.filter(|_| !self.stopping);
     }
@@ -215,6 +217,7 @@ impl Store {
         TimerStepResult { step, result }: TimerStepResult,
         events: &mut Vec<Event>,
     ) {
+        // If the step failed before it applied the external progress, keep that progress for the next step.
         if let Some(external) = &step.external {
             self.add_external_timer_progress(external);
         }

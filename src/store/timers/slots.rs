@@ -1,5 +1,6 @@
-//! The timer wheel's slots in use, and the file `timerwheel` (Java: `TimerWheel`). A slot groups the timers that are
-//! due in the same interval, and a tick is one half of that interval. A unit is one timer's entry in the timer log.
+//! The occupied slots of the timer wheel, and the file `timerwheel` (Java: `TimerWheel`). A slot groups the timers that
+//! are due in the same interval. A tick is one half of that interval, and `is_late` means the second half. A unit is
+//! one timer's entry in the timer log.
 //!
 //! The file is written only for Java brokers and never read here, since the snapshot (`snapshot.rs`) holds more
 //! information. At startup, Java updates it from the last two timer log files, so it is enough to write it when a timer
@@ -17,7 +18,7 @@ use crate::protocol::ids::{Millis, QueueOffset};
 use crate::store::error::Error;
 
 const FILE_NAME: &str = "timerwheel";
-/// As in Java, the file has twice as many slots as the wheel's time span (`SPAN_SLOTS`).
+/// As in Java, the file has twice as many slots as the wheel spans (`SPAN_SLOTS`).
 const FILE_SLOT_COUNT: i64 = 2 * SPAN_SLOTS;
 const SLOT_BYTES: i64 = 32;
 /// Maximum size of one write of adjacent slots.

@@ -2,8 +2,8 @@
 //! `TimerLog`). Each unit links to the previous unit of its slot in the timer wheel (the timers that are due in the
 //! same interval), forming a chain. A file's base is the timer log position at which it starts.
 //!
-//! New units stay in memory until they are saved with a checkpoint, because a Java broker that took over would add the
-//! timers beyond the checkpoint to the timer log a second time.
+//! New units stay in memory until the next checkpoint is saved. A Java broker that takes over the store resumes reading
+//! the timer topic at the checkpoint, so it would duplicate any units that had been written beyond it.
 
 use std::ops::Range;
 use std::path::PathBuf;

@@ -7,7 +7,7 @@
 //!
 //! A slot of the timer wheel groups the timers that are due in the same interval. Time plus delay is the time of the
 //! timer's slot. The reserved bytes, which Java never reads, hold the queue offset (44 bits), four flags and a
-//! checksum. One of the flags says in which half of the slot (its tick) the timer is due.
+//! checksum. Each half of a slot is called a tick, and the flag `is_late` says that the timer is due in the second one.
 
 use bytes::{Buf, BufMut};
 

@@ -2,7 +2,7 @@
 //! timer log and the slots), removes finished ones and saves the result.
 //!
 //! - A unit is one timer's entry in the timer log. A slot groups the timers that are due in the same interval, and its
-//!   units form a chain. A tick is one half of a slot.
+//!   units form a chain. A tick is the early or the late half of a slot. Its timers are delivered when it ends.
 //! - A recall is a record that cancels a timer.
 //! - A timer is copied forward when it is appended again so that retention can delete its file. It is rolled when a
 //!   Java broker appends it again.
@@ -76,12 +76,13 @@ pub(super) struct Wheel {
     logged_progress: TimerProgress,
     /// Queue offset of the first unread progress record.
     pub(super) next_progress_offset: QueueOffset,
-    /// Position of the last progress record, if it starts a batch that has no closing progress record yet.
+    /// Position of the last progress record, if it starts a batch that has no closing progress record yet. A batch is a
+    /// run of delivered messages between two progress records (`partial_batch.rs`).
     pub(super) open_batch: Option<PhysicalOffset>,
     /// All timers that are done: logged progress, external progress and timers deleted by retention.
     pub(super) done: TimerProgress,
-    /// The timers that a slave processed as acting master. Of these, a master delivers only those that the slave
-    /// skipped.
+    /// The timers that a slave processed as acting master. The slave skipped those that only a master can deliver, so
+    /// the master rescans all of them and delivers the skipped ones.
     pub(super) escaped: EscapedProgress,
     /// Whether the wheel has encountered a corrupt timer.
     pub(super) has_lost_timers: bool,
@@ -195,12 +196,13 @@ impl Wheel {
     }
 
     /// Returns the queue offset below which all timers are done regardless of due time, because they were copied
-    /// forward or have expired.
+    /// forward or retention has deleted them.
     fn done_in_all_ticks(&self) -> QueueOffset {
         self.done.done_below(Tick::new(Millis(i64::MAX), false))
     }
 
-    /// Returns whether a unit is a recall that has not been copied forward.
+    /// Returns whether a unit is a recall for which no later copy exists or is planned. A recall is appended again when
+    /// it is copied forward, or when it is due beyond the time span that the wheel covers.
     fn is_last_copy_of_recall(&self, unit: &TimerUnit) -> bool {
         unit.is_recall && !unit.is_beyond_span && unit.offset >= self.done_in_all_ticks()
     }
@@ -253,7 +255,8 @@ impl Wheel {
         Ok(())
     }
 
-    /// Adds external progress to the timers that are done. `version` is `None` if this broker delivered them itself.
+    /// Adds external progress to the timers that are done. `version` is the data version of the Java checkpoint that
+    /// the progress comes from, or `None` if this broker delivered the timers itself as acting master.
     pub(super) fn apply_external(
         &mut self,
         ExternalProgress { mut progress, escaped, version, last_read }: ExternalProgress,
@@ -363,8 +366,8 @@ impl Wheel {
     /// and those with rolled timers.
     fn record_progress_exceptions(&mut self, unit: &TimerUnit) {
         let exceptions = &mut self.checkpoint.exceptions;
-        // Some timers are missing, because the replica's log starts after them or they are corrupt. They were stored
-        // before this one, which bounds their due time.
+        // A gap in the queue offsets means that timers are missing, because the replica's log starts after them or they
+        // are corrupt. They were stored before this one, so they are due by its store time plus the maximum delay.
         if unit.offset > self.next_index_offset {
             delivery_gaps::extend_range(
                 &mut exceptions.not_replicated,

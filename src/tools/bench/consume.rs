@@ -44,8 +44,8 @@ struct Worker {
     messages_per_pull: i32,
     next_offset: QueueOffset,
     recorders: Arc<Recorders>,
-    /// With `--drain`, which stops the run once the existing messages are read, the queue's max offset at the start.
-    /// Cleared once the worker reaches it.
+    /// The queue's max offset at the start of the run, or `None` once the worker has reached it. It is set only with
+    /// `--drain`, which stops the run when the existing messages have been read.
     drain_until: Option<QueueOffset>,
     completion: Arc<Completion>,
 }

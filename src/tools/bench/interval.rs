@@ -184,7 +184,7 @@ impl IntervalStats {
         self.late = 0;
         self.errors.clear();
         self.in_flight.clear();
-        // `Histogram::clear` would keep the maximum value.
+        // Use `reset`, because `Histogram::clear` would keep the maximum value.
         self.latency.reset();
     }
 

@@ -36,11 +36,11 @@ pub(super) struct RequestShape {
     pub(super) messages_per_request: u32,
     /// Range of body sizes in bytes.
     pub(super) sizes: SizeRange,
-    /// Whether messages carry the `BENCH_SENT` property.
+    /// Whether messages carry `SENT_TIME_PROPERTY`, from which a consumer computes their latency.
     pub(super) has_send_time_property: bool,
 }
 
-/// Name of the property that holds the time when a message was due or sent, in microseconds since the Unix epoch.
+/// Name of the property that holds `SendTimes::due_us`, the time from which a message's latency is measured.
 pub(super) const SENT_TIME_PROPERTY: &str = "BENCH_SENT";
 
 /// The timestamps of a request.
@@ -48,7 +48,8 @@ pub(super) const SENT_TIME_PROPERTY: &str = "BENCH_SENT";
 pub(super) struct SendTimes {
     /// The born timestamp of its messages.
     pub(super) born: Millis,
-    /// The time when the request was due or sent, in microseconds since the Unix epoch.
+    /// The time from which the request's latency is measured, in microseconds since the Unix epoch. It is either the
+    /// time when the request was due or the time when it was sent.
     pub(super) due_us: i64,
 }
 

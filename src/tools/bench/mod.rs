@@ -21,8 +21,8 @@
 //! - Memory does not grow with the number of messages: only histograms, counts by code and one sample per second are
 //!   kept.
 //!
-//! `colocated` starts its own brokers and uses these loads to compare brokers that share a process with brokers that
-//! have one each.
+//! The module `colocated` starts its own brokers. It uses the send and consume workloads to compare brokers that share
+//! a process with brokers that each have their own.
 //!
 //! `schedule`, `interval`, `steady_state`, `message` and `report` do no I/O. This module must not depend on broker
 //! internals, stores or the container.

@@ -137,7 +137,8 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
     if !dry_run && total > 0 {
         let letters = id.as_ref().map_or_else(|| format::count(total, "dead letter"), |id| format!("message {id}"));
         out.confirm(arguments.yes, format_args!("deliver {letters} to group {group} again"))?;
-        // JSON lines on a terminal would garble the progress bar.
+        // With JSON output, show the progress bar only if the output goes to a file, because JSON lines on a terminal
+        // would garble the bar.
         if !out.is_json() || out.is_file() {
             out.set_progress(Progress::items("messages", id.is_none().then_some(total)));
         }
@@ -161,7 +162,8 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
 
 /// Returns the number of dead letters that were resent, or would be.
 async fn resend_dead_letters(arguments: &Resend, resender: &mut Resender, out: &mut Output) -> Result<u64, Error> {
-    // Timers have a resolution of one millisecond, so higher rates send several messages per tick.
+    // The timer ticks at most 100 times per second, because its resolution is only one millisecond. A higher rate is
+    // reached by sending several messages per tick.
     let per_tick = arguments.rate.div_ceil(100);
     let mut ticks = tokio::time::interval(Duration::from_secs(per_tick.into()) / arguments.rate);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

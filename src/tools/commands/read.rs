@@ -157,11 +157,13 @@ pub(super) async fn print_topic(
                 out.flush()?;
                 let event = tokio::select! {
                     event = next => event,
-                    // On an idle topic nothing is written, so no failed write would reveal that the pipe was closed.
+                    // When following, watch for the pipe to close. On an idle topic nothing is written, so no failed
+                    // write would reveal it.
                     error = &mut stdout_closed, if !is_finite => return Err(error),
                     never = show_progress(scan_progress.as_ref(), out) => match never {},
                 };
-                // On a terminal, the bar appears only during a long search for the next match.
+                // Hide the bar again before printing to a terminal, so that it appears only during a long search for
+                // the next match.
                 if !is_file {
                     out.set_progress(Progress::hidden());
                 }

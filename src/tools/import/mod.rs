@@ -12,8 +12,9 @@
 //!  report <-- rename <to>.importing to <to> <-- graceful shutdown <-- Store::open builds queues and index
 //! ```
 //!
-//! Each `--from` names the directory of one member of the DLedger group. A torn tail is an incomplete last entry left
-//! by a crash, and PHYSICALOFFSET is the field in which a record stores its own commit log offset.
+//! In the diagram, `source`, `log_files`, `selection`, `scan`, `relocate`, `stats`, `target` and `report` are
+//! submodules. Each `--from` names the directory of one member of the DLedger group. A torn tail is an incomplete last
+//! entry left by a crash, and PHYSICALOFFSET is the field in which a record stores its own commit log offset.
 //!
 //! A DLedger log is a sequence of entries, each with a 48-byte header before the message. The consume queues point to
 //! the message. Removing the headers moves the messages, which changes their PHYSICALOFFSET and any `offsetMsgId` that

@@ -185,7 +185,7 @@ mod tests {
             [(SEGMENT as usize - 8 - empty_record_bytes, false), (SEGMENT as usize - 7 - empty_record_bytes, true)]
         {
             let mut relocator = Relocator::new(PhysicalOffset(0), SEGMENT);
-            // Start at the second file rather than at offset 0, because a file always holds at least one record.
+            // Place the record at the start of the second file, so that a whole file is free for it and the blank.
             relocator.end = PhysicalOffset(SEGMENT);
             let body = vec![b'x'; body];
             let (relocation, _) =

@@ -80,7 +80,9 @@ pub(super) struct ImportSummary<'a> {
     pub(super) stats: &'a ImportStats,
     /// Start and end offsets of the new log.
     pub(super) log_range: (PhysicalOffset, PhysicalOffset),
+    /// Number of half messages for which no commit was seen. Some may have been rolled back.
     pub(super) open_transactions: usize,
+    /// Number of committed transactions whose half message was not found.
     pub(super) missing_half_messages: u64,
     /// Topics that have messages but are missing from topics.json.
     pub(super) unknown_topics: &'a [String],

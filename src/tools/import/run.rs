@@ -188,7 +188,8 @@ impl Import<'_> {
         }
     }
 
-    /// Fails if any member's committed index is beyond the last entry of the chosen log.
+    /// Fails if any member's committed index is beyond the last entry of the chosen log, unless `--cut-damaged` is
+    /// given.
     fn check_committed(&self) -> Result<(), ImportError> {
         let last = self.source.end.last.map_or(-1, |last| last.index);
         let committed: Vec<i64> = self.sources.iter().map(|source| source.committed_index).collect();
@@ -220,8 +221,8 @@ impl Import<'_> {
         })
     }
 
-    /// Copies the topic, group and offset files, and `timercheck`, which records which timers have been delivered.
-    /// Returns the number of files.
+    /// Copies the JSON files of `config/`, such as the topics, groups and offsets, with their backups, and
+    /// `timercheck`, which records which timers have been delivered. Returns the number of files.
     fn copy_config(&self, disk: &dyn Disk) -> Result<usize, ImportError> {
         let (from, to) = (self.source.root.join("config"), self.target.staging_root().join("config"));
         disk.create_dir(&to).map_err(ImportError::io("create", &to))?;

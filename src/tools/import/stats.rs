@@ -39,6 +39,7 @@ impl ImportStats {
             let due = record.property(key::TIMER_OUT_MS).and_then(|due| due.parse().ok());
             self.pending_timers += u64::from(due.is_some_and(|due| Millis(due) > now));
         }
+        // Prepared and rolled-back records get no consume queue entry, so their queue offsets are not tracked.
         let transaction = sys_flag::transaction(record.sys_flag);
         if !matches!(transaction, sys_flag::TRANSACTION_PREPARED | sys_flag::TRANSACTION_ROLLBACK) {
             self.track_offset(record.topic, record.queue_id.0, record.queue_offset);

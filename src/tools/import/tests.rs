@@ -1,8 +1,8 @@
 //! End-to-end tests of imports from synthetic directories. The interop tests cover directories written by Java.
 //!
-//! The last argument of `import` and `import_from` is the option `--cut-damaged`, which discards everything from the
-//! first corrupt entry on. The recurring 48 is the size of a DLedger entry header. Entries with magic number 1 hold
-//! messages, and those with 2 or 3 are internal to DLedger.
+//! The last argument of the free functions `import` and `import_from` is the option `--cut-damaged`, which discards
+//! everything from the first corrupt entry on. The recurring 48 is the size of a DLedger entry header. Entries with
+//! magic number 1 hold messages, and those with 2 or 3 are internal to DLedger.
 
 #![allow(clippy::disallowed_methods, reason = "tests create and inspect files directly")]
 
@@ -102,8 +102,8 @@ impl Member {
         self
     }
 
-    /// Writes DLedger's checkpoint with the given `committedIndex` and `endIndex`. The last argument is `true` for a
-    /// graceful shutdown; `false` also writes the `abort` file that a crash leaves.
+    /// Writes DLedger's checkpoint with the given `committedIndex` and `endIndex`. Unless `is_graceful_shutdown` is
+    /// set, it also writes the `abort` file that a crash leaves.
     fn checkpoint(self, committed: i64, end: i64, is_graceful_shutdown: bool) -> Member {
         let dledger_dir = self.root.join("dledger-n0");
         fs::create_dir_all(&dledger_dir).unwrap();

@@ -104,7 +104,7 @@ mod tests {
     fn a_value_may_start_with_a_dash_unless_it_names_an_option() {
         assert!(parse(&words("updateTopic -c C -t T -a -message.type")).is_ok());
         assert!(parse(&words("updateBrokerConfig -b a:1 -k key -v -1")).is_ok());
-        // This is what an unset shell variable leaves behind.
+        // `-t` has no value here, as happens when a script passes an unset shell variable.
         let error = parse(&words("updateTopic -c C -t -r 4")).err().unwrap();
         assert_eq!(error.kind(), ErrorKind::InvalidValue);
     }

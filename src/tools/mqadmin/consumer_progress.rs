@@ -159,7 +159,8 @@ fn print_queues(
 
 async fn print_all_groups(admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let topics = admin.topic_names().await?;
-    // The name of a POP retry topic can have the form `%RETRY%group+topic`.
+    // Derive the group names from the retry topics. Cut each name at a `+`, because a POP retry topic can be named
+    // `%RETRY%group+topic`.
     let names: BTreeSet<&str> =
         topics.iter().filter_map(|topic| topic.strip_prefix(topic_name::RETRY_PREFIX)?.split('+').next()).collect();
     let brokers = if names.is_empty() { Vec::new() } else { out.accept(admin.primaries().await?) };

@@ -29,9 +29,11 @@ pub(super) fn connection(
         return Ok((connection, Vec::new()));
     }
     let (tls, mut warnings) = Tls::from_java_options(host).map_err(|errors| Error::Failed(errors.to_string()))?;
-    // In a broker's container, the variables also hold the broker's options.
+    // The tool keeps only the warnings about client options. When it runs in a broker's environment, such as its Docker
+    // container, JAVA_OPT and JAVA_OPT_EXT also hold the broker's TLS options.
     warnings.0.retain(|warning| warning.key.starts_with("tls.client."));
-    // A bare `-Dtls.enable=true` accepts any server, so it must not replace the verification that the file requests.
+    // A bare `-Dtls.enable=true` accepts any server, so it must not replace the verification that the connection file
+    // (`MQCONTAINER_CONNECTION` or `conf/tools.yml`) requests.
     if connection.tls.is_none() || tls.client.trusted.is_some() {
         let client =
             TlsClient::new(&tls.client).map_err(|error| Error::Failed(format!("cannot set up TLS: {error}")))?;

@@ -21,7 +21,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         return topics.iter().try_for_each(|topic| out.line(topic));
     }
     let brokers: Vec<_> = admin.replica_groups().await?.into_iter().map(|group| group.primary).collect();
-    // A broker that hangs would otherwise cost one timeout per topic.
+    // A broker that was unreachable once is skipped from then on, because it would otherwise cost one timeout per
+    // topic.
     let mut unreachable = BTreeSet::new();
     out.line(format!("{:20}  {:48}  {:48}", "#Cluster Name", "#Topic", "#Consumer Group"))?;
     for topic in topics.iter().filter(|topic| !topic_name::is_retry(topic) && !topic_name::is_dlq(topic)) {

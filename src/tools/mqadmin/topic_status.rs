@@ -20,7 +20,8 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let topic = &arguments.topic;
-    // Brokers register a topic with the name of their cluster.
+    // `--cluster` can be looked up like a topic, because every broker registers a topic that is named after its
+    // cluster.
     let brokers = brokers::with_topic(arguments.cluster.as_ref().unwrap_or(topic), admin, out).await?;
     let tables = brokers::on_each(&brokers, out, async |broker| admin.topic_stats(broker, topic).await).await?;
     out.line(row("#Broker Name", [&"#QID", &"#Min Offset", &"#Max Offset", &"#Last Updated"]))?;

@@ -74,7 +74,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     lines.iter().try_for_each(|line| out.line(line))
 }
 
-/// Waits until clients can find the topic. Scripts rely on that, because Java's tool takes a second to exit and start.
+/// Waits until the topic's route shows the update, because brokers register a change only after they have responded.
+/// Scripts expect their next command to find the topic. With Java's tool it does, because one JVM takes about a second
+/// to exit and the next to start.
 async fn wait_for_route(updated: &[&Broker], config: &TopicConfig, admin: &AdminClient, out: &mut Output) {
     let shows_update = |broker: &Broker, queues: &QueueData| {
         // The name of a broker that was selected by its address is unknown.
@@ -92,7 +94,8 @@ async fn wait_for_route(updated: &[&Broker], config: &TopicConfig, admin: &Admin
     }
 }
 
-/// Replaces one broker's entry in the topic's queue order, and returns the line that reports it.
+/// Replaces one broker's entry in the topic's queue order (Java: `orderTopicConf`), and returns the line that reports
+/// it.
 async fn order_one_broker(
     address: &str,
     config: &TopicConfig,
@@ -130,7 +133,8 @@ async fn order_cluster(
 ) -> Result<String, Error> {
     let entry = |broker: Broker| (broker.name.clone(), format!("{}:{}", broker.name, config.write_queue_nums));
     let entries: BTreeMap<String, String> = cluster.masters_and_slaves(admin).await?.into_iter().map(entry).collect();
-    // An order that Java's tool has stored is not sorted. Keeping it keeps each message group in its queue.
+    // Brokers that are already in the stored order keep their relative positions, even though Java's tool stores them
+    // unsorted. Sorting them would move message groups to other queues.
     let stored = admin.kv_config(ORDER_TOPICS, &config.topic_name).await?.unwrap_or_default();
     let is_in_cluster = |entry: &&str| entry.split(':').next().is_some_and(|name| entries.contains_key(name));
     let kept = stored.split(';').filter(is_in_cluster).collect::<Vec<_>>().join(";");

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// Parses `true` or `false` in any letter case. Java takes every other word as false, so that `-s yes` would disable a
-/// group.
+/// Parses `true` or `false` in any letter case, and rejects every other word. Java takes other words as false, so its
+/// `updateSubGroup -s yes` disables consumption for the group.
 pub(super) fn boolean(text: &str) -> Result<bool, String> {
     text.to_ascii_lowercase().parse().map_err(|_| "expected true or false".to_owned())
 }

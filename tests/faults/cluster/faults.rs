@@ -95,7 +95,7 @@ struct Scenario {
 }
 
 impl Scenario {
-    /// Returns each fault once, in random order, paired with a randomly assigned broker to kill.
+    /// Returns each fault once, in random order, paired with a randomly assigned broker to kill, if any.
     fn plan(&mut self) -> Vec<(Fault, Victim)> {
         let mut faults = [
             Fault::Partitioned,

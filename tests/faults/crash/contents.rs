@@ -79,8 +79,9 @@ fn random_topic_name(rng: &mut SeededRng) -> String {
     (0..rng.between(1, 127)).map(|_| char::from(LETTERS[rng.between(0, LETTERS.len() - 1)])).collect()
 }
 
-/// Sends the message to the first broker that accepts it, and adds it to `sent` once per stored copy. If the machine
-/// stalls, a group briefly has no leader, and the old leader may have stored a message for which it returned an error.
+/// Sends the message to the first broker that accepts it, and adds it to `sent` once per stored copy. There may be
+/// several copies: if the test machine stalls, a DLedger group briefly has no leader, and the old leader may store a
+/// message but return an error, so that the message is sent again.
 async fn send(
     peer: &TestClient,
     brokers: &[String],
@@ -169,7 +170,8 @@ async fn message_contents_survive_replication_and_kill() -> TestResult<()> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_mqcontainer"));
         let (process, _banner) =
             Process::begin(command.args(["--log", "error", "-c"]).arg(&file).current_dir(dir.path()))?;
-        // The startup banner does not imply readiness, because it waits only a few seconds for an election.
+        // The startup banner does not imply readiness, because the server waits only a few seconds for an election
+        // before it prints the banner.
         until("all brokers are ready", || async { matches!(get(http, "/readyz").await, Ok((200, _))) }).await;
         TestResult::Ok(process)
     };

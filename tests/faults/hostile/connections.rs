@@ -86,7 +86,7 @@ pub async fn check_malformed_input_closes(program: &Program) -> TestResult<usize
     for address in [&program.default_broker, &fast_address, &program.admin, &program.namesrv] {
         for (name, bytes) in malformed_inputs() {
             let mut stream = TcpStream::connect(address).await?;
-            // The server may close the connection before everything is written.
+            // Ignore a write error, because the server may close the connection before everything is written.
             let _ = stream.write_all(&bytes).await;
             let closed = tokio::time::timeout(DEADLINE, is_closed(&mut stream)).await;
             assert!(closed.is_ok_and(|closed| closed), "{name}: the server responded or kept the connection open");

@@ -64,8 +64,8 @@ async fn fill_disk_then_free_space() -> TestResult<()> {
         until("the consumer keeps reading", || async { pull_count.get() > pulls_before + 100 }).await;
         assert_eq!(get(setup.http, "/livez").await?.0, 200);
 
-        // Make the server drop log lines again, in case a block of the disk became free and the notice about dropped
-        // lines was written to the file that is about to be deleted.
+        // The new log file must contain a notice about dropped lines, so make the server drop lines again. If a block
+        // of the disk became free meanwhile, the earlier notice went to the file that is about to be deleted.
         flood_log(&setup).await?;
         std::fs::remove_file(setup.file("logs/mq.log"))?;
         until("sends are accepted again", || async { peer.send(broker, TOPIC, "after").await.is_ok() }).await;

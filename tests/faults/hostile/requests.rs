@@ -1,4 +1,5 @@
-//! Invalid requests. Each must get the same response code as from Java, and a remark that names the problem.
+//! Invalid requests. Each must get a remark that names the problem, and the same response code as from Java. The
+//! exceptions are requests that Java does not reject, such as an update of an unknown configuration key.
 //!
 //! Each case ends with the expected response code and a part of the expected remark. The codes are 0 SUCCESS, 1
 //! SYSTEM_ERROR, 3 REQUEST_CODE_NOT_SUPPORTED, 13 MESSAGE_ILLEGAL, 16 NO_PERMISSION, 17 TOPIC_NOT_EXIST, 21

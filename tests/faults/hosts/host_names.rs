@@ -25,12 +25,14 @@ async fn start_and_replace_a_pod() -> TestResult<()> {
     let (network, dir) = (Network::create(0, 4)?, tempfile::tempdir()?);
     let names = HostsFile::mount(dir.path())?;
     let ips = |hosts: [Host; 3]| hosts.map(|host| network.network_host(host).ip.to_string());
+    // Updates the hosts file. `mq-<pod>.mq` resolves to one pod, and `mq` to all of them, like a headless service.
     let publish = |ips: &[String; 3]| {
         names.set(&ips.iter().enumerate().map(|(pod, ip)| format!("{ip} mq-{pod}.mq mq\n")).collect::<String>())
     };
     let start = |pod: usize, host| start_on(&network, host, &dir.path().join(format!("mq-{pod}")), &configuration(pod));
 
-    // A pod without peers prints its banner only after some seconds, so the three wait at the same time.
+    // `start` waits for a pod's startup banner, which takes some seconds while the pod cannot reach its peers. The
+    // three pods therefore start in parallel.
     let mut pods = std::thread::scope(|scope| {
         let starting = [0, 1, 2].map(|pod| scope.spawn(move || start(pod, Host(pod + 1)).unwrap()));
         Vec::from(starting.map(|thread| thread.join().unwrap()))

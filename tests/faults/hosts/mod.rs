@@ -1,5 +1,6 @@
-//! Containers on the hosts that container platforms provide: port mappings, changing names and addresses, cgroup
-//! limits, and restricted file systems. Each test runs in namespaces of its own, so it can use fixed ports.
+//! Tests of mqcontainer under the conditions that platforms such as Docker and Kubernetes create: port mappings,
+//! changing names and addresses, cgroup limits, and restricted file systems. Each test runs in namespaces of its own,
+//! so it can use fixed ports.
 
 mod host_names;
 mod port_mapping;

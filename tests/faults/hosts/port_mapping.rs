@@ -1,4 +1,4 @@
-//! Clients inside and outside a container network, at the same time.
+//! Clients inside and outside a private network such as Docker's, at the same time.
 //!
 //! ```text
 //! OUTSIDE --> port mapper on Host::TEST --> SERVER <-- INSIDE          OUTSIDE has no link to SERVER

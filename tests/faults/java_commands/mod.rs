@@ -71,7 +71,8 @@ impl Host {
         Exited::run(&mut self.shell(line), b"")
     }
 
-    /// Starts `line` in place of the shell, with stdout and stderr in one file, as `docker logs` shows them.
+    /// Starts `line` with `exec env`, so the returned process is the command itself and not a shell. `line` may begin
+    /// with variables or with options of `env`. Stdout and stderr go to one file, as `docker logs` shows them.
     fn start(&self, line: &str) -> ChildProcess {
         let output = tempfile::Builder::new().disable_cleanup(true).tempfile_in(self.home.path()).unwrap();
         ChildProcess::start(&mut self.shell(&format!("exec env {line}")), output.path()).unwrap()

@@ -1,4 +1,8 @@
-//! The scripts themselves, and commands that end without starting a server.
+//! Tests of the scripts that have Java's command names, such as `mqbroker`, and of commands that end without starting a
+//! server.
+//!
+//! A "mount" is a directory beside ROCKETMQ_HOME that is named after another RocketMQ version, and into whose `conf` a
+//! deployment mounts its files. Those files take precedence over the ones in ROCKETMQ_HOME.
 
 use std::fs;
 

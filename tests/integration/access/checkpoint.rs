@@ -121,7 +121,8 @@ async fn a_restarting_broker_is_busy_until_it_has_loaded_its_users() -> TestResu
     let broker = format!("127.0.0.1:{port}");
     let (ann, unsigned) = (User::new("ann", &broker), User::unsigned(&broker));
     assert_eq!(ann.send("T").await, response::SYSTEM_BUSY);
-    // An open broker handles this request even while it starts.
+    // A broker without access control handles this request even while it starts. This broker must reject it, because it
+    // cannot check the request until it has loaded its users.
     let notification = with_fields(request::NOTIFY_MIN_BROKER_ID_CHANGE, &[]);
     assert_eq!(unsigned.ask(notification).await?.code, response::SYSTEM_BUSY);
 

@@ -170,8 +170,8 @@ async fn closed_ports_refuse_strangers_and_users_without_rights() -> TestResult<
                 if user.ask(sample_request(*code)).await?.code != response::NO_PERMISSION {
                     admitted.push(format!("{port:?} {code} {name}"));
                 }
-                // The other ports do not know a broker's users, so this signature counts as wrong there. A new
-                // connection stays below the limit on wrong signatures.
+                // The other ports do not know a broker's users, so this signature counts as wrong there. Close the
+                // connection after each request, so that it never reaches the limit on wrong signatures.
                 if *port != Port::Broker && name == "nobody" {
                     user.connection().await.close("the test needs a new connection");
                 }
@@ -185,7 +185,8 @@ async fn closed_ports_refuse_strangers_and_users_without_rights() -> TestResult<
     let routes =
         ["NameServer 105 stranger", "NameServer 105 nobody", "NameServer 106 stranger", "NameServer 106 nobody"];
     assert_eq!(admitted, [&[explain.as_str(); 2][..], &routes].concat());
-    // Some handlers respond with `NO_PERMISSION` themselves, so the count shows that the container always got through.
+    // Check that access control never refused the container's credentials. The response code cannot show this, because
+    // some handlers respond with `NO_PERMISSION` themselves, so compare the number of refusals instead.
     let refusals = 2 * ports.len() * codes.len() - admitted.len();
     assert_eq!(fixture.metric("mqcontainer_access_refused_total", &[]).await, refusals as u64);
     fixture.stop().await.map(drop)

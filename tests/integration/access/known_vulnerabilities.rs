@@ -180,7 +180,8 @@ async fn only_a_super_user_reads_a_password() -> TestResult<()> {
     let list_users = || command(request::AUTH_LIST_USER, &[], "");
     let reader = TestClient::new().signing_as("reader", "reader-password");
     assert!(text_of(&reader.call(&servers.broker, list_users()).await?).contains("root"));
-    // The whitelist lets a request pass unchecked, so the name that it claims must not count.
+    // The whitelists let AUTH_GET_USER (3004) pass without a check of its signature, so the broker must not trust the
+    // user name that such a request claims.
     let impostor = TestClient::new().signing_as("root", "guess");
     for peer in [&reader, &impostor, &TestClient::new()] {
         for command in [get_root(), list_users()] {

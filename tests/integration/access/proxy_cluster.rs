@@ -75,7 +75,8 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts one broker for each entry of `broker_keys`, which holds its extra configuration lines. Each has the super
-    /// user `admin`. `proxy_keys` may be followed by further tables.
+    /// user `admin`. `proxy_keys` holds the extra lines of the `[proxy]` table. They end the configuration, so they may
+    /// include further TOML tables.
     pub async fn start(broker_keys: &[&str], proxy_keys: &str) -> Cluster {
         let (mut brokers, mut text) = (Vec::new(), String::new());
         text += "initAuthenticationUser = '{\"username\":\"admin\",\"password\":\"secret-of-admin\"}'\n";
@@ -126,7 +127,7 @@ impl Cluster {
         self.administer(broker, command(request::AUTH_CREATE_USER, &[("username", access_key)], &body)).await;
     }
 
-    /// Adds or replaces a policy entry, which allows its actions unless it has a decision.
+    /// Adds or replaces a policy entry. If `entry` has no `decision` field, the decision is `Allow`.
     pub async fn put_policy_entry(&self, broker: usize, user: &str, mut entry: Value) {
         entry.as_object_mut().unwrap().entry("decision").or_insert("Allow".into());
         let subject = format!("User:{user}");

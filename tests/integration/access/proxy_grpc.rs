@@ -104,7 +104,7 @@ async fn assert_every_method_needs_its_right(proxy: &Proxy) {
 
 #[tokio::test]
 async fn every_method_needs_its_right() {
-    // The second broker only stores the users.
+    // In the second iteration, the broker is open. It only stores the users, and the Proxy alone checks the rights.
     for broker_keys in [CLOSED, ""] {
         let cluster = Cluster::with_users(broker_keys, CLOSED).await;
         assert_every_method_needs_its_right(&cluster.proxy).await;
@@ -266,7 +266,8 @@ async fn assert_revocation_ends_everything(is_remote: bool) {
     telemetry.write(Vec::new(), true);
     assert_eq!(telemetry.next::<TelemetryCommand>().await, None);
     assert_eq!(telemetry.status().await, "0", "an error status crashes the Node client");
-    // The client stays in contact, so only the end of the renewals can release its message.
+    // The Proxy renews the invisible time of a push consumer's message while the client is alive. The client keeps
+    // sending heartbeats here, so the message is redelivered only if the revocation has stopped the renewals.
     let redelivered = async {
         loop {
             assert_eq!(reader.call_for_code("Heartbeat", &heartbeat()).await, Code::Ok);

@@ -124,7 +124,8 @@ impl Group {
         UserAdmin::new(user, &format!("{user}-secret")).code(&self.address(number), message).await
     }
 
-    /// Sends changes to every replica, as `mqadmin -c` does, starting each change at another one.
+    /// Checks that a change succeeds on every replica if it is sent to all of them, as `mqadmin -c` does. The replica
+    /// that receives it first rotates from change to change.
     async fn check_changes_sent_to_all(&self) -> TestResult<()> {
         let changes = [
             create_user("all", "first", "Super"),
@@ -147,7 +148,7 @@ fn configured_role(number: usize, master_role: &str) -> String {
     format!("brokerId = {number}\nbrokerRole = \"{}\"\n", if number == 0 { master_role } else { "SLAVE" })
 }
 
-/// Returns the files below `dir` that contain `text`.
+/// Returns the names of the files below `dir` that contain `text`. Files larger than 1 MiB are skipped.
 fn files_containing(dir: &Path, text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
@@ -181,7 +182,8 @@ async fn a_sync_master_needs_its_slave_and_recovers_its_users_after_losing_its_d
     group.admin.until_acknowledged(&master, delete_user("app")).await;
     assert_eq!(group.admin.users(&slave).await?, ["root:changed"]);
 
-    // The empty master creates root with the initial password again, which must not replace the slave's.
+    // The master restarts with an empty store and creates `root` with the initial password again. That must not replace
+    // the changed password that the slave has.
     group.stop_replica(0).await;
     fs::remove_dir_all(group.store(0))?;
     group.start_replica(0).await?;
@@ -276,7 +278,8 @@ async fn a_dledger_leader_that_missed_a_revocation_never_honours_the_revoked_use
     let leader = group.master().await;
     let (up_to_date, outdated) = ((leader + 1) % 3, (leader + 2) % 3);
 
-    // One follower is made to miss the revocation by restoring its file.
+    // Keep a copy of the `outdated` follower's `users.json`. It is restored below, so that this follower appears to
+    // have missed the revocation (the deletion of `leaked`).
     let file = group.store(outdated).join("config/users.json");
     let old_file = fs::read(&file)?;
     group.admin.call(&group.address(leader), delete_user("leaked")).await?;
@@ -288,7 +291,7 @@ async fn a_dledger_leader_that_missed_a_revocation_never_honours_the_revoked_use
     group.stop_replica(leader).await;
     [file.clone(), file.with_added_extension("bak")].iter().try_for_each(|path| fs::write(path, &old_file))?;
 
-    // Only the outdated member can win the election.
+    // Of these two, only the outdated member can win the election, because its commit log is longer.
     group.start_replica(outdated).await?;
     group.start_replica(up_to_date).await?;
     until("the new leader has the revocation", || async {

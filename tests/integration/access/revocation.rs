@@ -155,7 +155,8 @@ async fn transaction_checks_go_only_to_users_who_may_publish_the_message() -> Te
     until("the sender gets a check", || async { revoked_checks.count() > 0 }).await;
 
     fixture.set_rights("revoked", &[("Topic:T", "Get")]).await?;
-    // The response follows all earlier pushes on this connection.
+    // Wait for the checks that the broker sent before the revocation: the response to this heartbeat arrives after them
+    // on the same connection.
     revoked.call(producer_heartbeat("revoked")).await?;
     let (revoked_before, spared_before) = (revoked_checks.count(), spared_checks.count());
     until("further checks are sent", || async { spared_checks.count() >= spared_before + 3 }).await;

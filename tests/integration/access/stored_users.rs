@@ -1,7 +1,7 @@
 //! The users of a single broker: the admin requests, the file, and the users from the configuration.
 //!
 //! An expected user is written as "name:password", followed by "disabled" if it is, and by the resources on which it
-//! has rights. A password of "?" was not revealed.
+//! has rights. The password is "?" if the broker did not reveal it.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -31,7 +31,7 @@ async fn changes_are_saved_privately_and_can_be_repeated() -> TestResult<()> {
     let (running, broker) = start(TempDir::new()?, SECURITY).await?;
     let admin = UserAdmin::container();
     assert!(!running.file(USER_FILES[0]).exists(), "a broker without users writes no file");
-    // A leftover temporary file must not pass its mode on.
+    // The users file must get mode 0600 even if a temporary file with a laxer mode was left over.
     fs::write(running.file("a/config/users.json.new"), "")?;
     let changes = [
         create_user("alice", "first", "Normal"),

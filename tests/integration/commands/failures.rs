@@ -14,7 +14,8 @@ use super::{FAILED, INCOMPLETE, UNHEALTHY, column, numbers, one_master, start};
 use crate::support::shell::Shell;
 use crate::support::{TestClient, TestResult, broker_table, free_port, member_tables};
 
-/// Registers a master `b` with topic `t` at an address on which nothing listens, like a broker whose machine has failed.
+/// Registers a master `b` with the topics `t` and `u` at an address on which nothing listens, like a broker whose
+/// machine has failed.
 pub(super) async fn register_dead_broker(peer: &TestClient, namesrv: &str) -> TestResult<()> {
     let address = format!("127.0.0.1:{}", free_port());
     let topics =

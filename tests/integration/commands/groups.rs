@@ -57,7 +57,8 @@ async fn pop_retries_count_as_lag_and_only_a_skip_discards_them() -> TestResult<
     shell.ok("send t x --count 5");
     shell.await_messages("t", 5);
     let consumer = Consumer::new(&broker, "g");
-    // A broker hides the retry topic from its default statistics while a consumer is connected.
+    // Connect a consumer, because a broker then omits the POP retry topic from its consume statistics unless the
+    // request names that topic. `group show` must list the retry topic nevertheless.
     consumer.subscribe("client", &["t"]).await;
     assert_eq!(consumer.pop("t", 2, 1_000).await.len(), 2);
     let group = shell.json_when("group show g", |group| column(&group["queues"], "lag") == json!([2, 3]));

@@ -126,7 +126,8 @@ async fn address_credentials_and_tls_come_from_java_s_environment() -> TestResul
     ))
     .await?;
     Shell::new(&running.namesrv).ok("status --wait 60s --brokers 1 --tls --access-key root --secret-key 012345678");
-    // The system property overrides this NAMESRV_ADDR, and the last of two properties counts.
+    // This shell's NAMESRV_ADDR names an unused port, so the commands work only if `-Drocketmq.namesrv.addr` overrides
+    // it. Likewise, `-Dtls.enable` in JAVA_OPT_EXT must override the one in JAVA_OPT.
     let shell = Shell::new(&format!("127.0.0.1:{}", free_port()));
     let run = |options: &str| {
         let mut command = shell.command("mqadmin updateSubGroup -c DefaultCluster -g g");

@@ -34,6 +34,7 @@ async fn until_route_is(peer: &TestClient, namesrv: &str, topic: &str, address: 
 /// Sends a message to the topic `T` of the broker `a` through the Proxy's remoting port.
 async fn send_through_proxy(peer: &TestClient, port: u16) -> TestResult<Command> {
     let mut send = send_command("T", None, Bytes::from_static(b"x"));
+    // The header field `n` is the broker name.
     send.ext.set("n", "a");
     peer.call(&format!("127.0.0.1:{port}"), send).await
 }
@@ -122,7 +123,8 @@ async fn a_broker_in_a_container_advertises_a_mapped_port_and_keeps_its_sockets(
     peer.call(&broker, create_topic_command("T", "NORMAL", 1)).await?;
     until_route_is(&peer, &running.namesrv, "T", &format!("localhost:{mapped}")).await;
     TestClient::new().send(&broker, "T", "on the old port").await?;
-    // Nothing listens on the mapped port, so this works only within the process.
+    // Nothing listens on the mapped port, so this send succeeds only because the Proxy reaches a broker of its own
+    // process without a socket.
     send_through_proxy(&peer, proxy).await?;
     let saved = fs::read_to_string(&conf)?;
     assert!(saved.contains("brokerIP1=localhost\n") && saved.contains(&format!("listenPort={port}\n")), "{saved}");
@@ -202,7 +204,8 @@ async fn only_a_super_user_changes_addresses() -> TestResult<()> {
     let inside_a_key = user.call_any_code(&broker, update(r"brokerIP1\=localhost\n\#x=1")).await?;
     assert_eq!(inside_a_key.code, response::INVALID_PARAMETER, "a key is never read as lines of the request");
 
-    // The NameServer cannot query this broker, and must still recognize it at its new address.
+    // The NameServer must recognize the broker at its new address rather than take it for a second master, although it
+    // cannot query the broker to find out.
     root.call(&broker, update(&change)).await?;
     until_route_is(&user, &running.namesrv, "TBW102", &format!("127.0.0.1:{mapped}")).await;
     let change_back = user.call_any_code(&broker, update(&format!("listenPort={port}"))).await?;

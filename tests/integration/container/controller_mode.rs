@@ -381,8 +381,9 @@ async fn a_send_back_is_acknowledged_only_when_the_sync_state_set_has_it() -> Te
     Ok(())
 }
 
-/// Only the new master can advance the confirm offset over this backlog. A promotion that waited for the backlog to be
-/// dispatched would therefore never finish.
+/// A hung slave holds back the confirm offset, so another slave replicates a backlog that it cannot dispatch. That
+/// slave is then promoted, and only as the new master can it advance the confirm offset over the backlog. A promotion
+/// that waited for the backlog to be dispatched would therefore never finish.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_slave_promoted_with_an_undispatched_backlog_continues_its_queue_offsets() -> TestResult<()> {
     const BACKLOG: i64 = 100;
@@ -539,10 +540,12 @@ async fn replicas_with_negative_ids_elect_a_master_and_fail_over() -> TestResult
     })
     .await;
 
-    // Java's mqadmin cannot send a negative id.
+    // The test removes the master by the id that the Controller assigned, because Java's mqadmin cannot send a negative
+    // id.
     peer.remove_broker_id(&running.admin, "g", master.id.unwrap().0).await?;
     let mut remaining: Vec<i64> = running.container.brokers().iter().map(|broker| broker.identity.id.0).collect();
     remaining.sort_unstable();
+    // The replica with `brokerId = -1` has id 0, because -1 stands for the default id.
     assert_eq!(remaining, [-2, 0]);
     send(&running, "after").await;
     until_all_replicas_have(&running, &["before", "after"]).await;

@@ -1,4 +1,4 @@
-//! The files of a deleted topic.
+//! Tests that the broker closes the files of a deleted topic.
 
 use std::fs;
 use std::path::Path;
@@ -20,7 +20,7 @@ async fn the_queue_files_of_a_deleted_topic_are_closed() -> TestResult<()> {
     let (tables, broker) = (broker_table("a", port) + NO_FAST_FAILURE, format!("127.0.0.1:{port}"));
     let running = TestContainer::start(&tables).await?;
     TestClient::new().send(&broker, "t", "text").await?;
-    // After a restart, the queue is read from its file.
+    // Restart the broker, so that the pull has to open the consume queue's file.
     let (running, peer) = (TestContainer::start_in(running.stop().await, &tables, |env| env).await?, TestClient::new());
     peer.pull_all(&broker, "t", 1).await?;
     let queues = running.file("a/consumequeue/t").canonicalize()?;

@@ -64,7 +64,8 @@ impl Producer<'_> {
     }
 }
 
-/// Returns the `dledger` object from the container's `/brokers` response for each member of the group, by id.
+/// Returns the `dledger` object from the container's `/brokers` response for each member of the group. The key is the
+/// member's id, which in these tests is the number in its `dLegerSelfId` and does not depend on its role.
 async fn member_statuses(running: &TestContainer) -> TestResult<BTreeMap<i64, Value>> {
     let (_, body) = running.page("/brokers").await?;
     let body: Value = serde_json::from_str(&body)?;
@@ -111,7 +112,8 @@ async fn a_group_in_one_container_survives_removing_and_adding_its_leader() -> T
     producer.send(20).await;
     let address = |id: i64| format!("127.0.0.1:{}", ports[usize::try_from(id).unwrap()]);
 
-    // Broker ids follow Java: the leader is 0, and a follower is the number in its `dLegerSelfId` plus one.
+    // The ids registered with the NameServer follow Java: the leader has 0, and a follower has the number in its
+    // `dLegerSelfId` plus one.
     let route = || async { peer.route_data(&running.namesrv, TOPIC).await };
     until("all members are registered", || async {
         let leader = agreed_leader(&[&running], 3).await;

@@ -138,7 +138,7 @@ async fn a_stale_master_that_registers_first_yields_to_the_one_with_the_longer_l
         start_master_in(copy_store(stale_dir.path()).await?, second_port, &namesrv_container.namesrv).await?;
     peer.send(&second_address, "T", "since").await?;
 
-    // Both hosts lose power, and the one with the stale copy comes back first.
+    // Both brokers are down, as after a power failure of both hosts, and the one with the stale copy comes back first.
     let up_to_date_dir = live_master.stop().await;
     let stale_master = start_master_in(stale_dir, first_port, &namesrv_container.namesrv).await?;
     assert!(is_routed_to(&peer, &namesrv_container.namesrv, &first_address).await);

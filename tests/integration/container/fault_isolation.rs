@@ -199,8 +199,9 @@ async fn a_long_recovery_is_reported_and_does_not_block_other_brokers() -> TestR
     Ok(())
 }
 
-/// As many brokers block in a write as there are worker threads. The runtime keeps one of these threads as a spare for
-/// this case. Without it, the whole process would stop responding.
+/// Three brokers block in a write, enough to occupy all three worker threads. The runtime keeps one of these threads as
+/// a spare, which takes over the other tasks when a write hangs. Without the spare, the whole process would stop
+/// responding.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_hung_disk_does_not_block_brokers_on_other_disks() -> TestResult<()> {
     let (ports, dir) = ([(); 4].map(|()| free_port()), tempfile::tempdir()?);

@@ -49,12 +49,14 @@ impl Faults {
         let waited = self.stuck_changed.wait_timeout_while(self.stuck.lock().unwrap(), DEADLINE, |stuck| *stuck);
         let timed_out = waited.unwrap().1.timed_out();
         self.blocked_calls.fetch_sub(1, Ordering::SeqCst);
-        // The wait has a timeout, because the test that would release the disk may itself be waiting for a free thread.
+        // The wait has a timeout to prevent a deadlock: the test that would release the disk may itself be waiting for
+        // a thread that this call blocks.
         assert!(!timed_out, "the test did not release the hung disk before the deadline");
     }
 }
 
-/// The real disk, with the faults that are switched on in `faults` applied to the files under `dir`.
+/// The real disk, with the faults that are switched on in `faults` applied to the files under `dir`. The exception is
+/// the sync of a whole file system, which `syncs_fail` makes fail for any path.
 pub struct FaultyDisk {
     pub dir: PathBuf,
     pub faults: Arc<Faults>,

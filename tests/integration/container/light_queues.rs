@@ -161,8 +161,9 @@ async fn a_pop_uses_the_offsets_of_the_light_queue_and_redelivers_what_is_not_ac
     Ok(())
 }
 
-/// Writes to the replica among `replicas` that accepts sends, and checks that all have its light queue and the consumer
-/// offset, until the queue is deleted.
+/// Sends messages to a light queue at the master among `replicas`, commits a consumer offset and deletes the queue.
+/// Checks that every replica builds and then deletes the queue, and that the master forgets the consumer offset. A
+/// second round checks that the recreated queue starts at offset 0.
 async fn check_replication(replicas: &[u16]) -> TestResult<()> {
     let (peer, replicas): (_, Vec<_>) =
         (TestClient::new(), replicas.iter().map(|port| format!("127.0.0.1:{port}")).collect());

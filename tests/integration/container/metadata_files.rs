@@ -151,7 +151,8 @@ async fn corrupt_metadata_is_recovered_or_startup_names_the_file() -> TestResult
         fixture.check(file_index, wrong_schema, WITH_BACKUP, Ok(all_present)).await?;
         fixture.check(file_index, truncated, WITHOUT_BACKUP, Err(name)).await?;
     }
-    // Unlike topics and groups, consumer offsets can be recovered only from their own file or its backup.
+    // Lost topics and groups are rebuilt from the rest of the store, but consumer offsets can be recovered only from
+    // their own file or its backup.
     fixture
         .check(OFFSETS_FILE_INDEX, empty, WITHOUT_BACKUP, Err("consumerOffset.json cannot be read (it is empty)"))
         .await?;

@@ -101,7 +101,8 @@ async fn lag_is_reported_once_even_without_consumers_or_a_master() -> TestResult
     Ok(())
 }
 
-/// After a restart, none of the commit log is in the page cache, so message ages must be read from disk.
+/// The test restarts the broker on a disk that simulates a cold page cache, so the broker must get message ages with
+/// blocking reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lag_latency_is_reported_after_a_restart_with_a_cold_cache() -> TestResult<()> {
     let (port, faults) = (free_port(), Arc::new(Faults::default()));

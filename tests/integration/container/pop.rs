@@ -205,8 +205,8 @@ async fn no_message_is_read_for_a_pop_while_outbound_bytes_is_used_up() -> TestR
     lite_pop.ext.set("maxMsgNum", 1);
     let mut consumer = Consumer::connect(&broker).await?;
     consumer.write_requests(&lite_pop, 1).await?;
-    // A notification response carries no message, so it needs no outbound budget. It is served after the earlier polls
-    // of its group.
+    // A notification response carries no message, so it needs no outbound budget. The broker serves it after the
+    // earlier polls of its group, so its arrival as the first response shows that those polls got no message.
     for code in [request::POP_MESSAGE, request::PEEK_MESSAGE, request::NOTIFICATION] {
         consumer.write_requests(&Command { code, ..pop("T", "g") }, 1).await?;
     }

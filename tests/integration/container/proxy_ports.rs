@@ -176,6 +176,7 @@ async fn long_frames_pass_tls_behind_a_load_balancer() -> TestResult<()> {
     let body = "0123456789".repeat(300_000);
     exchange(&mut socket, &[&*body, "short"].map(|body| send_command("narrow", None, body.to_owned().into()))).await?;
     let stored = proxy.peer.pull_all(&proxy.brokers[1], "narrow", 2).await?;
+    // Find the queue offset of the long message, which may have been stored first or second.
     let offset = QueueOffset(i64::from(stored[1] == body));
     for response in exchange(&mut socket, &vec![pull_command("narrow", offset); 8]).await? {
         let bytes = response.body.to_bytes();

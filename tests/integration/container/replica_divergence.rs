@@ -299,8 +299,8 @@ async fn a_master_whose_disk_was_replaced_is_not_ready_while_its_slave_has_the_o
     Ok(())
 }
 
-/// The slave has been the acting master. The master's only NameServer restarts together with it and therefore has no
-/// registrations.
+/// While the master is down, the slave acts as master and takes an offset commit. The master restarts with only the
+/// NameServer of its own container, which restarts too and therefore has no registrations.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_adopts_its_slaves_consumer_offsets_after_a_graceful_restart() -> TestResult<()> {
     let settings = "totalReplicas = 2\nenableSlaveActingMaster = true\ncompatibleWithOldNameSrv = false\n\
@@ -317,7 +317,8 @@ async fn a_master_adopts_its_slaves_consumer_offsets_after_a_graceful_restart() 
             .is_ok_and(|stored_offset| stored_offset == Some(offset))
     };
     until("the slave has the master's offset", || slave_has_offset(&pair.peer, 1)).await;
-    // The metadata tables are replicated one at a time, and an `ASYNC_MASTER` shuts down without waiting for them.
+    // Wait for the other metadata tables too. They are replicated one at a time, and an `ASYNC_MASTER` shuts down
+    // without waiting for them.
     until_metadata_synced(&pair.peer, &master, &slave).await;
     let own_namesrv = format!("127.0.0.1:{}", pair.ports.1);
     let (prefix, rest) = pair.master_config.split_once("namesrvAddr = \"").ok_or("no NameServers")?;

@@ -60,6 +60,7 @@ async fn acknowledged_messages_survive_a_graceful_shutdown() -> TestResult<()> {
         peer.pull_all(&format!("127.0.0.1:{port}"), "T", 50).await?;
     }
     let dir = running.stop().await;
+    // The shutdown must have released both ports.
     drop((TcpListener::bind(("127.0.0.1", a))?, TcpListener::bind(("127.0.0.1", b))?));
 
     let running = TestContainer::start_in(dir, &tables, |env| env).await?;

@@ -1,6 +1,7 @@
 //! Ownership of store directories: a broker refuses a misconfigured path, while deliberate changes by an operator work.
 //!
 //! A broker records its name and a replica id in the directory `owner` of its store, and checks the name at each start.
+//! The replica id, which the store calls the copy id, distinguishes the replicas of one commit log.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -70,6 +70,7 @@ impl Fixture {
     }
 }
 
+/// On every kind of port, a header that cannot be parsed gets an error response, and the connection stays open.
 #[tokio::test]
 async fn an_unreadable_header_closes_the_connection_on_no_port() -> TestResult<()> {
     let fixture = Fixture::start("").await?;

@@ -6,8 +6,8 @@ use super::group::Group;
 use super::{ALL_MEMBERS, LONG_ELECTION_TIMEOUT, Producer, TOPIC, all_except};
 use crate::support::{TestClient, TestResult, until};
 
-/// The corrupt member has the longest log and therefore wins the election. It transfers leadership as soon as another
-/// member can lead, and consumers receive every message.
+/// Of the two members that restart, the corrupt one has the longer log and therefore wins the election. It transfers
+/// leadership as soon as another member can lead, and consumers receive every message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_with_corrupt_message_leads_only_while_no_other_can() -> TestResult<()> {
     const BODY: &str = "a message that one disk will lose";
@@ -31,7 +31,7 @@ async fn member_with_corrupt_message_leads_only_while_no_other_can() -> TestResu
     let body_position = bytes.windows(BODY.len()).position(|bytes| bytes == BODY.as_bytes()).unwrap();
     bytes[body_position..body_position + 4].copy_from_slice(b"lost");
     fs::write(&log, &bytes)?;
-    // Without consume queues, recovery has to read the whole commit log.
+    // Delete the consume queues, so that recovery has to read the whole commit log and finds the corrupt message.
     fs::remove_dir_all(root.join("consumequeue"))?;
 
     group.start(corrupt).await?;
@@ -47,8 +47,8 @@ async fn member_with_corrupt_message_leads_only_while_no_other_can() -> TestResu
 }
 
 /// A member that finds commit log files missing suspects log loss: it may lack messages that it has acknowledged. Here
-/// the first start after the loss fails on an unreadable `topics.json`. The next start must still suspect log loss, and
-/// must not vote as if the log were complete.
+/// the first start after the loss fails on an unreadable `topics.json`, before the suspicion is saved. The next start
+/// must still detect the loss, because the member would otherwise vote as if its log were complete.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suspected_log_loss_survives_a_failed_start() -> TestResult<()> {
     let mut group = Group::new(3, LONG_ELECTION_TIMEOUT)?;

@@ -24,7 +24,7 @@ async fn wiped_member_as_leader_continues_offsets_of_an_expired_queue() -> TestR
     for number in 0..40 {
         assert_eq!(send_to_new_leader(&peer, &leader, IDLE_TOPIC, "old").await?, QueueOffset(number));
     }
-    // Fill three commit log files of 1 MiB each.
+    // Fill three commit log files of 1 MiB each, so that retention can delete the file with the idle topic's messages.
     for number in 0..60 {
         peer.send(&leader, TOPIC, &format!("{number:060000}")).await?;
     }

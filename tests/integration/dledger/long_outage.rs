@@ -17,7 +17,7 @@ fn oldest_log_file(root: &Path) -> String {
 }
 
 /// The member discards its log and resyncs automatically. It reports that it is catching up until it has the whole log,
-/// because no other member may be stopped before then.
+/// so that an operator knows not to stop another member before then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_offline_longer_than_retention_resyncs() -> TestResult<()> {
     let peer = TestClient::new();

@@ -121,8 +121,8 @@ async fn group_grows_to_five_and_shrinks_to_three_despite_stale_config() -> Test
     }
     application.wait_for_acks("g", 20).await;
 
-    // The first container's configuration still lists three members. Once two of its brokers are removed, a majority
-    // exists only if the two new members count.
+    // The first container's configuration still lists three members. Once two of its brokers are removed from the
+    // container (they remain voters), a majority exists only if the two new members count.
     let first_container =
         TestContainer::from_text(first_container.stop().await, &text, container_ports, |env| env).await?;
     application.wait_for_acks("g", 5).await;
@@ -177,7 +177,7 @@ async fn member_rejoins_from_another_host_with_an_empty_disk() -> TestResult<()>
     until("the other members accept the new address", || async { group.send_peer_list(&peer_list, &[0, 1]).await })
         .await;
     wait_until_ready(&new_container).await;
-    // Prove that the replacement votes: once n0 is removed, there is no majority without it.
+    // Prove that the replacement votes: once n0 is removed from its container, there is no majority without it.
     assert_eq!(group.peer.remove_broker_id(&first_container.admin, "g", 0).await?.code, 0);
     application.wait_for_acks("g", 20).await;
     application.finish().await.assert_stored_on("g", &group.address(2)).await;

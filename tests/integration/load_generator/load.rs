@@ -34,7 +34,8 @@ struct BackgroundLoad {
 
 impl BackgroundLoad {
     fn start(server: &Child, extra_args: &[&str]) -> TestResult<BackgroundLoad> {
-        // One process id per line, as pgrep prints them. The test's own id serves as the second line.
+        // `--server-pid` accepts one process id per line, as pgrep prints them. The test adds its own id to exercise a
+        // list with two lines.
         let pids = format!("{}\n{}\n", server.id(), std::process::id());
         let base_args = ["send", "--warmup", "0s", "--duration", "1h", "--json", "result.json", "--server-pid", &pids];
         let mut command = bench(server.dir(), &[&base_args, extra_args].concat());
@@ -93,7 +94,7 @@ fn a_stalled_server_is_reported_with_open_requests_on_every_connection() -> Test
     assert!(u64_at(&json, "/result/latency/max_us") > 500_000, "{table}");
     let names = json["brokers"].as_array().unwrap().iter().map(|broker| broker["name"].as_str().unwrap());
     assert_eq!(names.collect::<Vec<_>>(), ["b0", "b1"]);
-    // On a busy machine, the first requests time out before the run ends.
+    // Accept a reported timeout too, because on a busy machine the first requests time out before the run ends.
     let is_reported = ["\nin flight at the end ", "no answer in time"].iter().any(|phrase| table.contains(phrase));
     assert!(is_reported && table.contains("\nb1  "), "{table}");
     Ok(())

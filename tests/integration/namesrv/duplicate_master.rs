@@ -92,7 +92,8 @@ async fn register(harness: &Harness, server: &NameServer, address: SocketAddr, i
     let mut command = request(code::REGISTER_BROKER, &[("brokerName", "a"), ("clusterName", "c")]);
     command.ext.set("brokerAddr", address);
     command.ext.set("brokerId", id);
-    // On one connection, two registrations with the same HA address would count as one broker.
+    // Give each broker its own HA address. All registrations share one connection, on which two with the same HA
+    // address would count as one broker.
     command.ext.set("haServerAddr", format!("h:{}", address.port()));
     let mut body = registration_body(1, &["T", "U"]);
     body.topic_config_serialize_wrapper.data_version.state_version = state_version;

@@ -42,7 +42,8 @@ async fn pipelined_responses_use_few_writes() {
     assert_eq!(server.count(|c| &c.frames_in), 200);
     assert_eq!(server.count(|c| &c.frames_out), 200);
     let (reads, writes) = (server.count(|c| &c.reads), server.count(|c| &c.writes));
-    // Responses that are ready at the same time are written together, in batches of 64.
+    // The connection writes its pending responses when it has dispatched all requests of a read, and also after every
+    // 64 requests (`DISPATCH_BATCH_MAX`).
     assert!(writes <= reads + 200 / 64, "{reads} reads, {writes} writes");
 }
 
@@ -170,6 +171,7 @@ async fn responses_arrive_once_and_in_order_from_any_writer() {
     }
     until("all requests are held", || server.service.held() == BODIES.len()).await;
     let writes = || server.count(|counters| &counters.writes);
+    // `release_unsent` creates the response to the oldest held request, and leaves it to the caller to send or drop.
     server.service.release_unsent().send();
     assert_eq!(writes(), 1, "the response should be written immediately");
     // The next response is larger than the socket accepts in one write.

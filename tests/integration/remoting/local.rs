@@ -2,7 +2,8 @@
 //! behaviour. The tests therefore run both over a socket and in process.
 //!
 //! The test service echoes an `ECHO` request at once, holds a `HOLD` or `SEND` request until the test releases it,
-//! drops a `DROP` request without responding, and responds to a `READ` request with a body of the requested size.
+//! drops a `DROP` request without responding, and responds to a `READ` request with a body of the requested size. A
+//! `PANIC` request makes the service panic.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -97,7 +97,8 @@ async fn responses_and_requests_name_a_language_that_the_client_knows() {
         let mut peer = server.peer().await;
         peer.send(&Command { version, ..request(ECHO, 1, b"") }).await;
         assert_eq!(peer.expect_echo(1, b"").await.language, expected);
-        // A request that the Proxy forwards from a broker already has a version and a language.
+        // The second command stands for a request that the Proxy forwards from a broker. It already has a version and a
+        // language, and that language must be adapted to the client too.
         for pushed in [Command::default(), Command { version: 1, language: language::RUST, ..Command::default() }] {
             server.service.only_connection().push(pushed).unwrap();
             assert_eq!(peer.receive().await.unwrap().language, expected);

@@ -99,7 +99,8 @@ pub async fn check_messages(client: &TestClient, broker: &str) -> TestResult<()>
     Ok(())
 }
 
-/// Checks that the message with a delay level is delivered. The store must be more than 1,000 days old.
+/// Checks that the message with a delay level is delivered. Its delay is 1,000 days, so the caller must have opened the
+/// store with a clock that is further ahead than that.
 pub async fn check_delayed(client: &TestClient, broker: &str) -> TestResult<()> {
     assert_eq!(client.pull_all(broker, TOPIC, MESSAGES + 1).await?[MESSAGES..], ["much later"], "at {broker}");
     Ok(())

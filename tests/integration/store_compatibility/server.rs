@@ -1,5 +1,5 @@
-//! Containers that run on the fixture stores, which are checked-in broker stores written by earlier releases: a child
-//! process that writes them, and an in-process container that opens them at a chosen date.
+//! Containers for the fixture stores, which are checked-in stores written by earlier releases. `Writer` is a child
+//! process that writes such stores, and `Server` is an in-process container that opens them at a chosen date.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -178,7 +178,7 @@ impl Writer {
         Ok(Writer { process, admin, namesrv, addresses })
     }
 
-    /// Shuts down the slave and the Controller's broker gracefully, and kills the rest.
+    /// Shuts down the slave and the broker in Controller mode gracefully, and then kills the process with the rest.
     pub async fn stop_and_kill(self, client: &TestClient) -> TestResult<()> {
         for (broker_name, id) in [("pair", 1), ("controlled", 0)] {
             let response = client.remove_broker_id(&self.admin, broker_name, id).await?;

@@ -71,8 +71,8 @@ fn check_response(name: &str, request_code: i32, body: &[u8]) {
     }
 }
 
-/// Checks that a JSON body, decoded as `T` and encoded again, has every member that Java sent with the same value. It
-/// may have additional members, which are newer fields with their defaults.
+/// Checks that a JSON body, decoded as `T` and encoded again, has every field that Java sent, with the same value. It
+/// may also have newer fields, with their defaults.
 fn check_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(name: &str, body: &[u8]) {
     let value: T = json::from_java(body).unwrap_or_else(|error| panic!("{name}: {error}"));
     let written = json::to_java(&value);
@@ -86,7 +86,7 @@ fn contains_json(reencoded: &Value, java: &Value) -> bool {
         (Value::Object(reencoded), Value::Object(java)) => {
             java.iter().all(|(key, value)| reencoded.get(key).is_some_and(|reencoded| contains_json(reencoded, value)))
         }
-        // Java serializes sets in arbitrary order.
+        // Ignore the order of the elements, because Java serializes sets in arbitrary order.
         (Value::Array(reencoded), Value::Array(java)) => {
             reencoded.len() == java.len()
                 && java.iter().all(|value| reencoded.iter().any(|reencoded| contains_json(reencoded, value)))

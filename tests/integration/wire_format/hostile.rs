@@ -1,7 +1,7 @@
 //! Tests of the decoders with malformed input: recorded frames with bytes changed, truncated or repeated, using fixed
 //! seeds.
 //!
-//! `.fuzz/` runs the same two decoders under cargo-fuzz for longer campaigns.
+//! `.fuzz/` runs the frame and record decoders under cargo-fuzz for longer campaigns.
 
 use bytes::BytesMut;
 use mqcontainer::protocol::codes::request::PULL_MESSAGE;
@@ -77,8 +77,8 @@ fn read_connection(bytes: &[u8]) -> usize {
     frames
 }
 
-/// Returns whether `bytes` starts with a valid record. If so, asserts that the parsed record has exactly its declared
-/// length.
+/// Returns whether `bytes` starts with a valid record. If so, asserts that the parsed record is a prefix of `bytes`,
+/// and iterates over its properties, which must not panic.
 fn read_record(bytes: &[u8]) -> bool {
     let Ok(view) = RecordView::parse(bytes, BodyCrc::Trust) else {
         return false;

@@ -20,7 +20,8 @@ use crate::run::{ClientProgram, jvm};
 use crate::server::{Broker, Server, free_ports};
 use crate::support::{TestClient, create_topic_command, until};
 
-/// The access key of the container's credentials, which are also the inner credentials of Java brokers.
+/// The access key of the container's credentials, which Java brokers also use for their own requests
+/// (`innerClientAuthenticationCredentials`).
 pub const CONTAINER: &str = "container";
 
 /// The broker settings that enable ACL 2.0.
@@ -286,7 +287,7 @@ fn write_accounts(dir: &Path, users: &[User]) {
     for user @ User { name, topics } in users {
         let permission = |(topic, actions): &(String, &[&str])| format!("{topic}={}", actions.join("|").to_uppercase());
         let mut topics: Vec<String> = topics.iter().map(permission).collect();
-        // Every account may send traces.
+        // Omit the permission to send traces, which ACL 1.0 gives every account anyway.
         topics.retain(|permission| *permission != format!("{TRACE_TOPIC}=PUB"));
         let groups: Vec<String> = user.consumes().then(|| format!("{name}=SUB")).into_iter().collect();
         let secret = password(name);
@@ -333,7 +334,7 @@ pub fn run_scenarios(mut command: Process, clusters: &[&Cluster]) {
     for cluster in clusters {
         runs.extend(cluster.scenarios.iter().enumerate().map(|(position, scenario)| (position, *scenario, *cluster)));
     }
-    // Each list starts with its slowest scenarios.
+    // Interleave the clusters' scenario lists. Each list starts with its slowest scenarios, so those then start first.
     runs.sort_by_key(|(position, ..)| *position);
     for (_, scenario, cluster) in &runs {
         command.arg(format!("{scenario},{},{},{}", cluster.name, cluster.entry, cluster.refusal_code));

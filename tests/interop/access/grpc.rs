@@ -52,7 +52,7 @@ fn run(layout: Layout, uses_tls: bool) {
     let start = |(language, mut command): (Language, std::process::Command)| {
         let user = format!("{language:?}");
         create_user(deployment, &user);
-        // The Python and Node libraries verify the certificate.
+        // Make the Proxy's certificate trusted, because the Python and Node libraries verify it.
         command.env("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", certificates.path().join("proxy.crt"));
         let defaults = [("user", &*user), ("secret", SECRET), ("tls", &uses_tls.to_string())];
         ClientProcess::start(language, command, deployment).with_defaults(&defaults)

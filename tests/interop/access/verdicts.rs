@@ -243,7 +243,8 @@ fn random_entry(rng: &mut SeededRng) -> PolicyEntryInfo {
     }
 }
 
-/// Returns a policy with distinct resources, because Java later replaces only the first of two equal ones.
+/// Returns a random policy in which no two entries have the same resource. Duplicates are avoided because a later
+/// update in Java would replace only the first of them.
 fn random_acl(rng: &mut SeededRng, subject: &str) -> AclInfo {
     let canonical = |entry: &PolicyEntryInfo| entry.resource.replace("topic", "Topic").replace("a*c*", "a*");
     let entries: BTreeMap<_, _> = (0..4).map(|_| random_entry(rng)).map(|entry| (canonical(&entry), entry)).collect();
@@ -303,6 +304,7 @@ fn acl_2_verdicts_are_those_of_java_5_5_0() {
         }
     }
     let agreements = compare(&java.server_5_5_0, "AccessVerdicts", tempfile::tempdir().unwrap().path(), &steps);
+    // The extra entry is code 0, under which the changes of users and policies are counted.
     assert_eq!(agreements.len(), codes.len() + 1);
     assert!(agreements.values().flatten().all(|count| *count >= 3), "each code needs both verdicts: {agreements:?}");
 }
@@ -339,7 +341,8 @@ fn acl_1_verdicts_are_those_of_java_4_9_8() {
     let mut steps = Vec::new();
     for (user, code) in users.iter().flat_map(|user| codes.iter().map(move |code| (user, *code))) {
         let mut spec = RequestSpec { code, topic: pick(rng, &TOPICS), group: pick(rng, &GROUPS) };
-        // For a send to a retry topic, Java checks the producer group instead of the group that owns the topic.
+        // For a send to a retry topic, Java checks the producer group, whereas mqcontainer checks the group that owns
+        // the topic. Make the owner, `a`, the producer group, so that the two decisions are comparable.
         if matches!(code, SEND_MESSAGE | SEND_MESSAGE_V2) && spec.has_foreign_retry_topic() {
             spec.group = "a";
         }
@@ -348,7 +351,8 @@ fn acl_1_verdicts_are_those_of_java_4_9_8() {
     }
     let agreements = compare(&java.client_4_9_8, "PlainVerdicts", home.path(), &steps);
     assert_eq!(agreements.len(), codes.len());
-    // Codes that need no permission are refused only for a wrong signature, which is rare.
+    // Require both verdicts only for these codes. A code that needs no permission is refused only for a wrong
+    // signature, which is too rare.
     for code in [10, 11, 12, 15, 17, 25, 34, 35, 36, 38, 200, 207, 215, 310] {
         assert!(agreements[&code].iter().all(|count| *count >= 10), "{code} needs both verdicts: {agreements:?}");
     }

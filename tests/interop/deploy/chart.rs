@@ -153,7 +153,8 @@ fn start_three_pods(cluster: &Cluster) -> Vec<Container> {
 
     let pods = vec![first, cluster.start_pod(1), cluster.start_pod(2)];
     pods.iter().for_each(|pod| await_ready(cluster, pod));
-    // A master that is handing over would reject the topic.
+    // Shortly after the start, each broker group moves its master to a different pod. Wait for that before creating the
+    // topic, because a master rejects the topic while it hands over its role.
     await_one_master_in_each_pod(&pods[0]);
     pods[0].exec("mqcontainer status --wait 5m --brokers 9 && mqcontainer topic create orders --timeout 1m").ok();
     pods
@@ -191,7 +192,7 @@ fn assert_failover_loses_nothing(
     await_one_master_in_each_pod(&pods[survivor]);
     client.await_acknowledgements(3);
 
-    // Sends need two pods, so from here on they depend on the victim.
+    // A send needs two running pods. After another pod stops, sends succeed only if the restarted victim has rejoined.
     pods[other_survivor].stop();
     client.await_acknowledgements(3);
     client.assert_nothing_is_lost();

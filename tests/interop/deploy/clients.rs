@@ -98,7 +98,8 @@ impl RemotingClient {
         let mut java = jvm(&toolchain::java().unwrap().client_5_5_0);
         java.arg(format!("-Duser.home={}", home.display()));
         java.arg(format!("-Dtls.enable={}", settings.credentials.is_some()));
-        // The JVM would keep the address of a replaced container for 30 seconds.
+        // Shorten the DNS cache time, because the JVM would otherwise keep the address of a replaced container for 30
+        // seconds.
         java.arg("-Dsun.net.inetaddr.ttl=1");
         java.arg(repository_path("tests/interop/deploy/RemotingClient.java")).args([settings.address, topic]);
         java.args(settings.credentials.into_iter().flat_map(|(user, password)| [user, password]));

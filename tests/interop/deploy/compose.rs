@@ -79,7 +79,8 @@ fn the_compose_files_are_valid() {
     }
     for file in [SINGLE_NODE, FAILOVER] {
         run(Command::new("docker-compose").arg("-f").arg(repository_path(file)).args(["config", "--quiet"]));
-        // Docker would create a missing source as an empty directory.
+        // Check that the source of each bind mount exists, because Docker would silently create a missing one as an
+        // empty directory.
         let project = Project::read(file);
         for service in project.services.as_object().unwrap().keys() {
             for (source, _) in project.mounts(service).iter().filter(|(source, _)| source.starts_with('.')) {

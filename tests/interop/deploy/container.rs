@@ -1,5 +1,6 @@
 //! Runs a command of an image as a container engine does: as PID 1 and as the image's user, with its own root file
-//! system, host name and address.
+//! system, host name and address. In this module, a container is such a Docker-like container, not the mqcontainer
+//! process. Its `Endpoint` holds its network namespace, host name and address.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -58,7 +59,7 @@ impl ContainerSpec {
     }
 }
 
-/// A started container. If the test fails, it prints its log.
+/// A started container. Its log is printed if the test fails.
 pub struct Container {
     pub endpoint: Endpoint,
     /// The container's root directory, as the test sees it.
@@ -76,7 +77,8 @@ impl Container {
         Container::start_on(sandbox.network.connect(&spec.host_name), sandbox, image, spec)
     }
 
-    /// Like `start`, for a caller that has already connected the endpoint to give it further names.
+    /// Like `start`, but uses an endpoint that the caller has created, so that the caller can first publish further DNS
+    /// names for its address.
     pub fn start_on(endpoint: Endpoint, sandbox: &Sandbox, image: &Image, spec: ContainerSpec) -> Container {
         let root = mount_root(sandbox, image, &spec);
         let mut image = image.clone();
@@ -189,7 +191,8 @@ impl Drop for Container {
     }
 }
 
-/// Completes an `unshare` or `nsenter` command, up to the program to run.
+/// Makes an `unshare` or `nsenter` command use the image's user and environment. It ends the options with `--`, so the
+/// caller's next argument is the program to run.
 fn apply_user_and_env(command: &mut Command, image: &Image) {
     let user = image.user.to_string();
     command.args(["--setuid", &user, "--setgid", &user, "--"]).env_clear().envs(&image.env);

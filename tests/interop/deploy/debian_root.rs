@@ -1,4 +1,5 @@
-//! A minimal Debian root with systemd. It stands in for the image's base and for a machine that installs the package.
+//! A minimal Debian root file system with systemd. It stands in for the base of the Docker image, and for a machine
+//! that installs the Debian package.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -104,7 +104,7 @@ impl<'a> Cluster<'a> {
             is_read_only: mount["readOnly"] == true,
         }));
 
-        // Only such a Service gives a pod its DNS name before the pod is ready.
+        // Only a headless Service with `publishNotReadyAddresses` gives a pod its DNS name before the pod is ready.
         let service_name = text(&set["spec"]["serviceName"]);
         let service = &self.release.named("Service", service_name)["spec"];
         assert!(service["clusterIP"] == "None" && service["publishNotReadyAddresses"] == true);

@@ -74,7 +74,8 @@ impl Network {
         file.write_all(format!("{lines:\n<HOSTS_FILE_BYTES$}").as_bytes()).unwrap();
     }
 
-    /// Connects new namespaces with the given host name. They get an address that was never used before.
+    /// Creates the namespaces of a container named `host_name` and connects them to the bridge. The container gets an
+    /// address that was never used before.
     pub fn connect(&self, host_name: &str) -> Endpoint {
         let address = Ipv4Addr::from_bits(self.last_address.get().to_bits() + 1);
         self.last_address.set(address);
@@ -100,7 +101,7 @@ impl Network {
 }
 
 impl Endpoint {
-    /// Returns a command that runs a program of the machine in these namespaces.
+    /// Returns a command that runs a program from the host's file system in these namespaces.
     pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut nsenter = Command::new("nsenter");
         nsenter.args(&self.nsenter_flags).arg(program);
@@ -124,7 +125,7 @@ impl Endpoint {
     }
 }
 
-/// Forwards the connections to a port of the host, until the test ends.
+/// Accepts connections on a port of the host and forwards them to a container, until the test ends.
 pub struct PortForwarder {
     target: Arc<Mutex<SocketAddr>>,
 }
@@ -151,7 +152,8 @@ impl PortForwarder {
     }
 }
 
-/// Binding the socket to the bridge makes the kernel ignore the routes of `block_direct_access_from_host`.
+/// Connects from the host to a container. The socket is bound to the bridge, so that the kernel ignores the routes that
+/// `block_direct_access_from_host` has added.
 fn connect_through_bridge(target: SocketAddr) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.bind_device(Some(b"bridge0"))?;

@@ -18,7 +18,8 @@ use crate::grpc::client::DEADLINE;
 const CONFIG: &str = "/etc/mqcontainer/container.toml";
 const DATA: &str = "/var/lib/mqcontainer";
 
-/// Runs the build script on the program under test. The machine finds the files in `/dist`.
+/// Builds the package and the tarball from the program under test. `start_machine` mounts the directory `output` at
+/// `/dist`.
 fn build(output: &Path, version: &str) {
     let mut script = Command::new(repository_path("deploy/debian/build.sh"));
     // Compressing a debug build with xz would take minutes.
@@ -26,7 +27,7 @@ fn build(output: &Path, version: &str) {
     run(script.args(["--binary", env!("CARGO_BIN_EXE_mqcontainer"), "--version", version, "--output"]).arg(output));
 }
 
-/// Starts a Debian machine on which the test runs commands as root.
+/// Starts a container that stands in for a Debian machine, on which the test runs commands as root.
 fn start_machine(sandbox: &Sandbox, dist: &Path) -> Container {
     let spec = ContainerSpec::new("debian", &["sleep", "infinity"]).mount_read_only(dist, "/dist");
     Container::start(sandbox, &Image::debian(sandbox), spec)
@@ -44,8 +45,8 @@ struct Service {
 }
 
 impl Service {
-    /// Starts the unit below `prefix` and waits until it reports readiness. As with `ProtectSystem=strict`, it can
-    /// write only to its state directory.
+    /// Starts the command of the systemd unit that is installed under `prefix`, such as `/usr`, and waits until it
+    /// reports readiness. As with `ProtectSystem=strict`, it can write only to its state directory.
     fn start(sandbox: &Sandbox, machine: &Container, prefix: &str) -> Service {
         let unit = machine.exec(&format!("cat {prefix}/lib/systemd/system/mqcontainer.service")).ok();
         let setting = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).unwrap();
@@ -54,7 +55,8 @@ impl Service {
         let working_dir = setting("WorkingDirectory").to_owned();
         let image = Image { root: machine.root.clone(), user, working_dir, ..Image::debian(sandbox) };
 
-        // The path of a socket is limited to 108 bytes, which the scratch directory may exceed.
+        // Use the system's temporary directory. The path of a socket is limited to 108 bytes, which a path in the
+        // sandbox's directory may exceed.
         let socket_dir = tempfile::tempdir().unwrap();
         let socket = socket_dir.path().join("notify");
         let notifications = UnixDatagram::bind(&socket).unwrap();
@@ -86,7 +88,8 @@ impl Service {
     }
 
     fn stop(mut self) {
-        // The queue of a datagram socket is short, so the test must keep reading while the service stops.
+        // The queue of a datagram socket is short, and a full one would block the service's notifications. Read them
+        // until `STOPPING=1`, and then close the socket.
         self.container.terminate();
         self.await_notification("STOPPING=1");
         drop(self.notifications);
@@ -158,9 +161,11 @@ fn the_package_is_installed_upgraded_and_purged_without_touching_data() {
 }
 
 fn assert_unit_is_valid_and_hardened(machine: &Container) {
-    // systemd-analyze only warns about an unknown setting, so its output must be empty too. The root has no `man`.
+    // systemd-analyze only warns about an unknown setting, so its output must be empty too. `--man=no` is needed
+    // because `man` is not installed.
     assert_eq!(machine.exec("systemd-analyze verify --man=no mqcontainer.service 2>&1").ok(), "");
-    // The threshold is an exposure of 2.0, on a scale on which a unit without restrictions has 9.6.
+    // `--threshold=20` fails the command if the unit's exposure score is above 2.0. A unit without restrictions scores
+    // 9.6.
     machine.exec("systemd-analyze security --offline=yes --threshold=20 mqcontainer.service").ok();
 }
 
@@ -181,7 +186,7 @@ fn the_tarball_is_installed_as_the_manual_says() {
         machine.exec("test -e /etc/systemd/system/multi-user.target.wants/mqcontainer.service").ok();
         assert_unit_is_valid_and_hardened(&machine);
 
-        // systemd creates the state directory at the first start.
+        // Create the state directory, as systemd would at the first start.
         machine.exec(&format!("install -d -o mqcontainer {DATA}")).ok();
         let service = Service::start(sandbox, &machine, "/usr/local");
         service.container.await_exec("mqadmin clusterList -n 127.0.0.1:9876", "broker-a");

@@ -54,7 +54,7 @@ fn the_docker_run_guide_works() {
         let image = Image::build(sandbox);
         let namesrv = Container::start(sandbox, &image, ContainerSpec::new("rmqnamesrv", &["sh", "mqnamesrv"]));
         namesrv.endpoint.publish_port(9876, 9876);
-        // The path names another version than the image's.
+        // The path deliberately names a RocketMQ version other than the image's 5.5.0.
         let conf = "/home/rocketmq/rocketmq-5.3.1/conf/broker.conf";
         let files = sandbox.directory_with_file("broker.conf", "brokerIP1=127.0.0.1\n");
         let spec = ContainerSpec::new("rmqbroker", &["sh", "mqbroker", "--enable-proxy", "-c", conf])

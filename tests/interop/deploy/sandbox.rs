@@ -11,7 +11,7 @@ use super::network::{HOST_NAME, Network};
 use super::{clients, run};
 use crate::support::skip;
 
-/// Holds the scratch directory, and is set only inside the namespaces.
+/// The environment variable that names the scratch directory. It is set only in the run inside the namespaces.
 const SCRATCH_ENV_VAR: &str = "DEPLOY_TEST_SCRATCH";
 
 const UNSHARE_FLAGS: [&str; 6] = ["--net", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc"];
@@ -24,7 +24,8 @@ pub struct Sandbox {
     directory_count: Cell<u32>,
 }
 
-/// Runs `body` in a sandbox. The test is skipped unless it runs as root, because containers need several user ids.
+/// Runs `body` in a sandbox. The test is skipped unless it runs as root, because the Linux containers that the tests
+/// start need several user ids.
 pub fn run_in_sandbox(body: impl FnOnce(&Sandbox)) {
     if let Some(scratch) = std::env::var_os(SCRATCH_ENV_VAR) {
         return body(&Sandbox::create(scratch.into()));

@@ -33,7 +33,8 @@ const PROXY_CONFIG: &str = "grpcClientConsumerMinLongPollingTimeoutMillis = 2000
 pub enum Layout {
     /// One broker runs in the Proxy's container, and one in another container.
     Colocated,
-    /// Both brokers run in another container. gRPC clients connect to the Proxy's remoting port.
+    /// Both brokers run in another container. gRPC clients connect to the Proxy's remoting port, which also accepts
+    /// gRPC.
     StandaloneWithNative,
     /// The Proxy runs alone, in front of a Java NameServer and a Java broker.
     StandaloneWithJava,

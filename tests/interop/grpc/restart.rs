@@ -45,8 +45,8 @@ type RestartScenario = fn(&ScenarioContext, &Progress);
 
 const RESTART_SCENARIOS: [(&str, &[Language], RestartScenario); 3] = [
     ("restart", &Language::ALL, nothing_is_lost),
-    // Check-backs arrive on the telemetry stream, which the other libraries reopen only after minutes or never (see
-    // docs/messaging/grpc-clients.md).
+    // Only Java and Node run this scenario. Check-backs arrive on the telemetry stream, which the other client
+    // libraries reopen only after minutes or never (see docs/messaging/grpc-clients.md).
     ("restart-check", &[Language::Java, Language::Node], a_producer_receives_check_backs),
     ("restart-lite", ALL_EXCEPT_RUST, a_lite_subscriber_continues),
 ];
@@ -73,8 +73,8 @@ pub fn under_load(deployment: &Deployment, programs: &[ClientProcess]) {
 
 fn nothing_is_lost(context: &ScenarioContext, progress: &Progress) {
     let producer = context.multi_broker_producer("NORMAL");
-    // A Java broker keeps messages that were in flight to a push consumer invisible for the group's
-    // `consumeTimeoutMinute`, which is too long to wait for.
+    // No push consumer is used with a Java broker. After the kill, that broker would keep the consumer's in-flight
+    // messages invisible for the group's `consumeTimeoutMinute`, which is too long to wait for.
     let uses_push_consumer =
         context.program.language != Language::Rust && context.deployment.layout != Layout::StandaloneWithJava;
     let push = uses_push_consumer.then(|| context.consumer("push", "push", &[]));

@@ -1,8 +1,8 @@
 //! Application scenarios for the gRPC clients. To show that a message is not delivered, a scenario waits for another
 //! message that would have arrived after it.
 //!
-//! In the arguments of a send, `order` is the message group, `at` is the delivery time in seconds, `lite` is the lite
-//! topic and `color` is a user property.
+//! In the arguments of a send, `order` is the message group, `at` is the delivery time in seconds since the Unix epoch,
+//! `lite` is the lite topic and `color` is a user property.
 
 use std::collections::BTreeSet;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -205,7 +205,9 @@ fn recall(context: &ScenarioContext) {
 
 fn transactions(context: &ScenarioContext) {
     let (producer, consumer) = (context.producer("TRANSACTION"), context.simple_consumer());
-    // For the first two messages, a check-back would give the opposite result from the producer's explicit decision.
+    // On a check-back, the client program commits a message if its body starts with "commit", and otherwise rolls it
+    // back. For the first two messages, a check-back would therefore give the opposite result from the producer's
+    // explicit decision.
     producer.send("commit if asked, but rolled back", &[("transaction", "rollback")]);
     producer.send("ended by its producer", &[("transaction", "commit")]);
     producer.send("roll back when asked", &[("transaction", "open")]);
@@ -295,8 +297,9 @@ fn ordered_retries(context: &ScenarioContext) {
     assert_eq!(context.deployment.dead_letters(&context.name), ["fail"]);
 }
 
-/// A Java broker would not recognize a receipt handle after a renewal, so the Proxy must request the group's whole
-/// consume timeout as the invisible time.
+/// The Proxy does not renew a message's invisible time at a Java broker, because that broker would then no longer
+/// recognize the consumer's receipt handle. The Proxy must therefore pop with the group's whole consume timeout as the
+/// invisible time.
 fn consume_timeout(context: &ScenarioContext) {
     let producer = context.producer("NORMAL");
     let consumer =

@@ -56,7 +56,7 @@ impl World {
 
     /// Sends one message and returns whether the broker accepted it.
     fn send(&mut self, kind: MessageKind) -> bool {
-        // Let the broker respond to queued commits first, so that the last response belongs to this send.
+        // Let the broker respond to queued transaction commits first, so that the last response belongs to this send.
         self.broker.advance(0);
         self.sent += 1;
         let body = format!("{:0>2500}", self.sent);
@@ -219,8 +219,8 @@ fn pending_work_survives_a_nearly_full_disk() {
         .for_each(run);
 }
 
-/// Regression seeds in which the broker crashes several times between copying delayed messages to the end of the log,
-/// so that their old file can be deleted, and saving their offsets.
+/// Before retention deletes a commit log file, the broker copies the file's pending delayed messages to the end of the
+/// log and then saves the delay offsets. In these regression seeds, it crashes several times between those two steps.
 #[test]
 fn crashes_do_not_multiply_the_copies_of_delayed_messages() {
     [100_053, 100_247].into_iter().for_each(run);
@@ -249,8 +249,9 @@ fn a_killed_broker_starts_and_serves_reads_without_a_free_byte_or_inode() {
             broker.advance(70_000);
             // Write several commit log files that no checkpoint covers, each with an unwritten tail.
             (0..20).for_each(|number| assert_eq!(broker.send(&format!("{number:0>3000}"), &[]).code, 0));
-            // Another program takes all space that becomes free, so only the first start can use the space of the
-            // reserve file, which the broker keeps in order to delete it on a full disk.
+            // The broker keeps a reserve file, which it deletes to gain space when it starts on a full disk. Only the
+            // first start benefits from that, because this loop imitates another program that takes all space that
+            // becomes free.
             for start in 0..3 {
                 if start > 0 {
                     broker.disk.delete_durably(Path::new("/b/reserve"));

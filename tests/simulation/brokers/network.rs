@@ -67,7 +67,8 @@ impl Network {
         id
     }
 
-    /// Records that one side has seen the link close. The link is removed once both sides have.
+    /// Records that the receiving side of `direction` has seen the link close. The link is removed once both sides
+    /// have.
     pub fn mark_closed(&mut self, id: LinkId, direction: Direction) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.closed[direction as usize] = true;

@@ -25,6 +25,7 @@ const FIRST_EXPOSING_SEEDS: [(Bug, u64); 3] =
 /// - 1399: after a crash, an epoch's log data was on disk but the epoch was not.
 /// - 205 (pre-online): an epoch began in data that a power failure lost, and its number was reused.
 /// - 649 (pre-online): the disk persisted the name of a file whose content was not fsynced.
+/// - 1409: a slave whose oldest files had expired did not report that it had diverged from an emptied master.
 /// - 38: a slave reported itself ready before the replicated data was on its disk.
 /// - 58: a delayed message was delivered early because a clock was set back.
 /// - 91: a link reconnected without backoff for as long as the log rejected the received data.

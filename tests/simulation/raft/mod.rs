@@ -15,8 +15,8 @@
 //! by up to 4%. Processes pause, crash and lose power.
 //!
 //! `RAFT_SEED=n cargo test --test simulation raft::seeds -- --nocapture` repeats one seed and prints its trace.
-//! `RAFT_SEEDS=n` runs n seeds, starting at `RAFT_FROM`. `RAFT_BUG=Name` injects only that bug.
-//! docs/development/simulation.md lists the invariants.
+//! `RAFT_SEEDS=n` runs n seeds, starting at `RAFT_FROM`. `RAFT_BUG=Name` searches those seeds for the first that
+//! catches the named bug, one of the deliberate bugs in `bugs.rs`. docs/development/simulation.md lists the invariants.
 
 mod bugs;
 mod coverage;

@@ -137,7 +137,9 @@ fn two_elections_without_a_write() {
 /// leader of term 4 truncates them. The acknowledgement arrives only when the first leader leads again, in term 5.
 #[test]
 fn ack_from_before_a_truncation_is_ignored() {
-    // Each case has the term of the late acknowledgement and the expected commit offset after it.
+    // Each case has the term of the late acknowledgement and the expected commit offset after it. Term 3 is the correct
+    // label. The second case shows the bug: labeled with the current term, the acknowledgement commits a marker that
+    // member 1 does not have.
     for (late_term, committed) in [(3, 0), (5, 110)] {
         let mut node = TestNode::new(2, 100);
         node.win_election();

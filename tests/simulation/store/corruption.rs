@@ -55,8 +55,9 @@ fn delete_some_derived_files(world: &World, rng: &mut SimRng) {
     }
 }
 
-/// Returns whether the byte at `at` is in a record field that nothing verifies. Corruption there may also lose the
-/// message's queue offset, if it is the last message of its queue.
+/// Returns whether the byte at `at` is in a record field that no checksum covers and that determines the record's queue
+/// entry or layout. If the record is the last of its queue, corruption there may also make the store forget that the
+/// record's queue offset is in use.
 fn is_unprotected(world: &World, at: i64) -> bool {
     let Some(affected) = world.model.iter().find(|message| (message.physical_offset..message.end).contains(&at)) else {
         return false;
@@ -68,7 +69,7 @@ fn is_unprotected(world: &World, at: i64) -> bool {
 }
 
 /// Returns the model indexes of the messages that consumers cannot read. Unless `may_stall` is set, also checks that
-/// every read advances the consumer.
+/// each read returns a next offset beyond the message, so that no consumer is stuck at it.
 fn missing_messages(world: &World, may_stall: bool) -> Vec<usize> {
     let view = world.view();
     let mut missing_messages = Vec::new();

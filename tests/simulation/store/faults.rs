@@ -51,7 +51,8 @@ fn failed_fsync_poisons_the_store_and_is_not_retried() {
     world.check();
 }
 
-/// The writer creates the next log file itself, without waiting for the job that was to create it.
+/// A job normally creates the next log file in advance. Here that job is held back, so the append creates the file
+/// itself. The job then runs just before the file's fsync fails, and the message must not count as flushed.
 #[test]
 fn late_create_job_does_not_hide_a_failed_fsync() {
     let mut world = World::new(1, FlushDiskType::Sync);
@@ -59,7 +60,7 @@ fn late_create_job_does_not_hide_a_failed_fsync() {
     world.run_until_idle();
     world.append_one("t", 0, 3_000).unwrap();
     world.collect_jobs();
-    // Hold back all jobs except the log's fsync, which is the only kind that has a device.
+    // Hold back all jobs except the log's fsync. `Job::device` returns `None` for every other kind of job.
     let late_jobs: Vec<_> = world.pending_jobs.extract_if(.., |job| job.device().is_none()).collect();
     assert!(!late_jobs.is_empty(), "a job must be pending to create the next file");
     world.run_job(0);
@@ -229,7 +230,8 @@ fn failed_fsync_of_many_queues_poisons_the_store() {
     world.now += 60_000;
     world.dispatch();
     world.collect_jobs();
-    // The commit log must be fsynced before the queues can be flushed.
+    // Run jobs until the sync of the whole file system, which flushes the queues, has failed. It is not the first job,
+    // because the commit log must be fsynced before it.
     while world.disk.volume_syncs() == 0 && world.store().poisoned().is_none() {
         if world.pending_jobs.is_empty() {
             world.collect_jobs();

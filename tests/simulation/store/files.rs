@@ -328,8 +328,8 @@ fn lost_queues_are_rebuilt_from_the_log() {
 fn queue_rebuild_survives_a_crash() {
     let mut world = filled_world(FlushDiskType::Async);
     world.crash(Crash::Process);
-    // Erase the total message count (at byte 4,080), as in the checkpoint of a busy store, which does not know the
-    // count at that position. Then update the CRC (at byte 4,068) that covers it.
+    // Set the checkpoint's total message count (at byte 4,080) to -1. A busy store writes that value, because it does
+    // not know the count at the checkpoint's log offset. Then update the CRC (at byte 4,068) that covers the count.
     let mut checkpoint = world.disk.content(&path("checkpoint")).unwrap();
     checkpoint[4_080..4_088].copy_from_slice(&(-1i64).to_be_bytes());
     let crc = crc32fast::hash(&checkpoint[4_072..4_088]);
@@ -357,8 +357,8 @@ fn unmounted_log_fails_startup_and_opens_intact_when_remounted() {
         }
         let log = world.disk.snapshot(&path("commitlog"));
         world.disk.mount(&path("commitlog"), Vec::new());
-        // Either the queues or the checkpoint are enough to show that a log existed. The failed start must not create
-        // the log's directory.
+        // Also delete the files under `deleted_dir`, because either the queues or the checkpoint alone must be enough
+        // to show that a log existed. The failed start must not create the log's directory.
         world
             .disk
             .paths()

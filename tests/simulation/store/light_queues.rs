@@ -1,4 +1,7 @@
 //! Tests of the deletion, retention and loading of light message queues. The randomized tests cover their dispatch.
+//!
+//! In test names, "the keys" are the configuration keys `enableLmq` and `enableMultiDispatch`, not message keys. The
+//! store option `multi_dispatch` is true if both are set.
 
 use mqcontainer::config::FlushDiskType;
 use mqcontainer::env::Disk;
@@ -66,7 +69,8 @@ fn deleting_a_topic_leaves_no_gap_in_a_light_queue() {
 }
 
 /// Stops the store, and leaves its files as a release without light queues would: `QUEUE` is missing, and the
-/// checkpoint has neither the marker nor a sum of max offsets that would reveal the missing queue.
+/// checkpoint has neither the `LMQ1` marker (byte 4088) nor a sum of max offsets (byte 4080) that would reveal the
+/// missing queue.
 fn stop_as_earlier_release(world: &mut World) {
     world.stop();
     world.disk.remove_dir(&path("consumequeue").join(QUEUE)).unwrap();

@@ -81,11 +81,12 @@ fn log_loss_is_still_detected_after_a_failed_start() {
         for _ in 0..3 {
             world.open();
             assert!(world.store().has_lost_committed() || world.store().has_lost_messages(), "{corruption}");
-            // A later step of the startup fails before the loss has been recorded.
+            // This crash stands for a later step of the startup that fails before the loss has been recorded.
             world.crash(Crash::Process);
         }
-        // Once the member runs, the suspected loss has been persisted, so the store lowers its commit offset to the
-        // data that it has.
+        // Now let the store run its jobs, as after a successful start. A member has persisted the suspected loss by
+        // then, so the store may lower its saved commit offset to the data that it has. The next start then reports no
+        // loss of committed data.
         world.open();
         world.run_until_idle();
         world.crash(Crash::Process);
@@ -133,8 +134,8 @@ fn commit_offset_may_fall_inside_a_recovered_record() {
     }
 }
 
-/// The records with queue offsets 17 and 18 are destroyed. Offset 19 then directly follows 16 in the log and could be
-/// mistaken for a corrupt 17.
+/// The records with queue offsets 17 and 18 are destroyed. Offset 19 then directly follows 16 in the log, and its
+/// record could be mistaken for record 17 with a corrupt queue offset.
 #[test]
 fn replica_of_a_repaired_log_keeps_offsets_after_the_gap() {
     let mut world = stopped_member(64);

@@ -335,8 +335,9 @@ fn truncation_below_the_checkpoint_survives_a_crash() {
         (0..5).for_each(|index| drop(follower.append_one("t", index % 2, 700).unwrap()));
         follower.now += 60_000;
         run_jobs(&mut follower);
-        // This message is not yet durable when the checkpoint is written, so the checkpoint cannot record the total
-        // message count of the queues. That count would reveal that the checkpoint is ahead of the truncated log.
+        // A checkpoint normally records the total message count of the queues, which would reveal to recovery that the
+        // checkpoint is ahead of the truncated log. The test prevents that by appending a message that is not yet
+        // durable when the checkpoint is written.
         follower.append_one("t", 1, 700).unwrap();
         run_jobs(&mut follower);
         let checkpoint = follower.disk.content(&path("checkpoint")).unwrap();

@@ -347,7 +347,7 @@ impl World {
         self.flushed = self.store().flushed().0;
     }
 
-    /// Checks that the store contains exactly the messages of the model.
+    /// Checks that the store contains exactly the messages of the model, except for those that retention has deleted.
     pub fn check(&self) {
         let view = self.view();
         let first = view.usage().log_start.0;
@@ -404,7 +404,7 @@ impl World {
         assert!(remaining.next().is_none(), "{topic} {queue}: some messages were not read");
     }
 
-    /// Checks that every message of the model can be found by its key.
+    /// Checks that every message of the model that has a key and is still in the log can be found by that key.
     pub fn check_keys(&self) {
         let view = self.view();
         let first = view.usage().log_start.0;

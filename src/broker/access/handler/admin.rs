@@ -1,8 +1,8 @@
 //! The admin requests for users and policies, codes 3001 to 3010 (Java: `AdminBrokerProcessor`).
 //!
-//! Every broker responds to queries from its own copy. A slave forwards a change to its master. It applies the change
-//! itself if the master does not replicate users, or if the master is down and cannot be replaced by an election,
-//! because no other broker could then revoke a right.
+//! Every broker responds to queries from its own copy. A slave normally forwards a change to its master, but applies it
+//! itself in two cases: if the master does not replicate users, or if the master is down in a group without elections.
+//! Otherwise nobody could revoke a right on that slave.
 //!
 //! A `Session` lasts while the broker keeps one role (its `standing`). A slave's `Link` is the state of its replication
 //! of users. A new master is "current" once it has merged the users of enough replicas. `config.is_elected()` means
@@ -128,7 +128,7 @@ impl Users {
     }
 }
 
-/// Java sends no body for an empty list.
+/// Builds the response for a list. As in Java, the response has no body if the list is empty.
 fn list_response<T: Serialize>(items: &[T]) -> Command {
     if items.is_empty() { ok() } else { ok_json(&items) }
 }

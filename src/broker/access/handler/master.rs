@@ -1,5 +1,6 @@
 //! The master's side of the replication of users and policies. Replicas long-poll it with SYNC_USERS, a request that
-//! only mqcontainer has. A slave that acts as master serves it too.
+//! only mqcontainer has. Outside DLedger and Controller mode, every slave serves the request too, because it may be the
+//! acting master.
 //!
 //! A ledger is a broker's users and policies in a form that can be merged. Its digest identifies its content, and its
 //! revision counts the master's changes. A session lasts while this broker keeps one role (its `standing`), and
@@ -40,8 +41,8 @@ impl Users {
         if !command.body.is_empty() {
             self.storage.merge(command.body.to_bytes()).await?;
         }
-        // Register the replica before the snapshot for the response is taken: a change either is in that snapshot or
-        // waits for the replica.
+        // Register the replica before the snapshot for the response is taken. A concurrent change of users then either
+        // is in that snapshot or waits for this replica in `await_replicas`.
         let (mut snapshots, mut sessions) = (self.storage.subscribe(), self.session.subscribe());
         let snapshot = self.storage.snapshot();
         let (has_same_ledger, knows_session) = (request.digest == snapshot.digest, request.session == Some(session));
@@ -105,6 +106,7 @@ impl Users {
                 let current = sessions.borrow_and_update();
                 (current.id == session, matches!(current.standing, SyncRole::Master { .. }), current.replicas.clone())
             };
+            // A broker without credentials for other brokers does not replicate users, so it waits for no replica.
             let needs_replicas = is_master && self.context.credentials.is_some();
             let is_durable = is_same_session && (!needs_replicas || replicas.required_have_saved(&view, revision));
             if is_durable && (now >= deadline || replicas.all_connected_have_saved(now, revision)) {

@@ -56,10 +56,11 @@ pub(crate) struct Users {
     sources: RoleSources,
     /// The replication state, which is reset whenever the broker's role changes.
     session: watch::Sender<Session>,
-    /// The newest term in which this broker, as master, is known to have every acknowledged change.
+    /// The newest term in which this broker, as master, is known to have every acknowledged change of users and
+    /// policies, or -1 if there is none.
     current_term: AtomicI64,
-    /// The address of this slave's master, once the slave has fetched its users or found that it cannot replicate users
-    /// at all.
+    /// The address of this slave's master, once the slave has fetched the master's users or found that replication is
+    /// unsupported, for example because the master runs Java.
     synced_master: watch::Sender<Option<String>>,
 }
 
@@ -127,7 +128,8 @@ impl Users {
             return Ok(());
         }
         let containers = &self.context.container_credentials;
-        // ACL 1.0 has no super users, but only its admin accounts get this far.
+        // ACL 1.0 is left out of this condition because it has no super users. Its own check has already limited this
+        // request to admin accounts.
         let has_credentials = self.config.access.authenticates || self.context.credentials.is_some();
         let is_denied = has_credentials
             && names_address_key(&String::from_utf8_lossy(&command.body.to_bytes()))
@@ -147,8 +149,9 @@ impl Users {
     }
 }
 
-/// Returns the credentials with which a master signs its response to the request with this nonce. They prove that it
-/// knows the slave's secret key, and no request is ever signed with them.
+/// Returns the credentials with which a master signs its response to the request with this nonce. The signature proves
+/// that the master knows the slave's secret key. It cannot be reused for a request, because the signing key differs
+/// from that secret key.
 fn response_credentials(slave: &Credentials, nonce: i64) -> Credentials {
     let secret_key = Secret::new(format!("{}\0response {nonce}", slave.secret_key.expose()));
     Credentials { access_key: slave.access_key.clone(), secret_key }

@@ -28,9 +28,10 @@ use crate::raft;
 use crate::remoting::Request;
 use crate::replication::progress::Replica;
 
-/// How long a new master waits for its replicas. After that they are down or do not replicate users.
+/// How long a new master waits for its replicas. After that, it assumes that they are down or do not replicate users. A
+/// DLedger leader keeps waiting until a majority has had the time to report.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval at which a failed write of the file is retried.
+/// The interval at which a failed write of the file of users and policies is retried.
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the broker and its container publish about the broker's role.
@@ -80,7 +81,7 @@ pub(super) enum SyncRole {
 /// The state that lasts as long as one [`SyncRole`].
 #[derive(Default)]
 pub(super) struct Session {
-    /// A random number. Revisions are comparable only within one session.
+    /// A random number. Revisions (change counts of the users) are comparable only within one session.
     pub(super) id: i64,
     /// The role that the broker has during this session.
     pub(super) standing: SyncRole,

@@ -23,7 +23,8 @@ use crate::remoting::CallError;
 
 /// The timeout of a request that the master does not hold.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The delay after a failed request. It is short because a new master delays its clients until the replicas report.
+/// The delay after a failed request. It is short because a new master holds back its clients' requests until its
+/// replicas have sent it their users.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The delay after the master has refused the credentials, and between polls of a master without `own::SYNC_USERS`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,7 +97,8 @@ impl Users {
         self.synced_master.send_replace(master.filter(|_| link != Link::Down).map(str::to_owned));
     }
 
-    /// Makes one request. Returns the master's state, which is unchanged if a local change has interrupted the request.
+    /// Sends one `own::SYNC_USERS` request and returns the master's new state. If this slave's ledger changes during
+    /// the long poll, the request is abandoned and `master_state` is returned unchanged.
     async fn exchange(
         &self,
         id: BrokerId,
@@ -157,7 +159,7 @@ impl Users {
     ) -> Result<Command, Failure> {
         credentials.sign(&mut command);
         let response = self.client.call(master, command, timeout).await.map_err(|error| {
-            // The client's own reconnect backoff grows to several seconds.
+            // Reset the client's reconnect backoff, which would otherwise grow to several seconds and delay the retry.
             if matches!(error, CallError::Connect { .. }) {
                 self.client.forget(master, "no response");
             }
@@ -202,7 +204,8 @@ impl Users {
             return Ok(false);
         }
         let acls = list(request::AUTH_LIST_ACL).await?;
-        // Nothing in these responses identifies the broker. It is the master if this slave replicates its commit log.
+        // Adopt the users only while this slave is replicating the master's commit log. That is the only evidence that
+        // the responses come from its master, because nothing in them identifies the broker.
         if !*self.sources.is_following.borrow() {
             return Ok(true);
         }

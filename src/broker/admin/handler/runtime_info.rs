@@ -110,7 +110,7 @@ fn add_store_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
 }
 
 /// Reports Java's per-request-type thread pool queues as empty. This broker has no such queues: all requests share one
-/// mailbox, which is empty while the broker processes them.
+/// mailbox, from which the broker takes the waiting requests as a batch before it handles them.
 fn add_thread_pool_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
     let (send, pull) = (turn.config.requests.send_queue, turn.config.requests.pull_queue);
     let mailbox_capacity = turn.config.limits.inflight_requests;

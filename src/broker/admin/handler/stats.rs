@@ -1,7 +1,8 @@
 //! Statistics requests about topics, groups and clients (Java: `AdminBrokerProcessor`).
 //!
-//! Each request has two steps. Its handler fills in the values that the broker has in memory. A reader task then runs
-//! the [`StatsQuery`], which reads the store times of messages from the commit log.
+//! A request that needs data from the store has two steps. Its handler fills in the values that the broker has in
+//! memory and returns a [`StatsQuery`]. A reader task then runs that query, which usually reads the store times of
+//! messages from the commit log. The other handlers return their response directly.
 //!
 //! `catalogue` holds the topic and group tables, `consumption` the consumer offsets, and `turn` the context that all
 //! handlers share: time, configuration and a view of the store.

@@ -62,8 +62,8 @@ impl Core {
         let (topic, config) = self.metadata.topic_or_light_queue(&self.turn, header.topic)?;
         let (group, _) = self.metadata.group_or_light_group(&self.turn, header.group)?;
         // A newly elected master loads its POP state (`leases`, the records of in-flight messages) only when all
-        // messages that earlier masters acknowledged are in its consume queues. Before that, a reset to the end of a
-        // queue would fail to skip those messages.
+        // messages that earlier masters acknowledged are in its consume queues. Until then the broker rejects resets,
+        // because a reset to the end of a queue would fail to skip those messages.
         if self.ha.may_lag(&self.turn) && self.pop.leases().is_none() {
             return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
         }
@@ -109,8 +109,8 @@ impl Core {
         offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
         actions: &mut Vec<Action>,
     ) {
-        // The topic may have been deleted during the search. Its offsets would then skip messages of a new topic with
-        // the same name.
+        // The topic may have been deleted during the search. An offset that now lies beyond the end of its queue is
+        // rejected, because it would skip messages of a new topic with the same name.
         let is_current =
             |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&search.topic, *queue).max;
         let checked = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
@@ -282,7 +282,8 @@ pub(in crate::broker) fn merge_consumer_status(responses: Vec<(Arc<str>, Command
 /// (`opaque`).
 fn forwarded_request(command: &Command) -> Command {
     let mut request = Command { code: command.code, body: Body::Empty, ..Command::default() };
-    // A stock client's signature does not cover the request code, so the consumer could reuse it for other requests.
+    // The administrator's signature is not forwarded. A stock client's signature does not cover the request code, so
+    // the consumer could reuse it for other requests.
     let signature_fields = [ACCESS_KEY_FIELD, CODE_FIELD, SIGNATURE_FIELD];
     for (name, value) in command.ext.iter().filter(|(name, _)| !signature_fields.contains(name)) {
         request.ext.set_text(name, value);

@@ -41,7 +41,7 @@ pub(crate) fn heartbeat(
     let heartbeat_data: HeartbeatData = decode_body(command)?;
     let member = Member {
         client_id: heartbeat_data.client_id.as_str().into(),
-        // With access control, the field is present only if the signature was verified.
+        // Trust the access key field only with access control, where it is present only if the signature was verified.
         user: command.ext.get(ACCESS_KEY_FIELD).filter(|_| turn.config.access.is_enabled()).map(Arc::from),
         language: command.language,
         version: command.version,
@@ -83,11 +83,11 @@ fn register_consumer(
         .any(|subscription| catalogue.topics.get(&subscription.topic).is_some_and(|(_, topic)| topic.order));
     let sys_flag = if data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
     let retry_topic = topic_name::retry_topic(&group);
-    // `uncommitted` holds the metadata changes that the DLedger group has not committed yet. Skip the creation while
-    // too many are pending; the next heartbeat tries again.
+    // `uncommitted` holds the metadata changes that the DLedger group has not committed yet. Do not create the retry
+    // topic while too many are pending; the next heartbeat tries again.
     let may_create =
         !turn.is_slave() && !catalogue.uncommitted.is_full() && !catalogue.is_being_deleted(turn, &retry_topic);
-    // The name of a `%LMQ%` group may contain characters that are illegal in a topic name.
+    // A `%LMQ%` group gets no retry topic if its name contains characters that are illegal in a topic name.
     if may_create && (!turn.serves_light_group(&group) || topic_name::check_group(&group).is_ok()) {
         catalogue.topics.get_or_create(turn.time.wall, &retry_topic, settings.retry_queue_nums, ordered, sys_flag);
     }

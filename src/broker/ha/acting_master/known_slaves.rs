@@ -1,10 +1,10 @@
 //! The list of a master's slaves, saved in `<storePathRootDir>/slaves`. After an unclean shutdown, the master queries
 //! these slaves before it goes online.
 //!
-//! The file has one broker id per line. A leading line `*` means that a resync is pending: the master discards its log
-//! because the store contained the resync marker file at startup, and must copy one slave's complete log before it
-//! accepts writes. Any slave with a log can be the source. A line such as `*1` means that the master has begun to copy
-//! from broker 1 and must finish with that slave.
+//! The file has one broker id per line. A leading line `*` means that a resync is pending: the master has discarded its
+//! log because an operator had created the file `give-way` in the store, and must copy one slave's complete log before
+//! it accepts writes. Any slave with a log can be the source. A line such as `*1` means that the master has begun to
+//! copy from broker 1 and must finish with that slave.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use crate::protocol::ids::{BrokerId, Moment};
 use crate::quorum::save_tracker::SaveTracker;
 
-/// The line that marks a pending resync.
+/// The line of the `slaves` file that marks a pending resync.
 const RESYNC_MARKER: &str = "*";
 
 /// The content of the `slaves` file.

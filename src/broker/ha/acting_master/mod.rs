@@ -2,8 +2,9 @@
 //! (Java: `BrokerController.isIsolated`, `BrokerPreOnlineService`, `changeSpecialServiceStatus`).
 //!
 //! With `enableSlaveActingMaster` and `totalReplicas > 1`, a broker starts in the pre-online phase, in which it
-//! synchronizes with the other members (`pre_online/`). Other brokers normally go online at once. An online slave is
-//! the acting master as long as no member with a smaller id is alive.
+//! synchronizes with the other members (`pre_online/`). So does a master that must wait for its previous slaves, for
+//! example after a crash. Other brokers go online at once. With `enableSlaveActingMaster`, an online slave is the
+//! acting master as long as no member with a smaller id is alive.
 //!
 //! A pre-online broker is not registered with the NameServers. It rejects requests that would make its state differ
 //! from that of the other members, and only exchanges commit log offsets. An acting master accepts no sends either. It

@@ -451,9 +451,11 @@ fn a_master_is_not_ready_while_another_replica_may_have_a_longer_log() {
     // Each pair is a step and whether the master must report divergence (not ready) after it. `Handshake` has the
     // slave's id and the end of its log, and `Follows` means that the slave starts to replicate.
     //
-    // The master is alone at first. A slave that appears later also started later, so it cannot have an older log.
+    // The master starts with an empty log, and the NameServers report no other member at first. A slave that appears
+    // later also started later, so it cannot have messages that the master lacks.
     check(&[(Members(&[0]), false), (Members(&[0, 1]), false), (Handshake(1, 0), false), (Follows(1), false)]);
-    // The reported slaves connect with empty logs, or are no longer reported.
+    // The master is not ready until each slave in the first member list has connected with an empty log, has started to
+    // replicate or has left the list.
     check(&[(Members(&[0, 1, 2]), true), (Handshake(1, 0), true), (Follows(2), false), (Members(&[0, 3]), false)]);
     check(&[(Members(&[0, 1]), true), (Members(&[0]), false)]);
     // A slave has a longer log, or repeats its handshake without replicating. Another slave's link does not resolve

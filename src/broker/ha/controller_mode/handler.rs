@@ -65,8 +65,8 @@ impl Core {
                     content,
                 });
             }
-            // Bumping the version makes the slaves fetch again. A slave that confirms the new version has fetched every
-            // metadata table since the handover began.
+            // Bumping the topic table's data version makes the slaves fetch the metadata again. A slave that confirms
+            // the new version has fetched every metadata table since the handover began.
             Effect::FinalMetadataSync => self.metadata.topics.bump_version(now),
             Effect::FlushLog => actions.push(Action::FlushLog),
             Effect::Follow => {
@@ -131,8 +131,9 @@ impl Core {
                 actions.push(Action::Commit { end });
             }
             self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
-            // The progress that the broker saves in separate files must survive both a power failure and an election,
-            // so an offset counts as committed only once it is both flushed and confirmed.
+            // Progress that the broker saves outside the commit log must refer only to records that survive both a
+            // power failure and an election. An offset therefore counts as committed only once it is flushed and
+            // confirmed.
             self.on_committed(end.min(ends.flushed), actions);
         }
         let presence = self.ha.presence();
@@ -278,7 +279,8 @@ pub(in crate::broker) fn handle_replica_greeting(
         return;
     };
     replica.on_greeting(&peer).encode(&mut response.ext);
-    // A greeting that requests no promise comes from a slave that is connecting, and that will soon poll for metadata.
+    // A master sets `promise` to ask its peer not to become master for a short time. A greeting without it comes from a
+    // slave that is connecting and will soon poll for metadata, so responses start to wait for that slave now.
     if replica.is_leading() && !peer.promise {
         responses.slave_sync.expect_watch(turn.time.steady, peer.broker_id);
     }

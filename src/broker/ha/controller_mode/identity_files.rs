@@ -17,7 +17,7 @@ pub enum ReplicaFile {
     /// `cluster#name#id#check code`.
     TempIdentity,
     /// `inDoubt`, which is created at startup if acknowledged messages may have been lost, and removed once the replica
-    /// has them again.
+    /// has caught up with a master or has become the master.
     LogLossMarker,
 }
 
@@ -66,7 +66,8 @@ impl Identity {
 }
 
 /// Returns the saved identity, if any, and whether log loss is suspected. `may_have_lost_log` is true if the current
-/// startup found that messages may be lost, in which case the marker file is created. Blocks on disk I/O.
+/// startup found that messages may be lost, in which case the marker file is created, provided that the replica already
+/// has an identity file. Blocks on disk I/O.
 ///
 /// # Errors
 /// Fails if a file cannot be read or written, or belongs to another broker.

@@ -2,7 +2,7 @@
 //!
 //! The Controller elects no other replica while the lease lasts. If the lease is not renewed, the master repeatedly
 //! asks every electable slave for a promise not to lead for a short time. The group therefore stays writable even if
-//! all Controllers are down. Leases and promises are both measured from when the request was sent.
+//! all Controllers are down. The master measures both leases and promises from the time at which it sent the request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,8 @@ impl MasterLease {
         now < self.expires_at || !self.elects_unclean && electable.all(has_promised)
     }
 
-    /// Returns whether every promise has expired, including those whose responses are still in flight.
+    /// Returns whether the master can no longer rely on any promise, including those whose responses are still in
+    /// flight.
     pub fn has_no_promises(&self, now: Moment) -> bool {
         self.last_request_at.is_none_or(|requested_at| now >= safe_expiry(requested_at, PROMISE_MILLIS))
     }

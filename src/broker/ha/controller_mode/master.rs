@@ -153,7 +153,8 @@ impl Master {
                 master_epoch: self.term.0,
             }
             .encode(&mut command.ext);
-            // The Controller must raise the set's epoch even if the set is unchanged, which voids earlier proposals.
+            // The `fences` field makes the Controller raise the SyncStateSet's epoch even if the set is unchanged. The
+            // higher epoch voids this master's earlier proposals.
             AlterFence { fences: true }.encode(&mut command.ext);
             effects.push(Effect::Call(leader.to_string(), command, ReplicaCall::AlterSyncStateSet(self.term)));
         }
@@ -169,8 +170,9 @@ impl Master {
                     continue;
                 }
                 let mut command = request(code::EXCHANGE_BROKER_HA_INFO);
-                // A greeting holds mqcontainer's extra fields of this request. `promise` requests a promise, and
-                // `releases` would cancel earlier ones.
+                // `ReplicaGreeting` holds the header fields that mqcontainer adds to this request. `promise` asks the
+                // slave to promise not to become master. `releases`, if true, would free the slave from its earlier
+                // promises.
                 ReplicaGreeting {
                     broker_id: self.own_id,
                     master_epoch: self.term.0,

@@ -1,7 +1,8 @@
 //! Controller mode: a Controller decides the broker's role (`enableControllerMode`; Java: `ReplicasManager`,
 //! `AutoSwitchHAService`). Only `identity_files.rs` does I/O.
 //!
-//! - `session.rs` obtains an id from the Controllers, sends heartbeats, and turns the responses into an `Assignment`.
+//! - `session.rs` obtains an id from the Controllers, sends heartbeats, and turns the responses into an `Assignment`:
+//!   the group's master, SyncStateSet and lease.
 //! - `replica/` chooses the role from the assignment, and returns each operation that it needs as an `Effect`.
 //! - `handler.rs` applies the effects to the broker's role, log and pending responses.
 //! - On a master, `lease.rs` decides whether it may write. `sync_state_set.rs` decides which replicas must have a

@@ -73,7 +73,8 @@ pub(super) struct Heartbeat {
     pub lacks_master: bool,
 }
 
-/// The next step of registering with the Controller.
+/// The next step of registering with the Controller. A temp identity is an id that is not granted yet, together with a
+/// check code by which the Controller recognizes a repeated application from the same replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RegistrationStep {
     GetNextId,
@@ -98,7 +99,8 @@ pub(super) struct ControllerSession {
     /// When each Controller last responded to a heartbeat, or when its connection was last given up.
     last_response_at: Vec<Moment>,
     /// For each Controller, whether the last heartbeat still awaits a response. If so, the next heartbeat to it is
-    /// skipped. Otherwise a master that can send but not receive would keep postponing its own replacement.
+    /// skipped, unless the report has changed. Without this rule, the heartbeats of a master that can send but not
+    /// receive would keep the Controller from replacing it.
     heartbeat_pending: Vec<bool>,
     /// The index of the Controller leader in `controllers`, if it is known.
     leader: Option<usize>,
@@ -288,7 +290,8 @@ impl ControllerSession {
                 _,
             ) => {
                 ApplyBrokerIdRequest { cluster_name, broker_name, broker_id: *id, check_code }.encode(ext);
-                // `fences` is set if this replica applies again for the id that it already had.
+                // In this request, `fences` means that the replica applies again for the id that it already had. A
+                // Controller that has lost its files then accepts that id.
                 AlterFence { fences: self.id == Some(*id) }.encode(ext);
             }
             (code::CONTROLLER_REGISTER_BROKER, _, Some(broker_id)) => {

@@ -128,7 +128,7 @@ impl SyncStateTracker {
         caught_up_at.is_some_and(|time| now.since(time) <= JOIN_LAG_MILLIS_MAX.min(self.max_lag_millis))
     }
 
-    /// Returns the offset up to which at least `slaves` electable slaves have the log.
+    /// Returns the offset up to which at least `slaves` of the slaves returned by `electable` have the log.
     pub fn offset_replicated_to(&self, slaves: usize) -> PhysicalOffset {
         let acked_offsets = || self.electable().map(|id| self.acked_offset(id));
         acked_offsets()
@@ -168,6 +168,8 @@ impl SyncStateTracker {
         self.desired = self.agreed.iter().chain(others).copied().filter(|id| self.should_be_member(now, *id)).collect();
         self.desired.sort_unstable();
 
+        // While the set has fewer than `min_in_sync` members, including the master, nothing that was written in this
+        // master epoch is newly confirmed.
         let own_limit = match self.is_shrinking() {
             _ if self.agreed.len() + 1 < self.min_in_sync => self.master_epoch_start.0,
             true => ends.flushed,

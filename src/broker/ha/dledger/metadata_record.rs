@@ -6,7 +6,8 @@
 //! which makes the store remove the topic's queues whenever it dispatches the record.
 //!
 //! A record contains the complete configuration of one topic or group, never a partial update. The newest record for a
-//! name therefore defines that topic or group, and replaying all records gives the same result.
+//! name therefore defines that topic or group: applying it alone gives the same result as replaying all records for
+//! that name.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -110,7 +111,8 @@ impl MetadataChange {
     /// Builds the message that stores this change in the log.
     pub(super) fn to_message(&self, now: Millis, host: SocketAddr, body: Vec<u8>) -> NewMessage {
         let mut properties = String::new();
-        // No consume queue has a name with a control character, so such a topic has no queues to remove.
+        // Omit the property if the name has a control character, which could be taken for a property separator. No
+        // consume queue has such a name, so there are no queues to remove.
         if let Some(name) = self.deleted_topic().filter(|name| !name.contains(char::is_control)) {
             properties::append(&mut properties, key::DELETED_TOPIC, name);
         }

@@ -18,17 +18,19 @@ const TERM_GAP_AFTER_EPOCHS: i32 = 1_000;
 /// The kernel's id of the current boot. The page cache survives only as long as this id stays the same.
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The content of the boot marker of an incarnation that ran with SYNC_FLUSH, and so acknowledged nothing before it was
-/// flushed.
+/// What the marker file (see `BootMarker`) holds instead of a boot id if the broker runs with SYNC_FLUSH. Such a broker
+/// acknowledges only flushed data, so a reboot cannot lose anything that it has acknowledged.
 const SYNC_FLUSH_MARKER: &[u8] = b"synced";
 
-/// Detects whether a member lost unflushed data. The marker is the file `raftLife`, which holds the id of the boot in
-/// which the member's previous incarnation started.
+/// Detects whether a DLedger member or a Controller-mode replica may have lost acknowledged data that was not flushed.
+/// The marker is the file `raftLife`. It holds the id of the boot in which the broker's previous incarnation started,
+/// or `SYNC_FLUSH_MARKER`.
 #[derive(Debug)]
 pub struct BootMarker {
     path: PathBuf,
     content: Vec<u8>,
-    /// Whether the previous incarnation did not shut down gracefully and the machine has been rebooted since.
+    /// Whether the previous incarnation ran with ASYNC_FLUSH and did not shut down gracefully, and the machine may have
+    /// been rebooted since.
     pub lost_power: bool,
 }
 
@@ -41,7 +43,8 @@ impl BootMarker {
         let boot_id = disk.read(Path::new(BOOT_ID_PATH)).unwrap_or_default();
         let is_async = config.store.flush.disk == FlushDiskType::Async;
         let stopped_cleanly = !disk.exists(&config.store.abort());
-        // If the marker is missing or unreadable, a power failure cannot be ruled out.
+        // If the marker is missing or unreadable, a power failure cannot be ruled out. Acknowledged data then counts as
+        // kept only if the broker is now configured with SYNC_FLUSH.
         let previous = disk.read(&path).ok();
         let kept_acknowledged_data = match &previous {
             Some(content) => content == SYNC_FLUSH_MARKER || !boot_id.is_empty() && *content == boot_id,
@@ -97,8 +100,9 @@ pub fn discard_log_if_pending(disk: &dyn Disk, path: &Path, config: &Broker) -> 
 /// Loads the member's Raft state (term, vote and membership) from `path`. `epochs` are the epochs of its log, and
 /// `suspected_loss` describes acknowledged data that it may have lost.
 ///
-/// A store without the file has not belonged to a member before, so its terms start above its epochs. The same applies
-/// if a master has written to the store since. Any change of the state is on disk when this function returns.
+/// If the store has no such file, its epochs are assumed to come from master-slave mode, and the member starts with a
+/// term above them. The same applies if the store has been used in master-slave mode since the file was saved. Any
+/// change of the state is on disk when this function returns.
 ///
 /// # Errors
 /// Returns a [`StateFileError`] if the file is corrupt or cannot be read or written.
@@ -146,7 +150,8 @@ fn initial_hard_state(saved: Option<HardState>, newest_epoch: Option<Term>, conf
     let first_term = newest_epoch
         .filter(is_newer_than_saved_term)
         .map(|newest_epoch| Term(newest_epoch.0.saturating_add(TERM_GAP_AFTER_EPOCHS)));
-    // A member without a state file may have belonged to this group before, with another disk.
+    // A new state starts with suspected log loss, because the member may have belonged to this group before, with a
+    // disk that has since been replaced.
     let new = || HardState {
         membership: initial_membership(config),
         suspected_log_loss: Some(SuspectedLogLoss::Unknown),

@@ -28,7 +28,8 @@ pub enum UpstreamStatus {
 /// The replication progress of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CatchUpStatus {
-    /// The end of the replica's log.
+    /// The offset up to which the replica has the log: for a slave the written end or, with SYNC_FLUSH, the flushed
+    /// end, and for a DLedger follower its own commit offset.
     pub end: PhysicalOffset,
     /// The last known state of the upstream broker.
     pub upstream: UpstreamStatus,

@@ -1,4 +1,5 @@
-//! The task with which a slave polls the max offset of its master's commit log.
+//! The task with which a slave polls the max offset of its master's commit log, so that the slave knows whether it has
+//! caught up (`catch_up.rs`). The task itself replicates nothing.
 
 use std::time::Duration;
 
@@ -73,6 +74,8 @@ impl MasterOffsetPoller {
     }
 }
 
+/// Queries the max offset of the master's commit log. The result is `Unreachable` if the request fails, but also if the
+/// response is invalid or its HA status shows that the broker is a slave.
 async fn query_master(client: &Client, master: &str) -> UpstreamStatus {
     let call = |code| client.call(master, Command { code, ..Command::default() }, RESPONSE_TIMEOUT);
     let end = match call(request::GET_BROKER_HA_STATUS).await {

@@ -1,14 +1,14 @@
-//! Detection of slaves that have commit log data that their master lacks. Such a master reports that it is not ready
-//! (`/readyz`), so that an operator does not go on to replace the slave's disk.
+//! Detection of slaves that have commit log data that their master lacks. The master then reports that it is not ready
+//! (`/readyz`), so that an operator who replaces disks one by one stops before erasing the slave's copy of that data.
 //!
 //! There are two cases:
 //! - A slave repeats its handshake and never replicates. It counts as diverged until it does replicate.
 //! - The master started with an empty log, and the NameServers report other brokers of its name. The master is not
 //!   ready until each of them has connected or is no longer reported.
 //!
-//! A master that starts empty is ready at once if the NameServers report no other broker with its `brokerName`. It is
-//! also ready at once if its only NameServer runs in the same container and starts with it, because that NameServer may
-//! not know of any slave yet.
+//! A master that starts empty is ready at once if the NameServers report no other broker with its `brokerName`. The
+//! container skips this check if the only NameServer is its own and has just started, because that NameServer cannot
+//! know of any slave yet.
 
 use std::collections::BTreeMap;
 

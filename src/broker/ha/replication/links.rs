@@ -26,7 +26,7 @@ pub struct ReplicationLinks {
     pub logs_match: bool,
     /// Why this slave does not replicate from its master, or why a slave does not replicate from this master.
     pub divergence_reason: Option<String>,
-    /// The offset set by `mqadmin resetMasterFlushOffset`.
+    /// The offset set by `mqadmin resetMasterFlushOffset`. The broker only reports it in its HA status.
     pub master_flush_offset: PhysicalOffset,
     /// The rate of bytes received from the leader.
     pub receive_rate: Rate,
@@ -43,8 +43,9 @@ impl ReplicationLinks {
         }
     }
 
-    /// Records that a follower has connected. A Java slave is identified only by its host, so one that connects from a
-    /// new host replaces a disconnected one.
+    /// Records that a follower has connected, by removing it from `disconnected`. A Java slave is identified only by
+    /// its host. If that host is not in `disconnected`, the slave is assumed to have moved, and the entry of another
+    /// Java slave is removed instead.
     pub(crate) fn on_opened(&mut self, replica: Replica) {
         if self.disconnected.remove(&replica).is_none()
             && let Replica::Host(_) = replica

@@ -9,7 +9,8 @@
 //! - Before a slave truncates messages that consumers could see, it copies them to a quarantine directory
 //!   (`handler/slave.rs`).
 //! - Queue offsets never decrease, even on a replica that started after all messages of a queue had expired.
-//! - A master is not ready while another broker of its name has log data that the master lacks.
+//! - A master reports in `/readyz` that it is not ready while another broker of its name has log data that the master
+//!   lacks.
 
 pub(crate) mod catch_up;
 pub(crate) mod catch_up_task;

@@ -4,9 +4,9 @@
 //! `plan.rs` decides which table to request and when. `task.rs` sends the requests to the master, and passes each
 //! complete table to the broker, where `handler/slave.rs` adopts it.
 //!
-//! An mqcontainer master is watched (`watch.rs`): it holds a request until one of its tables differs from the slave's,
-//! so the slave has a change moments later. A SYNC_MASTER acknowledges a new topic or group only when its slaves have
-//! it on disk (`responses/slave_sync_waiters.rs`).
+//! A slave long-polls an mqcontainer master (`watch.rs`). The master holds the request until one of its tables differs
+//! from the slave's, so a change reaches the slave within moments. A SYNC_MASTER acknowledges a new topic or group only
+//! when its slaves have it on disk (`responses/slave_sync_waiters.rs`).
 //!
 //! A Java master is polled. Each table is requested as soon as the master is found or returns, and then every second,
 //! plus one second for each 64 KiB of the last response, up to one minute (a Java slave always waits a minute). Topics
@@ -18,13 +18,13 @@
 //! a promoted slave may lack only the offsets of the last 100 ms.
 //!
 //! In a DLedger group, a change of a topic or group is a record in the log (`ha/dledger/handler/metadata.rs`). A member
-//! that has found its leader fetches the tables once, to get the entries that have no record in its log. It adopts a
-//! table only if it reflects at least as much of the log as its own.
+//! that has found its leader fetches the tables once, to get the entries that have no record in its log. The member
+//! adopts a fetched table only if that table reflects at least as much of the log as the member's own.
 //!
 //! Invariants:
 //! - A slave creates no topic or group itself, so its tables equal its master's at some point in time.
 //! - A table is adopted whole or not at all, and an empty or failed response changes nothing.
-//! - A master whose table is older than the slave's deletes nothing.
+//! - If the master's table has an older version than the slave's, the slave deletes none of its own entries.
 //! - Offsets that consumers committed on the slave while the master was down are kept.
 //!
 //! This module does not know how the commit log is replicated.

@@ -1,7 +1,8 @@
 //! The schedule of slave metadata sync: which table to request from the master, and when. This module does no I/O.
 //!
-//! A watch request is a long poll that an mqcontainer master completes when a table changes (`watch.rs`). Without it,
-//! the tables are polled. Points in time are `Duration`s of the monotonic clock.
+//! A watch request is a long poll that an mqcontainer master completes when a table changes (`watch.rs`). While the
+//! watch works, each table is still fetched at least every `POLL_INTERVAL_MAX`. Otherwise, as with a Java master, the
+//! tables are polled at an interval that grows with their size. Points in time are `Duration`s of the monotonic clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -170,7 +171,7 @@ impl SyncPlan {
     }
 
     /// Makes the offset tables due at once. A slave discards fetched offsets while it acts as master, so it must fetch
-    /// them again when it stops.
+    /// them again when it stops acting as master.
     pub(super) fn on_stopped_acting(&mut self, now: Duration) {
         for table in [Table::ConsumerOffsets, Table::DelayOffsets] {
             if let Some(progress) = self.progress.get_mut(&table) {

@@ -1,8 +1,8 @@
 //! The task with which a slave fetches metadata from its master.
 //!
 //! The task passes each fetched table to the slave's actor, the task that owns the broker's state. A watch is a long
-//! poll that the master completes when a table changes. It also confirms to the master which tables the slave has.
-//! "Users" are ACL users and their policies, which another task replicates.
+//! poll that the master completes when a table changes. Each watch also confirms to the master which tables the slave
+//! has. "Users" are ACL users and their policies, which another task replicates.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -48,7 +48,8 @@ pub(crate) struct SlaveSyncTask {
     users_synced_with: Option<watch::Receiver<Option<String>>>,
     actor_mailbox: Sender<Inbound>,
     clock: Arc<dyn Clock>,
-    /// The slave's own address; a NameServer may name it as master for a moment after the slave has changed its id.
+    /// The slave's own address, from which the task never fetches. A NameServer may report it as the master's address
+    /// for a moment after this broker has changed its id.
     own_address: String,
     id: BrokerId,
     broker_label: Arc<str>,

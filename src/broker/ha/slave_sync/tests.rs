@@ -1,5 +1,6 @@
-//! Tests of the sync plan against a master that responds, changes or fails, and of how a slave adopts the fetched
-//! tables.
+//! Tests of `SyncPlan`, which decides when a slave fetches each metadata table, against a master that responds, changes
+//! or fails, and tests of how a slave adopts the fetched tables. A *watch* is the slave's long poll that an mqcontainer
+//! master completes when a table changes.
 //!
 //! The request codes 21, 201, 43 and 45 fetch the topics, groups, consumer offsets and delay offsets. The response
 //! codes are 0 (SUCCESS), 1 (SYSTEM_ERROR) and 14 (SERVICE_NOT_AVAILABLE).
@@ -127,7 +128,8 @@ fn unpaged_responses_are_accepted_and_failures_back_off() {
     };
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
     assert_eq!(table_sizes(&fetch_due(&mut plan, 0, old_master)), [(Table::Topics, 2), (Table::ConsumerOffsets, 1)]);
-    // The tables that failed wait a second, then longer.
+    // Two fetches have failed: the group table was empty, and the request for the delay offsets got no response. The
+    // plan retries them after a second, and then after a longer delay.
     let mut requested = |now: u64| {
         let mut codes = Vec::new();
         fetch_due(&mut plan, now, |request| {

@@ -35,8 +35,8 @@ pub(super) struct TableWatch {
     own_id: BrokerId,
     incarnation: Millis,
     reported: TableRevisions,
-    /// The revisions of the fetched topics and groups, or -1 if the table must be fetched again. The master treats them
-    /// as confirmed by this slave.
+    /// The revisions of the fetched topics and groups, or -1 if the table must be fetched again. Each watch request
+    /// reports them, so that the master can release the responses that wait until this slave has a change.
     fetched: TableRevisions,
     /// Whether the last watch request succeeded.
     is_active: bool,

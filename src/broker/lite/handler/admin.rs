@@ -52,8 +52,8 @@ pub(in crate::broker) fn clone_offsets(
     lite.clone_offsets(context, parent, header.src_group, &header.dest_group.into());
 }
 
-/// Handles the lite topic part of DELETE_SUBSCRIPTIONGROUP, before the group is removed from the group table. A
-/// recreated group inherits no state.
+/// Handles the lite topic part of DELETE_SUBSCRIPTIONGROUP, before the group is removed from the group table. A group
+/// that is later created with the same name starts without the old group's state.
 pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mut Vec<Action>) {
     let (lite, context) = &mut lite_and_context(core, actions);
     lite.polls.release(context, |consumer, _| *consumer.group == *group);
@@ -61,6 +61,8 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
     lite.leases.revoke_all(|pair| *pair.group == *group);
     lite.evictions.clear_group(group);
     journal::write(context, LITE_EVICTIONS, lite.evictions.take_pending_lines());
+    // If the group consumes lite topics, stop accepting inherited receipt handles, so that an old handle cannot
+    // acknowledge a message for a recreated group. This applies to the handles of all groups.
     if context.catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
         lite.inherited_handles = InheritedHandles::default();
     }

@@ -1,8 +1,9 @@
 //! Connects lite topics to the broker: requests, newly dispatched messages and the work of each turn (one batch of
 //! events processed by the broker's actor).
 //!
-//! The *journal* is an internal topic that records deletions and evictions (`journal.rs`). A *lease* is a delivered
-//! batch of messages that is not fully acknowledged (`inflight.rs`).
+//! The *journal* is an internal topic that records deletions of lite topics and *evictions*, in which a client loses a
+//! lite topic to another client (`journal.rs`). A *lease* is a delivered batch of messages that is not fully
+//! acknowledged (`inflight.rs`).
 //!
 //! Each lite topic is stored as one queue, and a `pair` is a queue name with a consumer group. `Core` is the state of
 //! the whole broker.
@@ -210,6 +211,7 @@ pub(in crate::broker) fn on_read_result(
                 .effects
                 .extend(reset_result.err().map(|error| LiteEffect::Reply { to, response: error.to_response() }));
         }
+        // Ignore the result if the broker has started or stopped serving consumers since the read began.
         ReadOutcome::Expired(generation, _)
         | ReadOutcome::Replayed(generation, _)
         | ReadOutcome::Listed(generation, ..)

@@ -2,8 +2,8 @@
 //! group loses a lite topic to another client).
 //!
 //! Each letter is a lite topic: `send(_, "aa")` sends two messages to `a`. `a1` is the message at offset 1 of `a`, and
-//! each `+` after it marks one earlier delivery. `one` and `two` are client IDs. Response codes: 0 is SUCCESS and 208
-//! is NO_MESSAGE, which rejects a stale receipt handle.
+//! each `+` after it marks one earlier delivery that was not acknowledged. `one` and `two` are client IDs. Response
+//! codes: 0 is SUCCESS and 208 is NO_MESSAGE, which rejects a stale receipt handle.
 //!
 //! `pop` polls once, and `consume` also acknowledges the messages. `ack_or_change_time` sends an ack, or changes the
 //! invisible time if it is given extra fields. PARTIAL_ADD is an explicit subscription, and COMPLETE_ADD is the full

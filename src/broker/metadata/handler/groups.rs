@@ -88,7 +88,8 @@ pub(crate) fn delete_group(
     let header = DeleteGroupRequest::decode(&command.ext)?;
     let (group, now) = (header.group_name, core.turn.time.wall);
     // As in Java, a lite group (one bound to a parent topic by `lite.bind.topic`) always loses its offsets, even
-    // without `cleanOffset`. It has offsets in very many queues, which could not be found later.
+    // without `cleanOffset`. It has offsets in very many queues, and once the group is gone they could no longer be
+    // found for cleanup.
     let is_lite =
         core.metadata.groups.get(group).is_some_and(|(_, config)| config.attributes.contains_key("lite.bind.topic"));
     lite::handler::admin::delete_group(core, group, actions);
@@ -159,8 +160,8 @@ pub(crate) fn update_and_get_group_forbidden(
     Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, response))
 }
 
-/// CLONE_GROUP_OFFSET: copies the offsets of one topic, or of all the source group's topics. (Java clones only the
-/// topic in the header.)
+/// CLONE_GROUP_OFFSET: copies the offsets of one topic, or of all the source group's topics. (Java always passes on the
+/// topic in the header, so it copies nothing if the header names none.)
 pub(crate) fn clone_group_offset(
     core: &mut Core,
     command: &Command,
@@ -208,9 +209,8 @@ pub(crate) fn may_consume(clients: &Clients, group: &str, topic: &str) -> bool {
     subscriptions.is_none_or(|topics| topics.is_empty() || topics.contains_key(topic))
 }
 
-/// QUERY_CORRECTION_OFFSET: returns, per queue, the smallest offset among the groups that are not filtered out, or
-/// `i64::MAX` if the compared group is behind that offset. (Java deletes the filtered groups' offsets as a side
-/// effect.)
+/// QUERY_CORRECTION_OFFSET: returns, per queue, the smallest offset among the groups that `filterGroups` does not list,
+/// or `i64::MAX` if `compareGroup` is behind that offset. (Java deletes the filtered groups' offsets as a side effect.)
 pub(crate) fn correction_offsets(consumption: &Consumption, turn: &Turn, command: &Command) -> Result<Command, Error> {
     let header = CorrectionOffsetRequest::decode(&command.ext)?;
     let filtered: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();

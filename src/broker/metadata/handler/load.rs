@@ -1,12 +1,14 @@
 //! Loading of the metadata files in the `config` directory at startup, and recovery of lost ones (Java:
 //! `ConfigManager.load`).
 //!
-//! A file is valid if it contains the expected table, even an empty one.
+//! A file is valid if it contains the expected table, even one without entries. An *empty* file has no table at all: it
+//! is blank or holds only `{}`.
 //!
 //! - A valid file is used as it is.
 //! - Otherwise a valid `.bak` file is used, and whatever the store shows to be missing from it is added.
 //! - If both are missing or empty, topics are rebuilt from the consume queues, and groups from the consumer offsets and
-//!   retry topics. Offsets start over.
+//!   retry topics. Lost offsets cannot be rebuilt. A DLedger member rebuilds nothing here, because its topic and group
+//!   changes are in the commit log.
 //! - If a file is corrupt and has no valid `.bak` file, the broker refuses to start, so that an operator can repair it.
 //!   An empty consumer offsets file counts as corrupt.
 //! - The name of the consumer offsets file depends on `enableLmq`. If files of both names exist, the newer one is used.
@@ -390,7 +392,8 @@ mod tests {
         // at 0).
         check_both(&table(5, 9, 500), &table(6, 10, 100));
         check_both(&table(5, 9, 500), &table(6, 0, 600));
-        // The versions are equal if there were only a few offset commits in between.
+        // If only a few offset commits separate the two files, their versions are equal. The file with the higher
+        // offsets then wins.
         check_both(&table(5, 9, 500), &table(5, 9, 510));
         check(lmq, &[("consumerOffset.json", "{")], Err("consumerOffset.json cannot be read"));
     }

@@ -1,7 +1,8 @@
 //! Saving of the metadata files: topics and groups as soon as they change, offsets at their flush intervals.
 //!
 //! `Core` is the state of the whole broker. `metadata_writes` tracks the write in progress for each file, and
-//! `metadata.uncommitted` tracks which changes of a DLedger group are not in a file yet.
+//! `metadata.uncommitted` tracks the topic and group changes that a DLedger group has not committed or that are not in
+//! a file yet.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
@@ -74,7 +75,8 @@ impl Core {
             && (is_dirty || files.is_writing(ConfigFile::Topics) || files.is_writing(ConfigFile::Groups))
     }
 
-    /// Returns the final content of every file, to be written at shutdown. All earlier writes have finished by then.
+    /// Returns the final content of the metadata files, to be written at shutdown. All earlier writes have finished by
+    /// then. The file of request modes is not included; it is written only when it changes.
     pub(crate) fn files_for_shutdown(&mut self) -> Vec<(ConfigFile, Vec<u8>)> {
         let mut files = vec![
             (ConfigFile::Topics, self.metadata.topics.begin_persist()),

@@ -3,7 +3,8 @@
 //! A handler that changes a topic returns a `GatedResponse`, which is held back until the change is durable. A
 //! tombstone is the commit log record that marks the deletion of a topic (`tombstone.rs`). `Catalogue` holds the topic
 //! and group tables, and `Turn` is the context of the broker's current batch of requests. `ha.log.member` is set only
-//! on a member of a DLedger group, which appends its tombstones elsewhere.
+//! on a member of a DLedger group. These handlers append no tombstone there, because the leader appends it together
+//! with the change of the topic table (`broker/ha/dledger/handler/metadata.rs`).
 
 use std::sync::Arc;
 
@@ -66,7 +67,8 @@ impl Core {
         check_not_system_topic(&self.metadata, name)?;
         self.metadata.check_not_being_deleted(&self.turn, name)?;
         lite::handler::admin::delete_parent(self, name, actions);
-        // The result lists the topics to delete now: normally the requested one, and the retry topics that go with it.
+        // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is empty
+        // for a retry topic that must stay because it also holds the POP retries of another group.
         let topics = RetryTopics::new(self).before_topic_deletion(&name.into());
         let (requested_topics, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
         let needs_tombstone = self.ha.log.member.is_none() && !requested_topics.is_empty();
@@ -149,8 +151,8 @@ pub(crate) fn update_topic(catalogue: &mut Catalogue, turn: &Turn, command: &Com
     Ok(GatedResponse::after_metadata_change(ConfigFile::Topics, ok()))
 }
 
-/// UPDATE_AND_CREATE_TOPIC_LIST: applies all topics of the list, or none if one is invalid. (Java stops and reports
-/// success at the first topic that already exists.)
+/// UPDATE_AND_CREATE_TOPIC_LIST: applies all topics of the list, or none if one is invalid. (If one topic already
+/// exists with the same settings, Java reports success without applying any.)
 pub(crate) fn update_topics(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<GatedResponse, Error> {
     let list: TopicConfigList = decode_body(command)?;
     let topics: Result<Vec<_>, Error> =

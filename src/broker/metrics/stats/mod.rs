@@ -59,7 +59,8 @@ const MINUTE_MILLIS: i64 = 60_000;
 const RATE_WINDOWS_MILLIS: [i64; 3] = [10_000, 60_000, 600_000];
 /// Number of samples, taken every 10 s, needed to cover ten minutes.
 const RECENT_SAMPLES_MAX: usize = 62;
-/// Maximum number of topics with their own series, first come, first served. All other topics share one set of series.
+/// Maximum number of topics with their own series. The first topics to be counted get them, and all other topics share
+/// one set of series.
 pub const TOPIC_SERIES_MAX: usize = 1_000;
 /// Maximum number of topic-group pairs with their own series. All other pairs share one set of series.
 pub const PAIR_SERIES_MAX: usize = 2_000;
@@ -70,7 +71,8 @@ const IDLE_EXPIRY_MILLIS: i64 = 2 * 24 * HOUR_MILLIS;
 /// more bucket takes larger values (Java: `StoreStatsService`).
 pub const PUT_MILLIS_BOUNDS: [i64; 12] = [0, 10, 50, 100, 200, 500, 1_000, 2_000, 3_000, 4_000, 5_000, 10_000];
 
-/// Histogram of put latency: the batch's write to the page cache, plus the fsync if the producer waits for it.
+/// Histogram of put latency: the batch's write to the page cache, plus the time for which the response waits for an
+/// fsync or for replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PutLatency {
     /// Number of puts in each bucket of [`PUT_MILLIS_BOUNDS`] and in the overflow bucket. Not cumulative.
@@ -153,6 +155,7 @@ pub struct Stats {
     daily_totals: DailyTotals,
     minute_window_sampled_at: Option<Moment>,
     hour_window_sampled_at: Option<Moment>,
+    /// The time of the last sample for the window that covers a day.
     day_window_sampled_at: Option<Moment>,
 }
 
@@ -194,7 +197,8 @@ pub struct DailyTotals {
 }
 
 impl Stats {
-    /// Records the latency of a finished put, which is the duration of its batch's write.
+    /// Records the latency of a put that waits for neither an fsync nor replicas. `elapsed` is the duration of its
+    /// batch's write.
     pub fn record_put_latency(&mut self, elapsed: Duration) {
         self.record_put_latency_millis(i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX));
     }
@@ -234,7 +238,7 @@ impl Stats {
         }
     }
 
-    /// Counts the messages that an append stored as one put.
+    /// Counts an append as one put, however many messages it stored.
     pub fn record_append(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, appended: &Appended) {
         self.put(now, topic, kind, appended.physical.len() as u64, appended.bytes());
     }

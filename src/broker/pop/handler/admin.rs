@@ -103,7 +103,8 @@ fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: Physic
     let (mut durability, log_end) = (response_durability(core), core.turn.view.log_range().1);
     let operation_end = journal_end.max(core.metadata.tombstones.latest_end().min(log_end));
     let required_end = if core.ha.dledger_member().is_some() { log_end } else { operation_end };
-    // Flush even with ASYNC_FLUSH, because the changed tables are already on disk.
+    // Flush even with ASYNC_FLUSH. The changed tables are already on disk, and a crash that lost only the log records
+    // would bring back the old checkpoints and undo the operation.
     if !durability.commit && core.turn.view.flushed() < required_end {
         durability.flush = true;
         actions.push(Action::FlushLog);

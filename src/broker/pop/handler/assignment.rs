@@ -83,7 +83,7 @@ impl Strategy {
 
 impl ClientAssignment {
     /// Builds the response for a light message queue, which has no route. As in Java, only this broker's queue is
-    /// assigned. Returns `None` for a topic.
+    /// assigned. Returns `None` if `self.topic` is an ordinary topic.
     #[must_use]
     pub fn light_queue_response(&self, turn: &Turn) -> Option<Command> {
         turn.serves_light_queue(&self.topic).then(|| {
@@ -152,7 +152,8 @@ pub(crate) fn query_assignment(
     let (query, options): (QueryAssignmentRequest, _) = (decode_body(command)?, &turn.config.pop);
     let (mode, share_queue_num) = match consumption.request_modes.get(&query.topic, &query.consumer_group) {
         Some(configured) => (configured.mode, configured.pop_share_queue_num),
-        // `defaultMessageRequestMode` is POP, and `default_sharing` is `defaultPopShareQueueNum`.
+        // `is_default_mode` means that `defaultMessageRequestMode` is POP. `default_sharing` is the value of
+        // `defaultPopShareQueueNum`.
         None if options.is_default_mode && !topic_name::is_retry(&query.topic) => {
             (MessageRequestMode::Pop, options.default_sharing)
         }

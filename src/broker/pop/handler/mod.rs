@@ -4,7 +4,8 @@
 //! A *turn* is one batch of events processed by the broker's actor, and a *scan* is a store read that runs outside it.
 //! The service's `journal` collects the revive records and responses of a turn. Each start of the service is a new
 //! *run* with its own id, and the service is *loaded* once it has replayed the revive topic. A *lease* is the record of
-//! one in-flight message. Where a response waits for an end offset, 0 means that it need not wait.
+//! one in-flight message. A response is held until the commit log is durable up to an offset called `end`; an `end` of
+//! 0 means that it need not wait.
 
 pub(crate) mod admin;
 pub mod assignment;
@@ -52,7 +53,8 @@ pub fn handle_request(
     let (pop, mut cx) = split_core(core, actions);
     match &mut pop.service {
         Some(service) if service.is_loaded => {
-            // At an acting master, this request may change state that was already handed over to the returning master.
+            // An acting master may already have handed its POP state over to the returning master. This request may
+            // change that state, so the handover no longer counts as complete.
             service.is_handed_over = false;
             service.handle_request(to, client, command, &mut cx)
         }
@@ -108,7 +110,8 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
         return;
     };
     service.run_maintenance(admin_changes, broker_progress, &mut cx);
-    // A duplicate ack writes no record, but its response must wait for the same durability as the first ack's.
+    // Even responses without a record of their own wait until the earlier POP records are durable. For example, a
+    // duplicate ack writes no record, but must not succeed before the record of the first ack is durable.
     let (responses, is_already_durable) =
         (std::mem::take(&mut service.journal.responses), service.journal.end <= broker_progress.respondable_end);
     let end = if is_already_durable { PhysicalOffset(0) } else { core.turn.view.log_range().1 };
@@ -152,7 +155,8 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
 pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
     let Some(service) = core.pop.service.as_ref().filter(|service| service.is_loaded) else {
         // A slave that follows a master holds back no files, because the master copies the needed messages to the end
-        // of the log. Any other broker may serve consumers next, and does not know yet which messages it needs.
+        // of the log. Any other broker may serve consumers next, and does not know yet which messages it needs, so it
+        // keeps the whole log while the revive topic has unfinished records.
         let may_serve = core.ha.is_delivering(&core.turn) || core.ha.links.leader_address.is_none();
         let has_unfinished_revive_records =
             || ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets);

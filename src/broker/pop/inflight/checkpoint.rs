@@ -34,7 +34,9 @@ pub struct Lease {
     pub delivered_at: Millis,
     /// The number of times that the message was redelivered from its own queue, rather than through the retry topic.
     pub redeliveries: i32,
-    /// A lower bound of the message's commit log offset.
+    /// A lower bound of the commit log offset of the message, or of its copy if `kept_offset` is set. It may not be
+    /// exact, because a checkpoint's record stores only the lowest offset of its messages, and a replay gives that
+    /// offset to every lease.
     pub physical_offset: PhysicalOffset,
     /// The position in the revive topic at or after which this lease's checkpoint is recorded, so that recovery must
     /// replay from there. It is `None` if the checkpoint is not written.

@@ -8,8 +8,9 @@
 //! invisible for hours. Such a checkpoint therefore has a tag that Java ignores, and a *twin*: a copy in Java's format
 //! that is sent through a timer. Its acks have twins as well.
 //!
-//! `CheckpointExtras` holds the fields that only mqcontainer writes. Three of them have one value per lease: `copies`
-//! (the offset of a copy saved from retention), `repeats` (the redelivery count) and `since` (the delivery time).
+//! `CheckpointExtras` holds the fields that only mqcontainer writes. Three of them have one value per lease: `repeats`
+//! (the redelivery count), `since` (the delivery time) and `copies` (the offset of the message's copy in the internal
+//! topic `POP_KEPT`, which the broker makes before retention deletes the original).
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -158,8 +159,9 @@ impl RecordBuilder<'_> {
         }
     }
 
-    /// Builds a record whose `TIMER_DELIVER_MS` is `at`. Even records that bypass timers need an accurate value,
-    /// because Java assumes that it has seen all acks up to the latest such time that it has read.
+    /// Builds a record whose `TIMER_DELIVER_MS` is `at`. Even records that bypass timers need an accurate value: once a
+    /// Java broker has read a record, it assumes that it has seen all acks that were due by that record's
+    /// `TIMER_DELIVER_MS`.
     fn message(&self, queue: QueueId, tag: &str, body: &ReviveBody<'_>, at: Millis) -> NewMessage {
         let mut digits = itoa::Buffer::new();
         let pairs = [(key::TAGS, tag), (key::TIMER_DELIVER_MS, digits.format(at.0))];

@@ -1,8 +1,8 @@
 //! The table of a broker's checkpoints, indexed by message, expiry time, position in the revive topic and attempt id.
 //!
 //! A *lease* is the record of one in-flight message, and a *checkpoint* groups the leases that expire together. A lease
-//! is *pinned* if the committed offset must not pass it. A *commit round* commits consumer offsets once their
-//! checkpoints are durable (`offset_commit.rs`).
+//! is *pinned* if the committed offset must not pass it, because its message is ordered or its checkpoint is not in the
+//! commit log. A *commit round* commits consumer offsets once their checkpoints are durable (`offset_commit.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,8 +19,8 @@ pub struct Cursor {
     /// The committed offset that POP last saw. A different value in the offset table means that something else, such as
     /// a reset, changed it.
     pub committed: Option<QueueOffset>,
-    /// Set when a message of this queue is copied, for example to a retry topic. The copy is durable once this many
-    /// commit rounds have finished.
+    /// The number of the commit round that makes the latest copy of one of this queue's messages durable, such as a
+    /// copy in a retry topic. Until that round has finished, only a round may commit this queue's offset.
     pub(super) durable_in_round: u64,
     leases: BTreeMap<QueueOffset, CheckpointId>,
     pinned: BTreeSet<QueueOffset>,

@@ -13,7 +13,7 @@ use crate::store::ReadMode;
 
 const ORDERED: &[(&str, &str)] = &[("order", "true")];
 
-/// The longest that a retry of [`send_back`] waits in its delay level.
+/// The delay of level 1, after which a message that [`send_back`] has sent back appears in the retry topic.
 pub(super) const RETRY_DELAY_MILLIS: i64 = 1_000;
 
 pub(super) fn call_ok(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)]) {

@@ -1,9 +1,9 @@
 //! Tests of POP long polling, notifications and peeks.
 //!
 //! `broker` takes configuration lines and the bodies to send to topic `t`. `poll` starts a long poll, and `poll_result`
-//! returns the bodies that it received, or `None` while it waits. An apostrophe marks one earlier delivery. The field
-//! `exp` is the filter expression. Response codes: 19 is PULL_NOT_FOUND, 23 SUBSCRIPTION_PARSE_FAILED and 209
-//! POLLING_FULL.
+//! returns the bodies that it received, or `None` while it waits. Each apostrophe after a body, as in `a'`, marks one
+//! earlier delivery of that message. The field `exp` is the filter expression. Response codes: 19 is PULL_NOT_FOUND, 23
+//! SUBSCRIPTION_PARSE_FAILED and 209 POLLING_FULL.
 
 use super::*;
 use crate::broker::engine::event::Event;

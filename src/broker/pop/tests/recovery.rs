@@ -40,7 +40,8 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
     let master = &mut broker("", &["a"]);
     assert_eq!(bodies_with_retry_marks(&pop(master, &[])), "a");
     wait(master, INVISIBLE_MILLIS + 500);
-    // The commit log holds the message, its checkpoint, and the three records of the revive: marker, copy and ack.
+    // The commit log holds the message, its checkpoint, and the three records of the revive: a marker that replaces the
+    // ack if that is lost, the message's copy in the retry topic, and the ack.
     for records in 2..=5 {
         let (new_master, mut at) = (&mut broker("", &[]), PhysicalOffset(0));
         new_master.machine.core.metadata.topics.get_or_create(new_master.now.wall, "%RETRY%g_t", 1, false, 0);

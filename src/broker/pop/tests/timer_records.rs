@@ -1,5 +1,6 @@
-//! Tests of checkpoints that are also sent through a timer, for Java brokers, and of receipt handles from before a
-//! restart.
+//! Tests of timer checkpoints, and of receipt handles from before a restart. A POP checkpoint with a long invisible
+//! time and its acks are written a second time as timer messages, in case a Java broker later uses the store. The timer
+//! wheel delivers these copies to the revive topic when the invisible time ends.
 //!
 //! In expected results, each apostrophe marks one earlier delivery. Response code 208 is NO_MESSAGE, which rejects a
 //! stale receipt handle.
@@ -30,7 +31,8 @@ fn send_timers(broker: &mut TestBroker, count: usize, millis: i64) {
 #[test]
 fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
     let test_broker = &mut broker("", &["acked", "left"]);
-    // Put a burst of timers into the slot of the checkpoint's timer, so that timers in later slots overtake it.
+    // Put a burst of timers into the slot of the checkpoint's timer, so that the ack's timer, which is in a later slot,
+    // is delivered first.
     send_timers(test_broker, 4_200, LONG_INVISIBLE_MILLIS - 1_000);
     let popped = pop_long(test_broker);
     ack(test_broker, &popped[0]);

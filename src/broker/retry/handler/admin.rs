@@ -11,9 +11,9 @@
 //! *Discarded* retries stay in the store, but an attribute of the retry topic (a *discard*) makes reads filter them out
 //! (`filter/retry.rs`).
 //!
-//! A *skip* is an offset reset that moves a group past its backlog; `offsets/reset_plan.rs` distinguishes it from a
-//! backward reset. A retry does not record its original offset, so a backward reset also keeps the retries of the
-//! messages that it replays, as in Java.
+//! A *skip* is an offset reset that moves a group forward, past some or all of its backlog; `offsets/reset_plan.rs`
+//! distinguishes it from a backward reset. A retry does not record its original offset, so a backward reset also keeps
+//! the retries of the messages that it replays, as in Java.
 //!
 //! A retry topic that another group may also use is never deleted implicitly. The retries of the affected group are
 //! discarded instead. Groups can share a retry topic because its name is ambiguous: `%RETRY%a_b` holds both the pull
@@ -82,7 +82,7 @@ impl<'a> RetryTopics<'a> {
         let skipped = reset_plan::skipped_queues(target, &moves.collect::<Vec<_>>(), self.turn.time.wall);
         for &(queue, to) in offsets {
             let is_skipped = skipped.iter().any(|queues| queues.contains(&queue.0));
-            // In-flight messages below the last argument stay in flight, so a skip cancels all of them.
+            // A skip cancels every in-flight message of the queue. Any other reset keeps those before the new offset.
             self.pop.on_offset_reset(
                 &topic_group.topic,
                 &topic_group.group,
@@ -96,8 +96,9 @@ impl<'a> RetryTopics<'a> {
     }
 
     /// Returns a group's actual position in a queue, which its committed offset may lag behind. It comes from the POP
-    /// cursor (the group's POP position in the queue) if that is current, and otherwise from the group's pulls. Returns
-    /// `None` until POP has rebuilt its state from the revive topic.
+    /// cursor (the group's POP position in the queue). If there is no cursor, or something other than POP has since
+    /// changed the committed offset, it comes from the group's pulls. Returns `None` until POP has rebuilt its state
+    /// from the revive topic.
     fn consumer_offset(&self, topic_group: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
         let cursor = self.pop.leases()?.cursor(&GroupQueue { topic_group: topic_group.clone(), id });
         match cursor.filter(|cursor| cursor.committed == self.offsets.committed(topic_group, id)) {
@@ -108,7 +109,8 @@ impl<'a> RetryTopics<'a> {
 
     /// Discards the POP and pull retries that come from these queues.
     fn discard_skipped(&mut self, topic_group: &TopicGroup, queues: Range<i32>) {
-        // The group may have retries from queues that the topic no longer has. The reset does not cover those queues.
+        // Retries from queues that the topic no longer has must survive, because the reset does not cover them. The
+        // discard therefore omits the queue range only if all queues are skipped and the group has no offset in others.
         let read_queue_count =
             self.catalogue.topics.get(&topic_group.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
         let covers_all_queues = queues == (0..read_queue_count)
@@ -125,7 +127,7 @@ impl<'a> RetryTopics<'a> {
     }
 
     /// Prepares for the deletion of a topic. Returns the topics to delete, usually the topic itself and its POP retry
-    /// topics.
+    /// topics. Returns none if the topic is a group's pull retry topic that also holds another group's POP retries.
     pub fn before_topic_deletion(&mut self, topic: &Arc<str>) -> Vec<Arc<str>> {
         if has_pull_group(self.catalogue, self.offsets, topic) && self.has_pop_consumers(topic) {
             tracing::info!(broker = %self.turn.identity, %topic,
@@ -221,7 +223,8 @@ impl<'a> RetryTopics<'a> {
     /// Discards a group's POP retries that come from these queues of the original topic. `None` stands for all queues.
     fn discard_pop_retries(&mut self, retry_topic: &Arc<str>, group: &Arc<str>, queues: Option<Range<i32>>) {
         let retry_topic_group = TopicGroup { topic: Arc::clone(retry_topic), group: Arc::clone(group) };
-        // The retry filter would skip these messages too, but they would count as lag until the next pop.
+        // If the retries from all queues are discarded, also move the group's offsets to the end of the retry topic.
+        // The retry filter alone would hide the retries, but they would count as lag until the next pop.
         for id in self.offsets.queues_of(&retry_topic_group).into_iter().filter(|_| queues.is_none()) {
             let end = self.turn.view.queue_range(retry_topic, id).max;
             self.offsets.commit(self.turn.time.wall, retry_topic, group, id, end);

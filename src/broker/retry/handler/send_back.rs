@@ -214,7 +214,8 @@ pub(in crate::broker) fn on_send_back_record(
         body: record.slice_ref(message.body),
     };
     if !property_limit::shrink_to_limit(&mut copy) {
-        // Keep the original properties: bytes that are not valid UTF-8 grew when they were converted to text.
+        // The properties still exceed the size limit, because bytes that are not valid UTF-8 grew when they were
+        // converted to text. Store the original message's properties instead.
         copy.properties = record.slice_ref(message.properties);
     }
     let (to, group) = (send_back.request_id, Arc::clone(&send_back.group));
@@ -226,8 +227,9 @@ pub(in crate::broker) fn on_send_back_record(
         ));
         return Ok(());
     }
-    // In DLedger and Controller mode, wait for replication: the consumer's offset passes the message next, and may
-    // reach the next master before this copy does. `replica()` is set only in Controller mode.
+    // In DLedger and Controller mode, wait for replication. After the response, the consumer commits an offset beyond
+    // the message. If that offset reached the next master and this copy did not, the message would never be retried.
+    // `replica()` is set only in Controller mode.
     let durability = leadership.required_durability(turn, leadership.replica().is_some())?;
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });

@@ -13,7 +13,7 @@ use crate::protocol::headers::namesrv::RouteRequest;
 use crate::protocol::json;
 use crate::remoting::Client;
 
-/// The timeout for each NameServer. The client waits for 3 s in total.
+/// The timeout for each NameServer. It is short because the consumer waits only 3 s for its assignment.
 const ROUTE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ActorHost {

@@ -1,10 +1,12 @@
-//! Backpressure for POP responses. Their messages count against the `outbound_bytes` limit from before the read until
-//! they are written to the socket.
+//! Backpressure for POP responses. Their messages count against the `outbound_bytes` limit from before they are read
+//! from the store until they are written to the socket.
 //!
-//! Before a scan (a store read for POP) starts, it takes a permit, which reserves outbound capacity, from each
-//! receiving connection. After the read, the permit becomes a charge, which counts the bytes actually read against the
-//! limit until it is dropped. That charge lasts until the end of the turn (the actor's current batch of inputs). A
-//! response that must wait for durability has a charge of its own until it is queued on its connection.
+//! A *scan* is a store read for POP. A *permit* reserves outbound capacity on a connection. A *charge* counts bytes
+//! against the limit until it is dropped. A *turn* is the actor's current batch of inputs.
+//!
+//! Before a scan starts, it takes a permit from each receiving connection. After the read, the permit becomes a charge
+//! for the bytes actually read, which lasts until the end of the turn. A response that must wait for durability has a
+//! charge of its own until it is queued on its connection.
 
 use std::sync::Arc;
 
@@ -17,7 +19,7 @@ use crate::remoting::{Connection, ConnectionId, OutboundCharge, ReadPermit, Repl
 
 #[derive(Default)]
 pub(super) struct Backpressure {
-    /// Connections on which a task is waiting for outbound capacity.
+    /// The connections that have no outbound capacity left. For each of them, a task waits until capacity is free.
     congested: HashSet<ConnectionId>,
     /// Permits of connections whose congestion cleared in this turn. They are reserved for the next scan, because
     /// otherwise pulls could always take the capacity first.
@@ -70,8 +72,7 @@ impl ActorHost {
         }
     }
 
-    /// Counts a response that waits for durability against its connection's limit. `to` is the request that it belongs
-    /// to.
+    /// Counts the response to request `to` against its connection's limit while the response waits for durability.
     pub(super) fn charge_response(&mut self, to: RequestId, bytes: usize) {
         if let Some(connection) = self.reply_slots.get(&to).and_then(ReplySlot::connection) {
             self.backpressure.response_charges.insert(to, connection.charge(bytes));

@@ -74,7 +74,8 @@ impl ActorHost {
             let (responses, command) = (responses.clone(), command.clone());
             let task = async move {
                 match connection.call(command, ALL_RESPONSES_TIMEOUT).await {
-                    // This cannot fail: the channel has a slot per client, and its receiver outlives all senders.
+                    // This cannot fail: the channel has capacity for one response per client, and its receiver outlives
+                    // all senders.
                     Ok(response) => drop(responses.try_send((client, response))),
                     Err(error) => tracing::debug!(%client, %error, "client did not respond"),
                 }

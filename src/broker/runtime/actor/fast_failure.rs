@@ -1,9 +1,9 @@
 //! Fast failure of sends that were queued behind a stalled commit log write (Java: `BrokerFastFailure`).
 //!
-//! Their producers may have timed out and sent elsewhere. Java rejects any send that has waited for
-//! `waitTimeMillsInSendQueue`, whatever the cause. Here only time spent in write stalls counts, so that a busy CPU
-//! alone rejects nothing. A send that arrives when the current write has already lasted `osPageCacheBusyTimeOutMills`
-//! is rejected at once (`metrics/stages.rs`, `runtime/handle.rs`).
+//! Such sends are rejected, because their producers may already have timed out and retried on another broker. Java
+//! rejects any send that has waited for `waitTimeMillsInSendQueue`, whatever the cause. Here only time spent in write
+//! stalls counts, so that a busy CPU alone rejects nothing. A send that arrives when the current write has already
+//! lasted `osPageCacheBusyTimeOutMills` is rejected at once (`metrics/stages.rs`, `runtime/handle.rs`).
 
 use std::collections::VecDeque;
 use std::time::Duration;

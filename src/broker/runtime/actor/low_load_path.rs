@@ -132,8 +132,8 @@ mod tests {
     #[test]
     fn slow_write_disables_blocking_in_place_during_cooldown() {
         let (millis, mut low_load) = (Duration::from_millis, LowLoadPath::default());
-        // `wrote` is a write's (start, duration) in ms. `expected` says whether blocking is allowed at 11 s and at 12
-        // s.
+        // `wrote` is the start time and the duration of a commit log write, in milliseconds. `expected` says whether
+        // the actor may block in place at 11 s and at 12 s.
         let mut check = |requests: usize, wrote: (u64, u64), expected: [bool; 2]| {
             low_load.begin_turn(requests, true);
             low_load.record_write(millis(wrote.0), millis(wrote.1));

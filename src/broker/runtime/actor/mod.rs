@@ -246,7 +246,8 @@ impl Actor {
         let mut buffers = InputBuffers::default();
         self.on_members_updated();
         self.run_turn();
-        // The timer is reused across turns, because resetting it costs more than a spurious wake-up.
+        // The actor keeps this timer across turns and resets it only after it has fired or for an earlier deadline,
+        // because a reset costs more than a spurious wake-up.
         let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         // These futures are reused too, to avoid registering with the watch channels in every turn.
         let mut members = std::pin::pin!(wait_for_change(self.host.resources.members.clone()));

@@ -1,9 +1,9 @@
 //! Finds delayed messages that were already *copied forward*: rewritten as timer messages at the end of the commit log,
 //! because retention is about to delete their file.
 //!
-//! Delay offsets are saved after the copies, so a restart or a failover reads the last originals again. Copying them
-//! twice could use up the last free space of a nearly full disk, and that space would stay in use until the duplicates
-//! are delivered.
+//! Delay offsets are saved after the copies, so after a restart or a failover the broker may read messages again that
+//! it has already copied. Copying them twice could use up the last free space of a nearly full disk, and that space
+//! would stay in use until the duplicates are delivered.
 
 use std::collections::BTreeSet;
 

@@ -35,7 +35,7 @@ use crate::broker::scheduled::Schedule;
 use crate::broker::send::property_limit;
 use crate::broker::transactions::Transactions;
 
-/// A level whose queue could not be read is read again after this long.
+/// Delay before a level is read again if the read failed or its next message waits for a topic deletion to finish.
 const RETRY_MILLIS: i64 = 1_000;
 
 impl Core {
@@ -78,8 +78,8 @@ impl Core {
                 next_read_at = Some(due);
                 break;
             }
-            // Retention selected the message's file after this read began. Read again, to check whether the message was
-            // already copied forward.
+            // `is_copied_forward` is unknown, because retention chose to delete the message's file only after this read
+            // began. Read again, so that the message is not copied forward twice.
             if matches!(replacement_timer, Some(Ok(_))) && entry.is_copied_forward.is_none() {
                 next_read_at = Some(self.turn.time);
                 break;
@@ -137,7 +137,8 @@ fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<
             .is_some_and(|(topic, config)| !RetryFilter::for_pull_group(topic, &config.attributes).accepts(message))
 }
 
-/// Records that a message is missing locally, if another broker may still have it.
+/// Records that a message is missing locally, if another broker may still have it. The saved delay offset then does not
+/// pass the message, so that the other broker can deliver it later.
 fn record_missing(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn, level: usize, offset: QueueOffset) {
     if leadership.others_may_have_more(turn) {
         schedule.delays.mark_missing(level, offset);
@@ -145,7 +146,8 @@ fn record_missing(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn,
 }
 
 /// Builds the timer that replaces a delayed message if retention is about to delete its file before it can be
-/// delivered. A copy in the level's own queue would restart the delay.
+/// delivered. The copy is a timer because appending it to the level's queue again would restart the delay. Returns
+/// `None` if the message need not or cannot be replaced.
 fn to_replacement_timer(
     catalogue: &Catalogue,
     turn: &Turn,

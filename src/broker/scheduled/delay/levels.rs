@@ -5,10 +5,11 @@
 //!                                                              ^ durable (in the file)       ^ next
 //! ```
 //!
-//! A message is delivered by appending a copy to its real topic. The offset in the file never passes a message whose
-//! copy is not flushed or that is still being delivered. After a crash, a message may therefore be delivered twice but
-//! is never lost (Java writes the file ahead of the flush). An *acting slave* (a slave acting as master) forwards its
-//! messages to other masters instead. These *escapes* may complete in any order.
+//! The queue id of a level is its number minus 1. A message is delivered by appending a copy to its real topic. The
+//! offset in the file never passes a message whose copy is not flushed or that is still being delivered. After a crash,
+//! a message may therefore be delivered twice but is never lost (Java writes the file ahead of the flush). An *acting
+//! slave* (a slave acting as master) forwards its messages to other masters instead. These *escapes* may complete in
+//! any order.
 //!
 //! The master records a message's due time by the wall clock, which may be adjusted later. A message is therefore
 //! delivered as soon as it is due by either the wall clock or the steady (monotonic) clock. By the steady clock it
@@ -16,8 +17,8 @@
 //! stored using another broker's clock, or before this broker's clock was set back.
 //!
 //! A message that retention has deleted on an acting slave may still exist on its master, so the slave never saves an
-//! offset past a missing message. The same applies to a DLedger leader with a corrupt commit log: the next leader
-//! starts with the messages that this one lacked.
+//! offset past a missing message. The same applies to a DLedger leader with a corrupt commit log: it saves no offset
+//! past a message that it cannot read, so that the next leader delivers that message.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -237,7 +238,8 @@ impl Delays {
         Ok(())
     }
 
-    /// Replaces the offsets with the master's. They may exceed this slave's queues; a promoted slave loads them again.
+    /// Replaces the offsets with the master's. They may lie beyond the ends of this slave's queues, so `resume` clamps
+    /// them before this broker starts to deliver.
     ///
     /// # Errors
     /// Fails without changing anything if the content is not JSON in Java's format.
@@ -271,8 +273,8 @@ impl Delays {
     }
 
     /// Starts delivering from offsets received from another broker, clamped to each local queue's (min, max) offsets as
-    /// given by `range`. `is_acting` means that this broker stands in for a master or a future leader, which may have
-    /// messages that are missing here.
+    /// given by `range`. `is_acting` means that another broker may have messages that are missing here: the master of
+    /// an acting slave, or the DLedger member that will take over from a leader with a corrupt log.
     pub fn resume(&mut self, now: Now, is_acting: bool, range: impl Fn(QueueId) -> (QueueOffset, QueueOffset)) {
         for (index, level) in self.levels.iter_mut().enumerate() {
             let (min, max) = range(queue_of(index + 1));

@@ -40,7 +40,7 @@ pub struct TimerDelivery {
     escapes_in_flight: usize,
     /// Deliveries that left no progress record in this commit log, and that the timer wheel has not been told about.
     pending_progress: Vec<ExternalProgress>,
-    /// Whether the timer wheel has been given entries of `pending_progress` that its checkpoint does not reflect yet.
+    /// Whether the timer wheel has received entries of `pending_progress` that it has not saved in its checkpoint yet.
     pub is_wheel_behind: bool,
     next_master_query: Option<Moment>,
     /// Recent recalls (cancellations) of timers. They are cleared when `mode` changes, because the commit log may then
@@ -49,8 +49,8 @@ pub struct TimerDelivery {
 }
 
 impl TimerDelivery {
-    /// Switches to `mode`, and returns it if the next batch may start now. `turn` is the handlers' shared context,
-    /// which provides the view of the store.
+    /// Switches to the delivery mode `mode`. Returns `mode` if the next batch may start now, and otherwise `None`.
+    /// `turn` is the handlers' shared context, which provides the view of the store.
     pub fn set_mode_and_check_ready(&mut self, turn: &Turn, mode: Option<Delivery>) -> Option<Delivery> {
         let end = turn.view.log_range().1;
         if mode != self.mode {

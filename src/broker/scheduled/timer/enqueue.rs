@@ -11,15 +11,17 @@ use crate::store::NewMessage;
 /// start time. The message is left unchanged if it has no delivery time, the time has passed, or it has already waited
 /// as a timer and a consumer is resending it.
 ///
-/// `turn` is the handlers' shared context: time, configuration and a view of the store. `timer_properties.recalls` is
-/// set if the message is a recall, which cancels another timer.
+/// `turn` is the handlers' shared context: time, configuration and a view of the store. A recall, which is a message
+/// that cancels another timer, is converted in the same way. It is accepted even in a congested slot, but fails if its
+/// time has passed.
 ///
 /// # Errors
 /// Fails if timers are disabled, the time is not a number or is too far ahead, or the slot is congested.
 pub fn transform_timer_message(turn: &Turn, message: &mut NewMessage) -> Result<Option<Millis>, Error> {
     let (options, now) = (&turn.config.timers, turn.time.wall);
     let timer_properties = timer::Properties::parse(&message.properties);
-    // As in Java, a delay level takes precedence over a delivery time.
+    // A message with a delay level has already been moved to the schedule topic. It stays there because, as in Java, a
+    // delay level takes precedence over a delivery time.
     let is_already_scheduled = matches!(&*message.topic, topic_name::WHEEL_TIMER | topic_name::SCHEDULE);
     if !timer_properties.has_delivery_time() || timer_properties.slot.is_some() || is_already_scheduled {
         return Ok(None);

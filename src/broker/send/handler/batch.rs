@@ -30,8 +30,9 @@ pub(crate) fn is_deferred(directives: &Directives<'_>) -> bool {
     directives.prepares_transaction || directives.timed || directives.delay_level > 0
 }
 
-/// Prepares one message of a batch like a single message: removes stale properties, and redirects it if it has a delay
-/// or a lite topic.
+/// Prepares one message of a batch like a single message. If a consumer received the message and sends it again, the
+/// system properties of that earlier delivery are removed. A delayed message is redirected to the schedule or timer
+/// topic, and a message for a lite topic is marked for dispatch to that topic's queue.
 ///
 /// # Errors
 /// Fails if the message's delay, lite topic or light message queues are invalid, or if it begins a transaction, because

@@ -150,7 +150,7 @@ impl Core {
         };
         let timer_slot = if is_timed { enqueue::transform_timer_message(&self.turn, &mut message)? } else { None };
         // A message that a consumer sends back, or that an acting master forwards, was already accepted by a broker
-        // once. It must not be rejected for its size now.
+        // once. It must not be rejected for the size of its properties now, so remove dispensable ones until it fits.
         if was_stored_before || topic_name::is_retry(header.topic) {
             property_limit::shrink_to_limit(&mut message);
         }
@@ -282,9 +282,9 @@ impl Core {
 /// `AbstractSendMessageProcessor.msgCheck`).
 ///
 /// Operators remove the write bit from `brokerPermission` to drain a broker. Producers see the route change within 30
-/// s, and until then their sends are accepted, except to ordered topics. A topic without the write bit rejects sends
-/// immediately. Java relies on the route for topics too, so it stores messages sent to a read-only topic by a client
-/// with a stale route or none.
+/// seconds, and until then their sends are accepted, except to ordered topics. A topic without the write bit rejects
+/// sends immediately. Java relies on the route for topics too, so it stores messages sent to a read-only topic by a
+/// client with a stale route or none.
 pub(super) fn check_send_and_resolve_topic(
     catalogue: &mut Catalogue,
     turn: &Turn,
@@ -292,8 +292,8 @@ pub(super) fn check_send_and_resolve_topic(
     header: &SendRequest<'_>,
     client: &Client,
 ) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
-    // Ordered consumers send their dead letters to their retry topic and are blocked until that succeeds, so retry
-    // topics are exempt.
+    // A broker without write permission rejects sends to ordered topics, but never those to a retry topic. Ordered
+    // consumers send their dead letters to their retry topic and are blocked until that succeeds.
     let is_order_topic = || {
         !topic_name::is_retry(header.topic)
             && catalogue.topics.get(header.topic).is_some_and(|(_, config)| config.order)

@@ -64,8 +64,8 @@ fn a_timer_that_an_acting_slave_forwards_does_not_wait_again() {
 #[test]
 fn a_committed_message_is_forwarded_as_an_ordinary_one() {
     // A committed message keeps TRAN_MSG. If the same producer group (`p`) sends it again, it is indistinguishable from
-    // a new transaction. Each case is (source topic, forwarding producer group, bodies that become visible in topic
-    // `u`).
+    // a new transaction. A half message is uncommitted, so it stays transactional whichever group forwards it. Each
+    // case is (source topic, forwarding producer group, bodies that become visible in topic `u`).
     for (from, group, expected) in [("t", "relay", "again"), ("t", "p", ""), (TRANSACTION_HALF, "relay", "")] {
         let mut broker = broker_with_topic("");
         let half = prepare(&mut broker, "a", &[]);

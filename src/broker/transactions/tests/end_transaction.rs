@@ -1,7 +1,8 @@
 //! Tests that a commit or rollback is final in every transaction state, and that repeating it changes nothing.
 //!
 //! Response code 0 is SUCCESS. Each check-back copies the half message, and a transaction is *given up* after too many
-//! check-backs. `bodies` concatenates the message bodies of a topic.
+//! check-backs. To *resume* it is to restart its check-backs with RESUME_CHECK_HALF_MESSAGE. A *decision* is a commit
+//! or rollback. `bodies` concatenates the message bodies of a topic.
 
 use super::{CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end, end_request, prepare, resume};
 use crate::broker::engine::event::Event;
@@ -10,7 +11,7 @@ use crate::broker::testing::messages::{bodies, broker_with_topic, expire_first_f
 use crate::broker::testing::{TestBroker, client};
 use crate::protocol::codes::response::ILLEGAL_OPERATION;
 
-/// Brings a new transaction into a state, and returns the half message that the producer names.
+/// Brings a new transaction into a state. Returns the copy of the half message to which the producer's decision refers.
 type StateSetup = fn(&mut TestBroker, HalfReceipt) -> HalfReceipt;
 
 /// Lets two check rounds pass. With `transactionCheckMax = 1`, the first sends a check and the second gives up.
@@ -70,8 +71,9 @@ fn a_decision_is_final_in_every_state() {
     }
 }
 
-/// A check round reads the half message while a decision arrives. `order` 0 processes the decision before the result of
-/// that read, and 1 after it. With 2, the result arrives while the decision's own read is in progress.
+/// A check round and a decision read the half message from the store at the same time. `order` sets when the broker
+/// gets the results: 0 delivers the decision's result first, and 1 the round's, each in its own turn. 2 delivers both
+/// in one turn, the round's first.
 #[test]
 fn decision_racing_with_a_check_round_is_final() {
     for (checks_max, order, (decision, opposite, expected)) in [1, 2].into_iter().flat_map(|checks_max| {

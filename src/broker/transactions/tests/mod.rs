@@ -110,6 +110,7 @@ pub(crate) fn ids(halves: &[HalfReceipt]) -> String {
     halves.iter().map(|half| half.id.as_str()).collect()
 }
 
+/// Returns the transaction checkpoint: the queue offset of the half message at which a replay would begin.
 fn checkpoint_offset(broker: &TestBroker) -> Option<i64> {
     broker.machine.core.consumption.offsets.get(HALF_TOPIC, GROUP, QueueId(0)).map(|offset| offset.0)
 }

@@ -113,8 +113,8 @@ pub(super) struct RegistrationPlan {
     members: BTreeMap<BrokerIdentity, Members>,
     /// Masters that a NameServer refused because another master with their name is alive.
     duplicates: BTreeMap<BrokerIdentity, DuplicateMaster>,
-    /// The revision (sequence number) of the latest update of any broker. It is shared, so that a broker that is
-    /// removed and added again never repeats a revision.
+    /// The revision (sequence number) of the latest update of any broker. All brokers use this one counter, so that a
+    /// broker that is removed and added again never repeats a revision.
     last_revision: u64,
 }
 
@@ -321,7 +321,8 @@ impl RegistrationPlan {
                 };
                 let first_failure = state.member_poll.complete(response);
                 self.merge_members(identity);
-                // NameServers before 5.0 do not support the query, and only an acting-master group depends on it.
+                // A failure is logged only with `enableSlaveActingMaster`. Other groups do not depend on the query, and
+                // NameServers before 5.0 do not support it.
                 let should_log =
                     first_failure && self.brokers.get(identity).is_some_and(|broker| broker.acting_master().is_some());
                 return error.filter(|_| should_log).map(LogEvent::Failed);
@@ -352,8 +353,8 @@ impl RegistrationPlan {
         }
     }
 
-    /// Merges the NameServers' member lists for a broker's group. The first result waits until each has responded or
-    /// failed, because a NameServer that has just started knows no members.
+    /// Merges the NameServers' member lists for a broker's group. The first merge happens only after every NameServer
+    /// has responded or failed, because one that has just started knows no members.
     fn merge_members(&mut self, identity: &BrokerIdentity) {
         if !self.brokers.contains_key(identity) {
             return;

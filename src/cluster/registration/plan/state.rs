@@ -25,7 +25,7 @@ use crate::protocol::ids::BrokerId;
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// Maximum delay between retries. A Java broker instead waits for its next periodic registration, 30 s later.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
-/// Bounds of `registerNameServerPeriod` (`BrokerController.startRegisterService`).
+/// Bounds of `registerNameServerPeriod` (Java: `BrokerController.start`).
 const PERIOD_MIN: Duration = Duration::from_secs(10);
 const PERIOD_MAX: Duration = Duration::from_secs(60);
 /// Interval at which a slave registers again while it cannot reach its master or the NameServer knows none. A Java
@@ -79,8 +79,8 @@ impl RegistrationState {
         self.schedule_now(now);
     }
 
-    /// Makes the next registration or query due now. A failing NameServer keeps its backoff, so that a busy broker
-    /// cannot cause a retry storm.
+    /// Makes the next registration or query due now, unless the last request to this NameServer failed. In that case
+    /// the backoff stays in force, so that a broker with frequent updates cannot cause a retry storm.
     pub fn schedule_now(&mut self, now: Duration) {
         if self.failures == 0 {
             self.due = now;
@@ -115,7 +115,8 @@ impl RegistrationState {
         }
         let broker = broker.filter(|broker| !broker.is_pre_online() && self.due <= now)?;
         let has_current_revision = self.registered_revision == Some(broker.revision);
-        // Only the response to a registration contains the master's address.
+        // A slave that is looking for its master registers instead of querying, because only the response to a
+        // registration contains the master's address.
         let query_first = !broker.payload.registration.force_register && !self.master_unknown && !broker.is_master_lost;
         Some(if has_current_revision && query_first { CallKind::Query } else { CallKind::Register })
     }
@@ -138,7 +139,7 @@ impl RegistrationState {
     }
 
     /// Marks a request as completed and returns its revision (0 for kinds without one). Returns `None` if it was not in
-    /// flight.
+    /// flight. A members request always yields `Some(0)`, because `member_poll` tracks it separately.
     pub fn complete(&mut self, kind: CallKind) -> Option<u64> {
         match kind {
             CallKind::Heartbeat => std::mem::take(&mut self.heartbeat_in_flight).then_some(0),

@@ -96,7 +96,8 @@ fn add_snapshot<'a>(sums: &mut BTreeMap<&'a Arc<str>, GroupSum<'a>>, snapshot: &
             *sum.lag_by_topic.entry(&lag.topic).or_default() += lag.lag_messages;
         }
     }
-    // The entries of one group are adjacent. A consumer connects to every broker, so the counts are not added up.
+    // The entries of one group are adjacent, and their sum is the group's consumer count at this broker. Across
+    // brokers, the maximum is taken instead of the sum, because a consumer connects to every broker.
     for entries in snapshot.consumers.chunk_by(|one, other| one.group == other.group) {
         let sum = sums.entry(&entries[0].group).or_default();
         sum.has_user_topic |= !entries[0].is_system;

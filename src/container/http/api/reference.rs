@@ -1,4 +1,5 @@
-//! The API's section of docs/reference/http.md. An integration test compares the fields with real responses.
+//! The text from which the section "JSON API" of docs/reference/http.md is generated. An integration test compares the
+//! documented fields with real responses.
 
 struct Endpoint {
     name: &'static str,

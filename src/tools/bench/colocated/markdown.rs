@@ -2,10 +2,11 @@
 //!
 //! The report compares deployments (ways of distributing brokers over processes). A round measures each deployment once
 //! in every scenario, or `Step`:
-//! - `Rate` is a fixed total rate, and `Full` is the maximum load.
-//! - `Alone` and `Beside` are a light load on one broker while its neighbour is idle or saturated.
-//! - `Death` is a killed and restarted process. `BrokersAway` counts the brokers that were then unavailable, and
-//!   `AwayS` is the number of seconds.
+//! - `Rate` sends at a fixed total rate, and `Full` sends at the maximum load.
+//! - `Alone` puts a light load on one broker while its neighbour is idle. `Beside` does the same while the neighbour is
+//!   saturated.
+//! - `Death` kills and restarts a process. The metric `BrokersAway` counts the brokers that were then unavailable, and
+//!   `AwayS` is their downtime in seconds.
 //! - `Hosts` tests whether a deployment can run ("host") a given number of brokers. It can if each sustains
 //!   `HOSTED_RATE` messages per second with a p99 latency of at most `HOSTED_P99_MS`.
 
@@ -251,7 +252,7 @@ mod tests {
             ]
             .concat(),
         );
-        // The two metrics of this step must be in the same sample.
+        // Replace the samples of `Step::Death` with samples that hold both of its metrics, as those of a real run do.
         report.samples.retain(|sample| sample.step != Step::Death);
         for (kind, away, seconds) in [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessEach, 1.0, 0.2)] {
             let mut samples = samples(kind, Step::Death, BenchMetric::BrokersAway, &[away; 3]);

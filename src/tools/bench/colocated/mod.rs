@@ -3,15 +3,15 @@
 //! one deployment in one round. The `Trial` type runs all trials.
 //!
 //! ```text
-//! run: for each round, for each deployment (in reverse order every second round):
+//! run: for each round, both mqcontainer deployments (in reverse order every second round); then all Java rounds:
 //!        brokers: NameServer + servers on free ports in a temporary directory
 //!        trial:   increasing loads -> a light load alone -> full load -> the light load beside a saturated broker
 //!                 -> a process crash -> increasing broker counts, while they meet the rate and latency limits
-//!   samples -> results: median and range of each metric, and whether two differ -> markdown, chart
+//!   samples -> results: median and range of each metric, and whether deployments differ -> markdown, chart
 //! ```
 //!
 //! Invariants:
-//! - Two results differ only if their ranges over all rounds do not overlap.
+//! - Two results are reported as different only if their ranges over all rounds do not overlap.
 //! - No failure is omitted: an aborted trial is listed, and the failed requests of all rounds are added up.
 //! - Output files go to the directory that the user names and never overwrite existing files. The processes and
 //!   temporary directories of a run are removed when it ends.

@@ -1,11 +1,12 @@
-//! Measurement of one deployment (a way of distributing brokers over processes) in one round: applies loads and crashes
-//! to its brokers and records the results. The `figures` of a sample are its metric values.
+//! The rounds of the benchmark. A round measures one deployment (a way of distributing brokers over processes): it
+//! applies loads and crashes to the brokers and records one `Sample` per step. A sample's `figures` are its metric
+//! values.
 //!
 //! A `Step` is one measured scenario:
 //! - `Rate` is a fixed total rate, and `Full` is the maximum load.
 //! - `Alone` and `Beside` are a light load on one broker while its neighbour is idle or saturated.
 //! - `Death` is a killed and restarted process. `BrokersAway` counts the brokers that were then unavailable, and
-//!   `AwayS` is the number of seconds.
+//!   `AwayS` is the number of seconds until they accepted messages again.
 //! - `Hosts` tests whether a deployment can run ("host") a given number of brokers within the rate and latency limits
 //!   (`is_hosted`).
 

@@ -12,8 +12,8 @@ use crate::tools::commands::format;
 const FILE_LIMIT_MIN: u64 = 16_384;
 /// A problem is reported if at least this percentage of the file descriptors or inodes is in use.
 const USED_PERCENT_MAX: u64 = 80;
-/// A problem is reported if a broker's clock differs from this machine's by at least this much. Timer messages and the
-/// invisible time of POP messages have a precision of one second.
+/// A problem is reported if a broker's clock differs from this machine's by at least this much. Smaller differences
+/// hardly matter, because timer messages and the invisible time of POP messages have a precision of one second.
 const CLOCK_SKEW_MILLIS_MAX: i64 = 2_000;
 /// A problem is reported if a group's oldest unconsumed message has reached this percentage of the retention time.
 const RETENTION_PERCENT_MAX: i64 = 75;

@@ -120,7 +120,8 @@ async fn invalid_receipt_handles_and_ids_are_rejected() {
     let cluster = Cluster::with_topic("DELAY", "").await;
     let client = cluster.client("c").await;
     // The fields of a receipt handle are: checkpoint offset, pop time, invisible time, revive queue, retry flag, broker
-    // name, queue id, queue offset and commit log offset. This handle lacks the last one.
+    // name, queue id, queue offset and commit log offset. This handle omits the commit log offset, which is optional
+    // except for forwarding to the dead-letter queue.
     let receipt_for = |broker| format!("0 {} {HOUR} 0 0 {broker} 0 0", now());
     for receipt in ["", "0 1 2", "0 1000 1000 0 0 b0 0 0 0", &receipt_for("unknown")] {
         assert_eq!(client.call_for_code("AckMessage", &ack(&[receipt])).await, Code::InvalidReceiptHandle, "{receipt}");

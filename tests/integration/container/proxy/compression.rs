@@ -60,6 +60,8 @@ async fn a_bad_compressed_call_fails_alone() {
     let client = cluster.client("c").await;
     let valid = gzip(&send_request(10));
     let (too_large, truncated) = (gzip(&send_request(1 << 20)), &valid[..valid.len() - 1]);
+    // The gRPC statuses are RESOURCE_EXHAUSTED (8), INVALID_ARGUMENT (3) and UNIMPLEMENTED (12). The last payload is
+    // the magic number of Zstandard.
     for (payload, status) in [(&too_large[..], "8"), (truncated, "3"), (b"\x28\xb5\x2f\xfd", "12")] {
         assert_eq!(send_compressed(&client, payload).await.status().await, status);
     }
@@ -80,6 +82,7 @@ async fn a_body_is_not_decompressed_beyond_what_the_client_accepts() {
     let mut zlib = ZlibEncoder::new(Vec::new(), Compression::fast());
     zlib.write_all(&body).unwrap();
     let mut send = send_command(TOPIC, None, zlib.finish().unwrap().into());
+    // The header field `f` is `sysFlag`, and 0x301 marks the body as compressed with zlib.
     send.ext.set("f", 0x301);
     for (language, encoding) in [("JAVA", Encoding::Identity), ("DOTNET", Encoding::Gzip), ("HTTP", Encoding::Gzip)] {
         cluster.call_all_brokers(send.clone()).await;

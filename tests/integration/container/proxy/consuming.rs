@@ -129,7 +129,8 @@ async fn any_group_reads_a_dead_letter_without_making_another() {
         messages.remove(0)
     };
     assert_eq!(read("repair").await.body, "poison");
-    // An ordered push consumer forwards a message on its first failure once the attempts are used up.
+    // The group now reads its own dead letter, which has no attempts left. An ordered push consumer would therefore
+    // forward it to the dead letter queue on the first failure. That must not create a second dead letter.
     let mut forward = dead_letter_request(system_properties(&read(GROUP).await).receipt_handle());
     forward.topic = Some(dlq_topic.clone());
     assert_eq!(client.call_for_code("ForwardMessageToDeadLetterQueue", &forward).await, Code::Ok);

@@ -42,6 +42,7 @@ const FIELDS: &[(&[u8], bool)] = &[
     (b"\x00\x02te\x08trailers", false),
     // `authorization`, by its index in the static table.
     (b"\x0f\x08\x01a", true),
+    // More unused headers, which the filter removes: `x-mq-request-id`, `www-authenticate` and `:authority`.
     (b"\x10\x0fx-mq-request-id\x81\x07", false),
     (b"\x0f\x2e\x00", false),
     (b"\x01\x03a,b", false),

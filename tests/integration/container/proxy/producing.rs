@@ -11,7 +11,8 @@ async fn a_message_group_maps_to_the_same_queue_as_in_the_java_proxy() {
     let cluster = Cluster::start(2, "", "").await;
     cluster.create_topic(TOPIC, "FIFO", 4, READ_WRITE).await;
     let client = cluster.client("c").await;
-    // The expected buckets were computed with Guava 32: `Hashing.consistentHash(group.hashCode(), 8)`.
+    // A bucket is an index into the topic's 8 queues: 0 to 3 are on broker b0, and 4 to 7 on b1. The expected buckets
+    // were computed with Guava 32: `Hashing.consistentHash(group.hashCode(), 8)`.
     for (group, bucket) in [("order-1", 3), ("order-2", 2), ("order-3", 7), ("a", 0), ("订单", 7)] {
         client.send(message_with(group, |system| system.message_group = Some(group.into()))).await;
         let mut poll = simple_poll(HOUR);

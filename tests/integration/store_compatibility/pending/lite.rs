@@ -1,4 +1,5 @@
-//! Two lite topics: one that a group has partly consumed, and one that it has not read.
+//! Writes and checks the lite topics of the test stores: `read`, which a group has partly consumed, and `unread`, which
+//! the group has not consumed at all.
 
 use bytes::Bytes;
 use mqcontainer::protocol::codes::request;

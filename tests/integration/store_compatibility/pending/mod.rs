@@ -1,4 +1,5 @@
-//! Work that was pending when the stores were written: timers, half messages, popped messages and lite topics.
+//! Work that was pending when an earlier release wrote the test stores: timers, half messages, popped messages and lite
+//! topics.
 //!
 //! Each kind also has finished work, which must stay finished. The body of a message describes its state. The tests
 //! reopen the stores with a later release, to check that it continues this work.

@@ -56,7 +56,8 @@ impl Consumer<'_> {
         let mut popped = Vec::new();
         for record in records(&response.body.to_bytes(), BodyCrc::Check) {
             let record = record?;
-            // A retried message carries its handle.
+            // A retried message carries its receipt handle in a property. For any other message, the client builds the
+            // handle from the response header.
             let handle = record.property(key::POP_CK).map(str::to_owned);
             let handle = handle
                 .or_else(|| Some(receipts.handle(record.topic, record.queue_id, record.queue_offset)?.to_string()));

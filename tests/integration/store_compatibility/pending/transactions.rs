@@ -72,11 +72,12 @@ impl Service for Committer {
     fn closed(&self, _: &Connection) {}
 }
 
-/// Creates half messages in every state. Returns the half message `open-with-handle`.
+/// Creates half messages in every state. Returns the `HalfMessage` of `open-with-handle`, which is the "handle" with
+/// which a check later commits that transaction.
 pub async fn write(client: &TestClient, broker: &str) -> TestResult<HalfMessage> {
     client.call(broker, create_topic_command(TOPIC, "TRANSACTION", 1)).await?;
-    // The finished transactions lie between the open ones, so the consumer offset of the half topic cannot advance past
-    // them.
+    // An open transaction comes first, so the broker's consumer offset in the half topic cannot advance past the
+    // finished ones. The later release therefore reads them again and must recognize that they are finished.
     let half_message = HalfMessage::send(client, broker, "open-with-handle").await?;
     for (id, decision) in [("committed", TRANSACTION_COMMIT), ("rolled-back", TRANSACTION_ROLLBACK)] {
         client.call(broker, HalfMessage::send(client, broker, id).await?.end_request(decision)).await?;

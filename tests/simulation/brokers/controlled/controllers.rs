@@ -98,7 +98,8 @@ impl World {
     }
 
     /// Simulates a Controller's attempt to connect to a broker's port. A refused connection shows that the broker's
-    /// process has exited. No result arrives if the host is powered off or unreachable.
+    /// process has exited. The Controller gets a result only in that case, and none if the connection succeeds or the
+    /// host is powered off or unreachable.
     fn probe(&mut self, from: usize, address: &str, probe: ProbeId) {
         let Some(to) = self.process_at(address) else { return };
         let is_refused = !self.processes[to].is_up || self.bug == Some(Bug::TreatDisconnectAsExit);

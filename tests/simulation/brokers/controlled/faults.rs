@@ -246,6 +246,8 @@ impl World {
         }
     }
 
+    /// Runs the steps that were put off while the process was suspended. If one of them ends the process, the rest are
+    /// dropped.
     fn resume(&mut self, process: usize) {
         let process_ref = self.process_ref(process);
         for step in self.processes[process].suspended.take().unwrap_or_default() {

@@ -27,9 +27,9 @@ const SEEDS: u64 = 4;
 /// Highest consumer offsets that were ever copied to a slave.
 type HighestOffsets = Rc<RefCell<BTreeMap<TopicGroup, QueueOffset>>>;
 
-/// Injects `LiteBug::SkipReplay`: the copied offset table keeps the offsets of expired lite topics, but claims to
-/// reflect all deletions. The claim is its offset in the lite journal, the system topic that records deletions of lite
-/// topics.
+/// Injects `LiteBug::SkipReplay` into a copied offset table. The table gets back the offsets of expired lite topics,
+/// and its count of applied lite topic deletions is set to the maximum, so that a new master replays none of them. That
+/// count is stored as a consumer offset in the lite journal, the system topic that records the deletions.
 fn keep_stale_offsets(offsets: &mut ConsumerOffsets, highest: &HighestOffsets) {
     let mut highest = highest.borrow_mut();
     for (topic_and_group, queues) in offsets.iter() {
@@ -65,7 +65,8 @@ impl World {
     }
 }
 
-/// Runs the scenario with index `number` and checks the clients' invariants. Returns the clients for their statistics.
+/// Runs one seed and checks the clients' invariants. `number` is an index into the seeds whose scenario never loses
+/// acknowledged writes. Returns the clients for their statistics.
 fn run(number: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
     let (mut world, seed) = World::durable_with_faults(number);
     let (mut clients, responses) = (Clients::new(seed, bug), Rc::new(RefCell::new(Vec::new())));

@@ -181,7 +181,8 @@ impl World {
         let seed =
             (0..).filter(|seed| is_durable(Scenario::new(&mut SimRng::new(*seed)))).nth(number as usize).unwrap();
         let mut world = World::new(seed, None, false);
-        // Disable clock drift, because deadlines pass from one master to the next as wall clock times.
+        // Disable clock drift, because deadlines, such as the end of a popped message's invisible time, pass from one
+        // master to the next as wall clock times.
         world.processes.iter_mut().for_each(|process| process.clock_rate = 1_000);
         (world, seed)
     }

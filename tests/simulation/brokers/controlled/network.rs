@@ -109,6 +109,8 @@ impl World {
                 then.take().into_iter().zip([response]).for_each(|(then, response)| then(world, response))
             })
         };
+        // If the process is down, its host refuses the connection after 2 ms. A host without power refuses nothing, so
+        // the call times out.
         let to = self.process_at(address).filter(|to| self.processes[*to].is_up || self.processes[*to].is_powered_off);
         self.schedule_for_process(caller, if to.is_some() { timeout } else { 2 }, finish.clone()(None));
         if let Some(to) = to {

@@ -133,8 +133,9 @@ impl World {
                 body,
                 holders: Vec::new(),
             };
-            // A master that stepped down in the same turn reports the latest SyncStateSet that it received, not the set
-            // whose acknowledgements it waited for.
+            // The store of a stopped broker cannot be checked, so that broker counts as a holder if it is in the
+            // master's SyncStateSet. That is valid only while the master still leads: one that stepped down in the same
+            // turn reports the latest set that it received, not the set whose acknowledgements it waited for.
             let is_reported_set_exact = self.running_broker(master).replica().is_leading();
             let may_hold_message = |broker: &usize| {
                 self.brokers[*broker]

@@ -1,8 +1,9 @@
-//! Simulation of POP administration under Controller failovers, using the client in `pops/admin.rs`. Masters are
-//! killed, usually right after a response.
+//! Simulation of POP administration under Controller failovers, using the client in `pops/admin.rs`. That client pops
+//! messages while it issues admin operations, such as offset resets and topic deletions. Masters are killed, usually
+//! right after a response.
 //!
-//! The simulated links do not replicate metadata tables, so this module copies them before the client receives a
-//! response. A master is killed only when its slaves have its tables.
+//! The simulated links do not replicate metadata tables, so this module copies them from the master to its slaves:
+//! before the client receives the response to an admin operation, before a master is killed, and at random in between.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -59,10 +60,12 @@ impl World {
     }
 }
 
-/// Runs the scenario with index `number` and checks the client's invariants. Returns the client for its statistics.
+/// Runs one seed, the `number`th of those whose scenario never loses acknowledged writes, and checks the client's
+/// invariants. Returns the client for its statistics.
 fn run(number: u64) -> Result<AdminClient, String> {
     let (mut world, seed) = World::durable_without_faults(number);
-    // A master that lost its lease or its power at random could be replaced by a slave without its metadata.
+    // Disable lost and late messages and random crashes. They could cost a master its lease or its power at any time,
+    // and a slave that lacks its metadata could then replace it.
     world.scenario.lost_or_late_percent = 0;
     world.crashes_in_disk_jobs = false;
     world.is_tracing = std::env::var("SIM_SEED").is_ok();
@@ -108,21 +111,22 @@ fn pop_admin_seeds_under_controllers() {
     run_seeds(SEEDS, run);
 }
 
-/// A topic is deleted and created again, and one of its queues gets no new message before a slave becomes master.
+/// In these seeds, a topic is deleted and created again, and one of its queues gets no new message before a slave
+/// becomes master.
 #[test]
 fn a_deleted_topics_messages_do_not_come_back_at_a_former_slave() {
     assert_eq!([100_000, 100_005].map(|seed| run(seed).err()), [None, None]);
 }
 
-/// A slave copies the offsets after a topic deletion or an offset reset that skips the backlog, becomes master, loses
-/// power and is elected again.
+/// In these seeds, a slave copies the consumer offsets after a topic deletion or an offset reset that skips the
+/// backlog, becomes master, loses power and is elected again.
 #[test]
 fn old_offsets_do_not_come_back_from_a_former_slaves_file() {
     assert_eq!([100_216, 100_061].map(|seed| run(seed).err()), [None, None]);
 }
 
-/// A slave becomes master before it has dispatched the last messages of a topic and the record that marks the topic's
-/// deletion.
+/// In these seeds, a slave becomes master before it has dispatched the last messages of a topic and the record that
+/// marks the topic's deletion.
 #[test]
 fn a_topic_created_again_after_a_failover_counts_from_zero() {
     assert_eq!([100_068, 100_078].map(|seed| run(seed).err()), [None, None]);

@@ -14,6 +14,7 @@ const BUGS: [(Bug, &str); 7] = [
     (Bug::NoLease, "two masters accept writes"),
     (Bug::ShrinkWithoutController, "two masters accept writes"),
     (Bug::TreatDisconnectAsExit, "two masters accept writes"),
+    // Several violations start with this word, such as "two masters of epoch" and "two replicas have the id".
     (Bug::ControllerSkipsSave, "two "),
     (Bug::ReportBeforeFlush, "has lost the message"),
     (Bug::SkipTruncation, "not recovered"),
@@ -56,7 +57,7 @@ fn controlled_injected_bugs_are_caught() {
     }
 }
 
-/// The master loses power before it has flushed data that its slave already has.
+/// With this seed, the master loses power before it has flushed data that its slave already has.
 #[test]
 fn a_slave_exposes_no_message_that_its_master_may_still_lose() {
     run_seed(581, None).unwrap();
@@ -67,12 +68,13 @@ fn slaves_find_a_master_whose_former_address_was_registered_last() {
     run_seed(3171, None).unwrap();
 }
 
-/// The first master is partitioned from the Controller for the whole time.
+/// With this seed, the first master is partitioned from the Controller for the whole time.
 #[test]
 fn a_restarted_replica_grants_no_lease_to_a_master_that_it_replaced() {
     run_seed(2057, None).unwrap();
 }
 
+/// Runs `SIM_SEEDS` seeds, starting at `SIM_FROM`. `SIM_SEED=n` runs only seed `n` and traces it.
 #[test]
 fn controlled_seeds() {
     let range = (env_number("SIM_FROM").unwrap_or(0), env_number("SIM_SEEDS").unwrap_or(SEEDS));

@@ -33,7 +33,8 @@ pub struct InjectionState {
     early_actions: Vec<Action>,
 }
 
-/// Returns a copy of the leader's response that keeps the commit log position but omits all queue end offsets.
+/// Takes the leader's response to a query for the end offsets of its queues. Returns a copy that keeps the commit log
+/// position but omits all those offsets.
 fn without_queue_ends(response: &Command) -> Command {
     let queue_ends: QueueEnds = json::from_java(&response.body.to_bytes()).unwrap();
     let queue_ends = QueueEnds { position: queue_ends.position, ..QueueEnds::default() };

@@ -28,7 +28,7 @@ pub enum Bug {
     CountFromZero,
     /// A member that has lost log data votes as if it still had the data.
     VoteDespiteLogLoss,
-    /// A replica counts as ready as soon as it is running.
+    /// A member with a replaced disk counts as ready as soon as it is running, before it has caught up with the leader.
     ReadyAtOnce,
     /// Intervals are measured by the wall clock.
     TrustWallClock,

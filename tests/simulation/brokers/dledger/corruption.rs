@@ -59,7 +59,8 @@ impl Corruption {
     /// Masks the corruption in a range of a member's log, so that the range can be compared with the committed log.
     ///
     /// The corrupt record is replaced by the committed bytes. If this member has the intact record, the committed log
-    /// is updated from it instead.
+    /// is updated from it instead, because the committed log may have been copied from the member with the corrupt
+    /// record.
     pub fn mask_corruption(&self, committed_log: &mut CommittedLog, at: usize, bytes: Bytes) -> Bytes {
         let Some(corrupt) = &self.corrupt else { return bytes };
         let start = corrupt.range.start.max(at);

@@ -55,7 +55,7 @@ pub const NAMES: [&str; 61] = [
     "appends refused by a full disk",
     "operator reconfigurations",
     "operator reconfigurations refused",
-    // Changes of the group's membership that a leader was seen with.
+    // How often a leader's membership (its list of voters and learners) differed from the one at the previous check.
     "memberships",
     "learners made voters",
     "leadership transfers",

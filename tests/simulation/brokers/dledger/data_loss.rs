@@ -23,9 +23,11 @@ impl World {
     /// Cuts the power of the member's machine, and sometimes also replaces its disk. If the group could not survive the
     /// loss of this member's data, only the process crashes.
     pub(super) fn lose_power(&mut self, member: usize) {
-        // Disks are replaced only in scenarios without membership changes.
+        // A disk is replaced only in scenarios without membership changes, and only after every member has saved a
+        // membership from a leader.
         let replaces_disk =
             self.loss_rng.percent(25) && self.scenario.reconfiguration_pause.is_none() && self.all_know_membership();
+        // If the member is already down, or uses SYNC_FLUSH and keeps its disk, cut the power without further checks.
         if self.nodes[member].running.is_none() || self.scenario.is_sync_flush && !replaces_disk {
             self.crash(member, Crash::Power);
             return self.boot(member);
@@ -48,7 +50,8 @@ impl World {
     /// Returns whether `candidate` may lose data: in every membership that some member has saved, a majority of the
     /// voters must still have all data afterwards.
     pub(super) fn may_lose_data(&self, candidate: usize) -> bool {
-        // Allow no further loss once a record is corrupted on one member, or while an operator replaces all disks.
+        // Allow no loss once a record has been corrupted on one member, nor in a scenario in which an operator replaces
+        // all disks in turn.
         if self.corruption.has_occurred() || self.scenario.replaces_disks {
             return false;
         }

@@ -32,7 +32,7 @@ const RESPONSE_TIMEOUT_MILLIS: i64 = 3_000;
 
 /// A delayed message that a leader has stored and that awaits delivery.
 struct PendingMessage {
-    /// Commit log offset of the message in the queue of its delay level.
+    /// Commit log offset of the record that waits in the schedule topic, not of the delivered copy.
     at: PhysicalOffset,
     /// Simulated time at which the message was stored.
     stored_at: i64,

@@ -55,8 +55,9 @@ impl World {
         self.nodes[member].down_until = self.now + REPLACEMENT_MILLIS + self.random_below(1_000);
     }
 
-    /// Returns whether every member has saved a membership (the list of voters and learners) from a leader. A member
-    /// that has never had contact with a leader cannot distinguish a wiped member from a new one.
+    /// Returns whether every member has saved a membership (the list of voters and learners) from a leader. The
+    /// simulation replaces no disk before then, because a member that has never had contact with a leader cannot
+    /// distinguish a wiped member from a new one.
     pub(super) fn all_know_membership(&self) -> bool {
         self.nodes.iter().all(|node| node.saved_state.membership.id.term.0 > 0)
     }

@@ -62,7 +62,8 @@ impl World {
 
 fn run(seed: u64, bug: Option<LiteBug>) -> Result<Clients, String> {
     let mut world = new_world(seed, None);
-    // Exclude the faults that remove messages that no leader has expired, or that make a message's age uncertain.
+    // The clients' checks assume that messages disappear only when a leader expires them, and that a message's age is
+    // known. Exclude the faults that break these assumptions.
     world.scenario.faults.retain(|fault| ![Fault::StepWallClock, Fault::FlipBit, Fault::RunRetention].contains(fault));
     let mut clients = Clients::new(seed, bug);
     clients.deletes = seed % 3 == 2;
@@ -83,8 +84,8 @@ fn lite_seeds_of_a_group() {
     run_seeds(SEEDS, run);
 }
 
-/// A former leader has a consumer offset that never reached the log. The next leader expires the lite topic, a send
-/// creates it again, and the former leader is re-elected.
+/// The seed produces this sequence: a former leader has a consumer offset that never reached the log. The next leader
+/// expires the lite topic, a send creates it again, and the former leader is re-elected.
 #[test]
 fn an_unlogged_offset_does_not_outlive_its_lite_topic() {
     assert_eq!(run(100_019, None).err(), None);

@@ -9,7 +9,8 @@ use crate::disk::Crash;
 const CRASH_AT: i64 = 5_000;
 /// Time at which the other members start deleting commit log files.
 const DELETE_FROM: i64 = 7_500;
-/// Time by which they must have deleted enough for the member to be restarted.
+/// Time by which they must have deleted the data that the offline member needs next. The member is restarted as soon as
+/// they have.
 const RESTART_BY: i64 = 11_000;
 
 impl World {

@@ -79,7 +79,8 @@ pub struct RunningBroker {
     /// The leader's end of each link, by link ID: the sender, its term, and whether the follower has reported its start
     /// offset.
     pub senders: BTreeMap<u64, (Sender, Option<Term>, bool)>,
-    /// Whether the member was leader when its latest turn began. This is read after a disk failure.
+    /// Whether the member was leader when its latest turn began. After a disk failure, the coverage counts use it to
+    /// tell whether a leader has exited.
     pub was_leader_before_turn: bool,
     /// Whether an invariant check has seen the member transfer its leadership.
     pub is_transferring_leadership: bool,
@@ -187,7 +188,8 @@ impl RunningBroker {
         self.machine.core.ha.dledger_member().is_some_and(Member::is_leader)
     }
 
-    /// Returns the readiness that `/readyz` reports, which means that the next member may be stopped or get a new disk.
+    /// Returns the readiness that `/readyz` reports. An operator who stops members or replaces their disks one by one
+    /// waits for it before moving on to the next member.
     pub fn is_ready(&self) -> bool {
         let has_leader = self.machine.core.ha.raft_status().is_some_and(|raft_status| raft_status.leader.is_some());
         has_leader && !self.replication_status.is_some_and(|replication_status| replication_status.is_catching_up())

@@ -1,8 +1,8 @@
 //! Workload and checks for topic and consumer group metadata in the DLedger simulation.
 //!
 //! Clients create, change, delete and query topics and groups, and send to topics that do not exist. Members fetch
-//! whole metadata tables from the current or a recent leader. Each change sets a different queue count (for a group,
-//! the retry queue count), so that a query shows which change is in effect.
+//! whole metadata tables from the current or a recent leader. Each explicit creation or update sets a different queue
+//! count (for a group, the retry queue count), so that a query shows which change is in effect.
 
 use std::collections::BTreeMap;
 

@@ -492,7 +492,8 @@ impl World {
         self.push_input(member, Input::Event(event));
     }
 
-    /// Returns the member that an event applies to, if it applies to exactly one.
+    /// Returns the member whose process handles the event, so that the event can be deferred while that process is
+    /// suspended. Returns `None` for events that are never deferred, such as a kill.
     fn target_member(&self, event: &SimEvent) -> Option<usize> {
         match event {
             SimEvent::Turn { member, .. }

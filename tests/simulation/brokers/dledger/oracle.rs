@@ -136,8 +136,9 @@ impl World {
         let view = running.machine.store.view();
         for (queue, previous_range) in (0..).zip(&mut node.ranges) {
             let range = view.queue_range(TOPIC, QueueId(queue));
-            // A replica whose log starts at a nonzero offset has fetched the max offsets of older queues, but exposes
-            // them only while it is leader. Otherwise such a queue reports 0.
+            // Skip a queue that is unchanged or reports the max offset 0. Such a 0 is not a decrease: a replica whose
+            // log starts at a nonzero offset has fetched the max offsets of the queues that have no message in its log,
+            // but exposes them only while it is leader.
             if range.max.0 == 0 || std::mem::replace(previous_range, range) == range {
                 continue;
             }
@@ -149,7 +150,8 @@ impl World {
                     range.max
                 ));
             }
-            // A missing entry has expired, so it counts as committed.
+            // If the last entry is missing, it has expired. Use the physical offset 0 for it, which always counts as
+            // committed.
             let last = last.map_or(0, |unit| unit.physical.0);
             node.visible_ends
                 .observe(queue, range.max.0, last, node.committed.0.max(1))

@@ -47,13 +47,15 @@ fn pop_admin_seeds_of_a_group() {
     run_seeds(SEEDS, run);
 }
 
-/// The operator skips the backlog on a new leader that has not yet dispatched its predecessor's log.
+/// The operator skips the backlog (resets the consumer offsets to the end of the queues) on a new leader that has not
+/// yet dispatched its predecessor's log.
 #[test]
 fn an_offset_skip_covers_messages_acknowledged_by_an_earlier_leader() {
     assert_eq!(run(8).err(), None);
 }
 
-/// A member loses its checkpoint and is elected, so it dispatches the old deletion of a recreated topic as leader.
+/// A member loses its store checkpoint file and is elected, so it dispatches the old deletion of a recreated topic as
+/// leader.
 #[test]
 fn an_old_topic_deletion_keeps_the_in_flight_messages_of_the_recreated_topic() {
     assert_eq!(run(100_486).err(), None);
@@ -72,7 +74,8 @@ fn a_slow_offset_reset_does_not_undo_a_later_one() {
     assert_eq!(run(101_441).err(), None);
 }
 
-/// A member that has lost its checkpoint is elected. Its log holds a topic deletion, then offsets of the new topic.
+/// A member that has lost its store checkpoint file is elected. Its log holds a topic deletion, followed by consumer
+/// offsets of the recreated topic.
 #[test]
 fn an_old_topic_deletion_keeps_the_consumer_offsets_of_the_recreated_topic() {
     assert_eq!(run(101_525).err(), None);

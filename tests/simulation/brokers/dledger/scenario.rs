@@ -73,7 +73,8 @@ pub struct Scenario {
     pub voters: usize,
     /// Number of machines, including spares that may join later.
     pub machines: usize,
-    /// Whether SYNC_FLUSH is used. With ASYNC_FLUSH, a power failure loses acknowledged data, on a minority at a time.
+    /// Whether SYNC_FLUSH is used. With ASYNC_FLUSH, a member can lose acknowledged data in a power failure, so the
+    /// simulation lets that happen to only a minority of the voters at a time.
     pub is_sync_flush: bool,
     /// Whether followers serve pulls (`slaveReadEnable`).
     pub slave_read: bool,
@@ -82,7 +83,8 @@ pub struct Scenario {
     pub lost_percent: u64,
     pub duplicated_percent: u64,
     pub late_percent: u64,
-    /// Probability in percent, per poll, that a follower's task notices that its link points to a former leader.
+    /// Probability in percent that a follower's replication task, each time it runs, notices that its link leads to a
+    /// former leader.
     pub stale_link_detection_percent: u64,
     /// Percentage of writes of the Raft hard state (term, vote and membership) that report a failure. The data may have
     /// been written nevertheless.

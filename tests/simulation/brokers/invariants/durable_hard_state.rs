@@ -1,5 +1,5 @@
-//! Invariant: the term and vote that a member sends in a vote request, a heartbeat or a response to either are already
-//! on its disk, and the persisted Raft hard state (term, vote and membership) never regresses.
+//! Invariant: the term and vote that a member sends in a vote request, a granted vote, a heartbeat or a heartbeat
+//! response are already on its disk, and the persisted Raft hard state (term, vote and membership) never regresses.
 
 use mqcontainer::protocol::raft::{MemberId, Message};
 use mqcontainer::raft::HardState;

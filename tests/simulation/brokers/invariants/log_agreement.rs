@@ -1,5 +1,5 @@
-//! Invariant: all members commit the same bytes, committed bytes never change, and they include every acknowledged
-//! message.
+//! Invariant: all members commit the same bytes, and committed bytes never change. `dledger/clients.rs` checks that the
+//! committed log includes every acknowledged message.
 
 /// The group's committed log. Each byte is taken from the first member that committed it.
 #[derive(Debug, Default)]

@@ -1,5 +1,5 @@
-//! Invariant: a broker that reports itself ready has the acknowledged messages. Operators rely on this before they
-//! replace the next disk.
+//! Invariant: a broker that reports itself ready has the acknowledged messages. Operators rely on this when they
+//! replace a group's disks one by one: they wait for one broker to be ready before they replace the disk of the next.
 
 /// Checks a member that reports itself ready. `missing_offsets` are the physical offsets of the acknowledged messages
 /// that it lacks.

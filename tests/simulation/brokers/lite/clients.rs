@@ -107,7 +107,8 @@ pub struct Clients {
     pub bug: Option<LiteBug>,
     /// Whether the parent topic and the consumer group are occasionally deleted.
     pub deletes: bool,
-    /// Whether an acknowledged eviction survives the faults of this simulation.
+    /// Whether the broker must remember an eviction across the faults of this simulation. Only then is a delivery to an
+    /// evicted client reported as a violation.
     pub evictions_are_durable: bool,
     is_exclusive: bool,
     resets_offset_on_takeover: bool,
@@ -121,6 +122,7 @@ pub struct Clients {
     unacked: Vec<Delivery>,
     /// Subscriptions by client and lite topic.
     subscriptions: BTreeMap<(usize, usize), SubscriptionState>,
+    /// The pop time of each lite topic's latest delivery, which `LiteBug::AckByOffset` puts into every ack.
     newest_pop_times: [String; LITE_TOPIC_COUNT],
     /// The lite topic, physical offset and time of each expiry read from the journal, which has been read up to
     /// `journal_offset`.
@@ -325,8 +327,9 @@ impl Clients {
             let is_affected = (delivery.client, self.messages[delivery.number].topic) == (former_client, topic);
             delivery.is_evicted |= is_affected && delivery.broker == broker && delivery.step < requested_at;
         }
-        // A takeover that waits for a timestamp lookup may be overtaken by a later takeover. So `former_client` only
-        // counts as evicted if it was served after it subscribed and before this request.
+        // `former_client` counts as evicted only if it received a message after it subscribed and before this request,
+        // which proves that its subscription had taken effect. Subscriptions can take effect out of order, because one
+        // with a TIMESTAMP option waits for an offset lookup.
         if let Some(state) = self.subscriptions.get_mut(&(former_client, topic))
             && state
                 .last_served

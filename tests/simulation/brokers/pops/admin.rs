@@ -1,13 +1,14 @@
 //! Simulation of admin operations while POP messages are in flight. One client sends, pops and administers, one request
 //! at a time, and retries each operation until it succeeds. Its two consumer groups share a retry topic, because
-//! joining group and topic gives the same name for both.
+//! `%RETRY%<group>_<topic>` is `%RETRY%shop_eu_orders` for both.
 //!
 //! Invariants: a skipped or deleted message is never delivered again. Every other message is delivered, only to its own
-//! group, until it is acknowledged, and again after an offset reset to before it. An offset reset loses no older
-//! message. An ack with a receipt handle from before an operation changes none of this.
+//! group, until it is acknowledged, and again after an offset reset to before it. An unacknowledged message below the
+//! new offset of a reset is still delivered. An ack with a receipt handle from before an operation changes none of
+//! this.
 //!
-//! `SIM_SEEDS=n cargo test --test simulation pop_admin_seeds` runs n seeds of each simulation. `SIM_SEED=n` runs only
-//! seed n.
+//! `SIM_SEEDS=n cargo test --test simulation pop_admin_seeds` runs n seeds in each of three setups: a single master, a
+//! DLedger group and Controller mode. `SIM_SEED=n` runs only seed n.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -100,19 +101,21 @@ pub struct AdminClient {
     is_tracing: bool,
     /// Operations that have not succeeded yet, each with its index into `GROUP_TOPIC_PAIRS`.
     plan: VecDeque<(usize, Operation)>,
-    /// The number of the last request. `waiting` holds its purpose and deadline until the response arrives.
+    /// The sequence number of the last request.
     requests: u64,
+    /// The purpose and deadline of the last request, until its response arrives.
     waiting: Option<(RequestPurpose, Millis)>,
-    /// For each pair, the topic's queue count. `is_ordered` holds whether the group pops in order.
+    /// For each pair, the topic's queue count.
     queues: [i32; 2],
+    /// For each pair, whether the group pops in order.
     is_ordered: [bool; 2],
     messages: Vec<Message>,
     unacked: Vec<Delivery>,
     /// Unacknowledged deliveries from before an operation that affected their messages.
     stale_deliveries: VecDeque<Delivery>,
-    /// Number of operations that affected in-flight messages. `late_acks` counts the acks sent for such messages
-    /// afterwards.
+    /// Number of operations that affected in-flight messages.
     pub operations_with_in_flight: usize,
+    /// Number of acks sent with a receipt handle from before such an operation.
     pub late_acks: usize,
 }
 
@@ -146,7 +149,7 @@ impl AdminClient {
     }
 
     /// Returns the next request and its number, or `None` while the previous request is still awaiting its response.
-    /// With `is_finishing`, the client stops sending and drains the queues.
+    /// With `is_finishing`, the client sends no new messages and drains the queues.
     pub fn next_request(&mut self, now: Millis, is_finishing: bool) -> Option<(u64, Command)> {
         if self.waiting.is_some_and(|(_, until)| now < until) {
             return None;
@@ -349,8 +352,9 @@ impl AdminClient {
             if matches!(message.state, MessageState::Skipped | MessageState::Deleted) {
                 return Err(format!("message {number} was delivered although it is {:?}: {handle}", message.state));
             }
-            // After an offset reset, a batch may hold two retries of one message. An ordered queue waits for the acks
-            // of both.
+            // A new delivery normally replaces the earlier one of its message. After an offset reset, however, one
+            // batch may hold two retries of a message. An ordered consumer keeps both, because its queue waits for both
+            // acks.
             if in_response.insert(number) || !self.is_ordered[pair] {
                 self.unacked.retain(|delivery| delivery.number != number);
             }

@@ -1,5 +1,6 @@
 //! Simulated POP clients of two topics, one of which is consumed in order. They acknowledge messages, change their
-//! invisible time, release them or forget them, always using the original receipt handle.
+//! invisible time, release them or forget them. They keep using the receipt handle from the pop, even after a change of
+//! the invisible time has returned a new one.
 //!
 //! They check these invariants on the responses: every message is delivered until a consumer acknowledges it. No
 //! message is delivered while it is invisible, or after a timely ack has succeeded. In the ordered topic, no message
@@ -181,8 +182,9 @@ impl Consumers {
         (pop, RequestPurpose::Pop(topic))
     }
 
-    /// Builds the first pop of a new group, as gRPC clients send it. All messages are recent, so the group must start
-    /// at the first one.
+    /// Builds the first pop of a new group, as gRPC clients send it. Although the pop asks to start at the max offset,
+    /// the group must receive the first message, because a broker starts a new group at offset 0 of a queue whose
+    /// messages are all recent (`initPopOffsetByCheckMsgInMem`).
     pub fn first_pop(&mut self) -> (Command, RequestPurpose) {
         self.new_groups += 1;
         let (group, topic) = (format!("new{}", self.new_groups), self.random_topic());
@@ -316,7 +318,9 @@ impl Consumers {
         Ok(())
     }
 
-    /// Records the delivery of an ordered message, which invalidates the acks of the later messages in its queue.
+    /// Records the delivery of an ordered message. An ack takes effect only when all earlier messages are acknowledged,
+    /// so the later messages of the queue may be delivered again even if they were acknowledged. With
+    /// `confirms_earlier_acks`, the delivery proves that the acks of the earlier messages have taken effect.
     fn on_ordered_delivery(&mut self, handle: &Handle<'_>, number: usize, confirms_earlier_acks: bool) {
         let queue = self.ordered_deliveries.entry(handle.queue.0).or_default();
         queue.insert(handle.offset.0, number);

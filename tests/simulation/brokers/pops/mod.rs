@@ -68,8 +68,8 @@ fn run(seed: u64, bug: Option<PopBug>) -> Result<Consumers, String> {
     let sends =
         (0..MESSAGES).map(|_| consumers.send()).map(|(command, purpose)| (broker.push_command(command), purpose));
     let mut pending: BTreeMap<_, RequestPurpose> = sends.collect();
-    // Wait until the messages are flushed. After a minute the consume queues are flushed too, so that a restart finds
-    // them outside the page cache.
+    // Wait until the messages are flushed. Odd seeds wait for more than a minute, after which the consume queues are
+    // flushed too, so that a restart finds them outside the page cache.
     broker.advance(if seed.is_multiple_of(2) { 20_000 } else { 70_000 });
     for step in 0..3 * FAULT_PHASE_STEPS {
         for (id, response) in broker.replies.drain(..) {

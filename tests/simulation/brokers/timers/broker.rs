@@ -223,7 +223,7 @@ impl Broker {
         self.call(request::RECALL_MESSAGE, &[("topic", TOPIC), ("recallHandle", handle)])
     }
 
-    /// Sends about 18 KB of messages to another topic, to fill up the current commit log file.
+    /// Sends about 18 KB of messages to another topic, which fills more than half of a commit log file (32 KiB).
     pub fn fill_commit_log_file(&mut self) {
         (0..6).for_each(|_| self.push_message("other", &"x".repeat(3_000), &[]));
         self.advance(0);

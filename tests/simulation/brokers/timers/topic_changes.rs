@@ -32,7 +32,7 @@ struct World {
     broker: Broker,
     rng: SimRng,
     queues: u64,
-    /// The messages below this number were sent to a topic that has been deleted.
+    /// The messages below this number were sent before the topic was last deleted.
     first_undeleted_number: u64,
     /// Number of messages sent. A message's number is its unique key.
     sent: u64,
@@ -164,7 +164,8 @@ fn run(seed: u64) -> usize {
             12 => world.delete_topic(),
             13..15 => world.resize_topic(),
             15 => world.broker.fill_commit_log_file(),
-            // Retention does not wait for delay levels, so it is forced only when they are empty.
+            // This step triggers forced cleaning with a nearly full disk. It first waits until the delay levels are
+            // empty, because the longest level in use takes 10 s.
             16 => {
                 world.advance(11_000);
                 world.broker.disk.set_used_ratio(Some(0.88));

@@ -54,8 +54,8 @@ impl DelayedMessages {
         clocks[first_in_effect..].iter().map(|(_, clock_offset)| *clock_offset).max().unwrap_or(0)
     }
 
-    /// Stops requiring past deliveries to be in the log, after the leader's disk has changed: the delivered copies were
-    /// on that disk, and no follower is required to have them.
+    /// Stops requiring past deliveries to be in the log, because the leader restarts with a different log. The
+    /// delivered copies were in its old log, and no follower is required to have them.
     pub(super) fn on_leader_disk_change(&mut self) {
         self.sent
             .values_mut()
@@ -80,7 +80,8 @@ impl World {
         let entries = read_delayed_entries(&running.machine.store.view(), level, from, ReadMode::Blocking);
         let is_pending =
             entries.as_ref().is_ok_and(|entries| entries.first().is_some_and(|entry| entry.due > now.wall));
-        // The injected bug withholds the result until the message is due by the wall clock.
+        // To imitate a broker that trusts only its wall clock, the injected bug withholds the result until the first
+        // entry is due by that clock.
         if self.bug == Some(Bug::TrustWallClock) && is_pending {
             self.schedule(1_000, SimEvent::ReadDelayed { member, incarnation, level, from });
             return Ok(());
@@ -121,6 +122,7 @@ impl World {
     fn on_delayed_delivery(&mut self, member: usize, body: &[u8], physical_offset: Option<i64>) -> Result<(), String> {
         let Some(delayed) = self.delayed_messages.sent.get(body) else { return Ok(()) };
         let clock_offset = self.delayed_messages.max_clock_offset(self.members[member].node, delayed.sent_at);
+        // The milliseconds by which the delivery is early according to the monotonic clock and to the wall clock.
         let early = [delayed.due[0] - self.now, delayed.due[1] - self.now - clock_offset];
         if !self.corruption.is_body_corrupt(body) {
             delayed_delivery::check_not_early(&body_id(body), early)?;

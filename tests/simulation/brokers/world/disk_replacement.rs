@@ -74,8 +74,9 @@ impl World {
             || self.bug == Some(Bug::ReadyAtOnce)
     }
 
-    /// Checks a follower with a new disk when it first becomes ready. It must have everything that its leader had at
-    /// the last poll.
+    /// Checks a follower with a new disk when it first becomes ready. It must have every acknowledged message below the
+    /// log end that its leader last reported. Messages acknowledged within the last `MAX_STATUS_AGE_MILLIS` are exempt,
+    /// because the follower may not know of them yet.
     pub(super) fn check_readiness(&mut self, member: usize) -> Result<(), String> {
         if !self.disk_replacement.has_new_disk[member] || !self.is_ready(member) {
             return Ok(());
@@ -103,6 +104,9 @@ impl World {
     }
 
     /// Checks that a leader with a new disk has recovered all its messages from its followers by the time it leads.
+    ///
+    /// The caller, `rebase_acknowledged`, has just rebuilt `load.acknowledged` from the messages that it could read in
+    /// the leader's new log. A message of `leader_messages` that is missing from that list was therefore lost.
     pub(super) fn check_leader_restored(&mut self) -> Result<(), String> {
         let (log_start, leader_messages) =
             (self.log_start(LEADER), std::mem::take(&mut self.disk_replacement.leader_messages));
@@ -130,6 +134,7 @@ impl World {
         let store = &self.members[LEADER].config.store;
         self.disks[self.members[LEADER].node].mount(&store.root, vec![(store.resync_marker(), Default::default())]);
         self.coverage.leader_disks_replaced += 1;
+        // The leader's log now differs from its previous one: it is empty until the resync.
         self.restart_leader_with_different_log();
     }
 
@@ -149,8 +154,9 @@ impl World {
         // A broker marked for a resync waits until there is data to replicate, so the log must not be empty.
         let has_log =
             self.members[LEADER].running.as_ref().is_some_and(|running| running.machine.store.written().0 > 0);
-        // The operator's checks are counted from the end of the faults, so the leader's disk is replaced only some time
-        // after that.
+        // Replace the leader's disk only after the followers have had time to copy its last messages. The simulated
+        // operator runs every 2 s, and `operator_checks` counts its rounds since fault injection and the producers
+        // stopped. The third round is thus at least 4 s after that.
         if member == LEADER && (self.divergence.operator_checks < 3 || !has_log) {
             return;
         }

@@ -25,7 +25,7 @@ pub(super) struct Divergence {
     original_files: Option<FileSnapshot>,
     /// Whether the leader has restarted with a different log and does not lead yet.
     has_different_log: bool,
-    /// Number of operator checks since the faults ended (the healing phase).
+    /// Number of rounds that `run_operator` has run since fault injection ended, which starts the healing phase.
     pub(super) operator_checks: u32,
 }
 
@@ -167,7 +167,8 @@ impl World {
         self.load.acknowledged.clear();
         self.delayed_messages.on_leader_disk_change();
         self.required_end = 0;
-        // Epoch numbers are derived from the time in seconds, and a real disk change takes longer than a second.
+        // Restart after at least a second, as after a real disk change. Epoch numbers are derived from the time in
+        // seconds, so a faster restart could reuse one.
         let pause = 1_000 + i64::try_from(self.divergence.rng.below(1_500)).unwrap();
         self.restart_after(LEADER, pause);
     }
@@ -243,7 +244,8 @@ impl World {
         Ok(())
     }
 
-    /// Resyncs a follower that needs data which its leader has already deleted, as the follower's log line advises.
+    /// Resyncs a follower that needs data which its leader has already deleted, which is what the follower's log
+    /// message tells the operator to do.
     fn resync_follower_behind_retention(&mut self) {
         let range = |member: usize| {
             self.members[member].running.as_ref().map(|running| running.machine.store.view().log_range())

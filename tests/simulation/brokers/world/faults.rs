@@ -1,7 +1,9 @@
 //! Load generation, fault injection, and the crashes and restarts of brokers.
 //!
 //! A member is one broker of the group, a node is the host that it runs on, and a job is a blocking disk operation of
-//! its store.
+//! its store. `is_healing` is set once fault injection has ended. `bug` is a defect that the run injects on purpose, to
+//! prove that the checks detect it. A foreign store is the store of an unrelated broker, which a member must refuse to
+//! open.
 
 use super::*;
 use crate::brokers::invariants::store_ownership;
@@ -21,7 +23,7 @@ impl World {
         self.schedule(pause, SimEvent::Produce);
         let now = self.clocks(LEADER);
         let Some(running) = &mut self.members[LEADER].running else { return Ok(()) };
-        // Send in batches, because a broker handles all requests that are waiting together, in one turn.
+        // Submit several requests at once, because a broker handles all waiting requests together in one turn.
         let max_batch = if self.producer_rng.percent(5) { 40 } else { 3 };
         for _ in 0..=self.producer_rng.below(max_batch) {
             let Message { command, body, level } = self.load.next_message(now.wall.0, &mut self.producer_rng);
@@ -125,7 +127,8 @@ impl World {
             self.schedule(pause, SimEvent::Start { member });
             let is_async_flush = self.members[member].config.store.flush.disk == FlushDiskType::Async;
             if is_power_loss && member == LEADER && is_async_flush {
-                // With ASYNC_FLUSH, a power failure may lose any acknowledged message.
+                // With ASYNC_FLUSH, a power failure may lose any acknowledged message, so stop requiring the leader to
+                // keep the log up to `required_end`.
                 self.required_end = 0;
             }
         }

@@ -191,8 +191,9 @@ impl World {
             .is_some_and(|running| running.machine.log_state().leader_contacts.is_some())
     }
 
-    /// Checks a master when it first accepts followers, which begins a new epoch. Messages that it then lacks must be
-    /// ones that it was allowed to lose.
+    /// Checks a master when it first accepts followers, which begins a new epoch. After a pre-online phase, it must
+    /// have every acknowledged message that a running member on the NameServer's list holds. Acknowledged messages
+    /// beyond the end of its log are then forgotten, because it was allowed to lose them.
     pub(super) fn check_new_leader(&mut self, member: usize) -> Result<(), String> {
         let Some(running) = self.members[member].running.as_mut().filter(|_| member == LEADER) else { return Ok(()) };
         if running.has_led || !running.machine.log_state().accepts_followers {
@@ -216,8 +217,8 @@ impl World {
         self.load.truncate(end.0);
         self.rebase_acknowledged()?;
         if self.uses_pre_online {
-            // The master now has these messages, whether or not it fetched them from a slave. It must keep them unless
-            // it loses its page cache.
+            // The master now has all remaining acknowledged messages, whether or not it fetched them from a slave. It
+            // must keep them unless it loses its page cache.
             let last = self.load.acknowledged.iter().map(|message| message.physical_offset + 1).max();
             self.required_end = self.required_end.max(last.unwrap_or_default());
         }

@@ -3,7 +3,8 @@
 //! Such a connection is a link. A follower opens it with `Hello`, and the leader responds with `Welcome`. The leader
 //! then sends log data in frames, and the follower reports how far its log reaches. A member is one broker of the
 //! group, and its `Machine` is its state machine. A pre-online master, which is still catching up after a start, may
-//! itself follow a slave.
+//! itself follow a slave. "Leader" and "follower" therefore name the two ends of a link, whereas the constant `LEADER`
+//! is always the index of the configured master.
 
 use mqcontainer::replication::epochs::Epochs;
 
@@ -308,8 +309,8 @@ impl World {
             );
         };
         if skips_truncation && member != LEADER {
-            // The injected bug resumes at the end of the follower's log, as with a Java master, which compares no
-            // epochs.
+            // With `Bug::SkipTruncation`, the follower resumes at the end of its log, as with a Java master, which
+            // compares no epochs.
             let report = mqcontainer::protocol::ha::Report { epoch: 0, end: log.end };
             running.follower.on_connected(now, &log);
             running.follower.on_java_response(now, &log);

@@ -257,7 +257,8 @@ pub struct World {
     durable_ends: Vec<i64>,
     /// The time before which each member must not start, because the operator is working on its disk.
     down_until: Vec<i64>,
-    /// The end of the last message the leader must keep.
+    /// The log offset that the leader's log must still reach after a restart, normally the end of the last acknowledged
+    /// message.
     required_end: i64,
     /// The epoch numbers under which the leader has led, in order.
     epochs: Vec<i32>,
@@ -309,8 +310,8 @@ impl World {
         let node = |id: u64| if id == 1 && shares_host { 0 } else { usize::try_from(id).unwrap() };
         let [fault_rng, network_rng, io_rng, producer_rng] = [(); 4].map(|()| SimRng::new(rng.next()));
         let disks: Vec<SimDisk> = flush_types.iter().map(|_| SimDisk::new(rng.next())).collect();
-        // This value is drawn after the random streams above are seeded, so that it does not alter the runs of seeds
-        // without the pre-online phase.
+        // Draw this value after the generators above are seeded. Drawing it earlier would change their seeds, and with
+        // them the runs that do not use the pre-online phase.
         let pre_online_by_seed = rng.percent(40);
         let uses_pre_online = match startup_mode {
             StartupMode::FromSeed => pre_online_by_seed && bug.is_none_or(Bug::needs_pre_online),

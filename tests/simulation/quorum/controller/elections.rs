@@ -161,6 +161,9 @@ fn designated_election_responds_after_the_master_steps_down() {
     assert_eq!((response.code, numeric_field(&response, "masterEpoch")), (0, Some(2)));
 }
 
+/// The body of an UPDATE_CONTROLLER_CONFIG (1009) request that turns on rebalancing. The Controller then moves the
+/// master role to the preferred replica, the one with the smallest `electionPriority`, after that replica has been
+/// preferred for 10 seconds.
 const REBALANCE_AFTER_10_SECONDS: &str = "election.rebalance_delay=10000";
 
 #[test]

@@ -74,12 +74,12 @@ pub struct World {
     pub blocked_links: Vec<(usize, usize)>,
     /// The share of messages between nodes that are lost, per thousand.
     pub loss_permille: i64,
-    /// The maximum delay of a message or a disk write.
+    /// The maximum random delay of a message between nodes. A disk write takes such a delay on top of `write_millis`.
     pub delay_max: i64,
     pub responses: Vec<Option<Command>>,
     /// The Controllers' one-way requests to brokers, each with the broker's address.
     pub notifications: Vec<(String, Command)>,
-    /// The master that was reported to any replica, for each epoch.
+    /// The master that the heartbeat responses named for each epoch. All responses of one epoch must name the same.
     pub master_by_epoch: BTreeMap<i64, Option<i64>>,
 }
 

@@ -1,5 +1,5 @@
-//! Lease safety: a member accepts a write only if no other member could accept one, and only if it leads the newest
-//! term that a majority follows.
+//! Lease safety: while one member accepts a write, no other member could accept one. The lease holders are the running
+//! members that would accept a write at that moment.
 
 /// Checks that `writer`, which is accepting a write, is the only member that may accept writes at this moment.
 pub fn check(writer: usize, lease_holders: &[usize]) -> Result<(), String> {

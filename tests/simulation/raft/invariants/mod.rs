@@ -1,4 +1,5 @@
-//! Invariants of the Raft simulation. Each file has one invariant and a test that it detects a violation.
+//! Invariants of the Raft simulation. Each file checks one invariant, and has a test which shows that the check detects
+//! a violation.
 
 pub mod committed;
 pub mod convergence;

@@ -189,8 +189,8 @@ impl World {
         match &message {
             Message::Vote { term, .. } => self.votes.record_vote(member, term.0, member)?,
             Message::VoteAnswer { term, granted: true } => self.votes.record_vote(member, term.0, index(to))?,
-            // With equal, nonzero terms, this message encodes a real vote from a member that may have lost data. Such a
-            // vote counts only if all voters grant theirs.
+            // A member that may have lost data sends its real vote as a `PreVoteAnswer`, and marks it by setting
+            // `asked` to its own, nonzero term. Such a vote counts only if all other voters grant theirs.
             Message::PreVoteAnswer { term, asked: requested_term, granted: true, .. }
                 if requested_term == term && requested_term.0 > 0 =>
             {

@@ -62,7 +62,8 @@ impl World {
         if running.disk_failed || !may_write(&writer) || !has_begun_term {
             return Ok(());
         }
-        // A paused process accepts no writes. When it resumes, its lease has either expired or is still the only one.
+        // Check that the writer is the only lease holder. The check leaves out paused processes, because they accept no
+        // writes. When one resumes, its lease has either expired or is still the only one.
         let is_running = |member: &usize| {
             self.running_process(*member).is_some_and(|process| process.paused_until_micros <= self.now)
         };
@@ -106,6 +107,7 @@ impl World {
             }
             return self.handle_event(leader, Event::Transfer { to: other });
         }
+        // Runs in which disks may be replaced by empty ones have no membership changes.
         if self.wipes_disks {
             return Ok(());
         }
@@ -200,7 +202,8 @@ impl World {
     /// acknowledged some of that data. The disk may also be replaced by an empty one. Only a minority loses
     /// acknowledged data at a time, because data that a majority has lost cannot be recovered.
     fn lose_power(&mut self, member: usize) -> Result<(), String> {
-        // A member that has never heard from a leader cannot distinguish a wiped member from a new one.
+        // Wipe a disk only after all members have heard from a leader. A member that never has cannot distinguish a
+        // wiped member from a new one.
         let all_have_seen_a_leader = self.machines.iter().all(|machine| {
             machine.hard_state.membership.voters.is_empty() || machine.hard_state.membership.id.term.0 > 0
         });
@@ -283,8 +286,8 @@ impl World {
     fn notify_process_exit(&mut self, exited: usize, exited_incarnation: u64) {
         for member in (0..self.machines.len()).filter(|member| *member != exited) {
             let is_cut = self.network.is_cut(exited, member) || self.network.is_cut(member, exited);
-            // A refused connection can be seen only if the network works in both directions. The injected bug treats
-            // silence as an exit too.
+            // A refused connection can be seen only if the network works in both directions. `Bug::ReportFalseExit`
+            // treats silence as an exit too.
             let detects_exit = !is_cut || self.bug == Some(Bug::ReportFalseExit);
             let Some(incarnation) =
                 self.running_process(member).map(|process| process.incarnation).filter(|_| detects_exit)
@@ -296,7 +299,7 @@ impl World {
         }
     }
 
-    /// If the corresponding bug is injected, reports a process as exited although it is only paused or unreachable.
+    /// If `Bug::ReportFalseExit` is injected, reports a process as exited although it is only paused or unreachable.
     fn inject_false_exit(&mut self, exited: usize) -> Result<(), String> {
         if self.bug == Some(Bug::ReportFalseExit)
             && let Some(incarnation) = self.running_process(exited).map(|process| process.incarnation)
@@ -312,8 +315,8 @@ impl World {
         exited: usize,
         exited_incarnation: u64,
     ) -> Result<(), String> {
-        // The notification is ordered with the member's messages, so it must not arrive after those of a later
-        // incarnation.
+        // Drop the notification if `exited` has restarted. In production, the notification is ordered with the messages
+        // from `exited`, so it never arrives after those of a later incarnation.
         let has_restarted = self.machines[exited].incarnations != exited_incarnation;
         if has_restarted {
             return Ok(());

@@ -1,8 +1,9 @@
 //! Log replication from a leader to its followers. The production `Epochs` type determines where two logs diverge.
 //!
-//! A link is a replication connection, and a stream is the network channel that carries it. A follower opens it with
-//! `Hello`, and the leader responds with `Welcome`. The leader then sends records in frames, and the follower reports
-//! its offsets. An incarnation is one run of a member's process.
+//! A link is a replication connection, and a stream is the network channel that carries it. A session is the leader's
+//! side of a link. A follower opens a link with `Hello`, and the leader responds with `Welcome`. The leader then sends
+//! records in frames, and the follower reports its offsets. An incarnation is one run of a member's process, and its
+//! core is the pure Raft state machine.
 
 use mqcontainer::protocol::ha::Epoch;
 use mqcontainer::raft::{Event, Term};
@@ -156,7 +157,8 @@ impl World {
             process.link = Some(Link { logs_match: true, ..link });
         }
         self.report_own_match(member, link.term)?;
-        // A member that has lost data counts as recovered once it reaches this offset. The injected bug passes 0.
+        // `end` is the end of the leader's log. A member that has lost data counts as recovered once its own log
+        // reaches that offset. The injected bug passes 0, so that the member counts as recovered at once.
         let end = if self.bug == Some(Bug::RecoverOnConnect) { 0 } else { end };
         self.handle_event(member, Event::Following { term: Term(link.term), end: World::position(end) })?;
         self.report_durable(member)?;
@@ -232,8 +234,8 @@ impl World {
         Ok(())
     }
 
-    /// Counts the precondition of Raft's figure 8: a majority has uncommitted data, and none of it is from the current
-    /// term.
+    /// Records coverage of the situation in figure 8 of the Raft paper: a majority has uncommitted records, but none of
+    /// them is from the leader's term, so the leader must not commit them yet.
     fn track_old_term_coverage(&mut self, member: usize) {
         let Some(process) = self.running_process(member) else { return };
         let AssignedRole::Lead { term } = process.role else { return };

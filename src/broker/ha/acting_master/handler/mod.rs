@@ -1,5 +1,5 @@
-//! Connects the pre-online phase and the acting master role to the broker: the requests to other members, the changes
-//! that their responses cause, and the requests that are rejected meanwhile.
+//! Connects the pre-online phase and the acting master role to the broker: it sends the requests to other members,
+//! applies their responses, and rejects the requests that a pre-online broker must not serve.
 //!
 //! In the pre-online phase, a starting broker synchronizes with the other members of its group before it serves
 //! clients. A master "leads" once it has started its own epoch and may write the commit log. A master "resyncs" if an
@@ -45,7 +45,8 @@ const EMPTY_RESYNC_SOURCE: &str = "the slave has no commit log to replicate. If 
      want to keep, empty its storePathRootDir except for set-aside, move the contents of the newest directory in \
      set-aside back into storePathRootDir, and start it";
 
-/// The timeout of a request to another member (Java: 3 s for request codes 906, 43 and 45).
+/// The timeout of a request to another member (Java: 3 s for EXCHANGE_BROKER_HA_INFO, GET_ALL_CONSUMER_OFFSET and
+/// GET_ALL_DELAY_OFFSET).
 const RESPONSE_TIMEOUT_MILLIS: u64 = 3_000;
 
 impl Core {
@@ -71,6 +72,8 @@ impl Core {
         }
     }
 
+    /// Applies a member's response. Returns the offset to catch up to if the response shows that the member has a
+    /// longer commit log.
     fn apply_pre_online_response(
         &mut self,
         now: Millis,
@@ -205,7 +208,8 @@ impl Leadership {
         }
     }
 
-    /// Returns the next timeout of the pre-online phase or the end of a slave's step-down, whichever is earlier.
+    /// Returns the next timeout of the pre-online phase or the latest end of this slave's step-down, whichever is
+    /// earlier. An acting master steps down, that is, starts no new work, while its returning master takes over.
     pub(in crate::broker) fn pre_online_deadline(&self) -> Option<Moment> {
         let group = &self.group;
         group.next_step_at.into_iter().chain(group.stepped_down.map(|stepped_down| stepped_down.until)).min()
@@ -283,8 +287,9 @@ impl Leadership {
     }
 
     /// Rejects the requests that a pre-online broker must not serve, because other members may have newer state.
-    /// `requirement` is the request's category. Sends, sent-back messages (`GiveBack`), locks, reads and consumer
-    /// offset requests (`Position`) are rejected. A master also rejects its slaves' metadata fetches (`Source`).
+    /// `requirement` is the request's category. Sends, sent-back messages (`GiveBack`), locks, reads, consumer offset
+    /// queries (`Position`) and changes that could be lost, such as offset commits (`Online`), are rejected. A master
+    /// also rejects its slaves' metadata fetches (`Source`).
     pub(in crate::broker) fn check_pre_online(&self, turn: &Turn, requirement: Requirement) -> Result<(), Error> {
         let Presence::PreOnline { waits_for } = self.presence() else { return Ok(()) };
         let is_refused = match requirement {
@@ -301,8 +306,8 @@ impl Leadership {
     }
 }
 
-/// Returns whether the log may be truncated to match another broker's. Only a slave truncates: a master fetches what it
-/// lacks and never discards anything.
+/// Returns whether the log may be truncated to match another broker's. Only a slave truncates: a master only fetches
+/// what it lacks. A resyncing master does not truncate either, because its store was emptied at startup.
 #[must_use]
 pub fn may_truncate(turn: &Turn) -> bool {
     turn.is_slave()

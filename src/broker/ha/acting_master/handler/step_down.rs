@@ -1,4 +1,4 @@
-//! Step-down of an acting master. The slave stops acting before its returning master takes over its progress, so that
+//! Step-down of an acting master. The slave stops its work before its returning master takes over its progress, so that
 //! no work is done by both. The work is the delivery of delayed and timer messages, transaction checks, and POP. A
 //! component is "settled" when none of its work is still running.
 //!
@@ -56,7 +56,8 @@ impl Core {
 }
 
 impl Leadership {
-    /// Returns whether this broker may start new deliveries: `is_delivering` is true, and it has not stepped down.
+    /// Returns whether this broker may start to deliver further due messages: it is the master or acting master that is
+    /// responsible for them (`is_delivering`), and it has not stepped down.
     pub(in crate::broker) fn may_start_deliveries(&self, turn: &Turn) -> bool {
         self.is_delivering(turn) && self.group.stepped_down.is_none()
     }

@@ -18,7 +18,7 @@ enum Event {
     At(i64),
     /// The local log has grown to this offset.
     LogEnd(i64),
-    /// The member responded to request 1007 with a longer log, which ends at this offset.
+    /// The member responded to the `Log` query (GET_BROKER_EPOCH_CACHE) with a longer log, which ends at this offset.
     LongerLog(i64),
     Leads,
     Members(&'static [i64]),
@@ -30,7 +30,8 @@ enum Event {
 use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, Members as Known, Response};
 
 /// Runs the pre-online phase of the broker `own_id`. After each event, compares the next step with the expected text:
-/// - `Log 1 h1`: the query `Log` is sent to broker 1 at the address `h1`.
+/// - `Log 1 h1`: the `PreOnlineQuery` of that name is sent to broker 1 at the address `h1`. `Log` fetches the epochs
+///   and the end of a log, and `Exchange` is EXCHANGE_BROKER_HA_INFO.
 /// - `10000 text`: the broker waits for `text` until 10000 ms. -1 means that there is no deadline.
 /// - `lead` and `online`: the steps of those names.
 fn check(own_id: i64, events: &[(Event, &str)]) {
@@ -171,7 +172,8 @@ fn a_master_without_a_member_group_waits_for_known_slaves_until_the_deadline() {
     gone.on_response(Moment(5_000), Err("refused".to_owned()));
     assert_eq!(step(&mut gone, 5_000), "Lead");
 
-    // The first slave's log starts too late to be fetched. The second slave must still be queried.
+    // The first slave has a longer log, but replication from it stalls, as it does if that log starts after the end of
+    // the master's log. The second slave must still be queried.
     let mut second = master_with_slaves_file("1\n2\n");
     for slave in [1, 2] {
         second.on_handshake(BrokerId(slave), Some(format!("h{slave}")));

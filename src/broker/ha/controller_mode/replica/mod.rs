@@ -6,8 +6,8 @@
 //! `Term` is a master epoch. Methods push the operations that the broker must perform onto `effects`.
 //!
 //! Some names are fixed by the heartbeat format or the configuration: `life` is the incarnation, `spent_epoch` is the
-//! last epoch in which this replica will not lead, `in_doubt` means suspected log loss, `unfit` means a stalled or full
-//! disk, and `slave_patience` is `haMaxTimeSlaveNotCatchup`.
+//! epoch up to which (inclusive) this replica refuses to lead, `in_doubt` means suspected log loss, `unfit` means a
+//! stalled or full disk, and `slave_patience` is `haMaxTimeSlaveNotCatchup`.
 
 mod queries;
 
@@ -138,8 +138,9 @@ impl Replica {
     pub(super) fn tick(&mut self, broker_state: &BrokerState<'_>, effects: &mut Vec<Effect>) {
         let (now, is_disk_stalled) = (self.now, self.check_disk_stall(broker_state.log_ends, effects));
         if let RoleState::Master(master) = &mut self.role_state {
-            // Only under a Java Controller does the master decide this itself. The mqcontainer Controller knows whether
-            // another replica is healthier, and requests the handover.
+            // Under a Java Controller, a master whose disk is stalled begins the handover itself, provided that the
+            // SyncStateSet has a slave. The mqcontainer Controller knows whether another replica is healthier, and
+            // requests the handover.
             if is_disk_stalled && self.session.is_java() && !master.sync_state.agreed().is_empty() {
                 master.begin_handover(now);
             }
@@ -215,7 +216,8 @@ impl Replica {
         }
     }
 
-    /// Builds this replica's greeting. `promise` is whether it promises not to lead.
+    /// Builds this replica's greeting. `promise` is whether it promises not to lead. A master sets `releases` to tell
+    /// its slaves that they may drop their earlier promises.
     fn greeting(&self, promise: bool) -> ReplicaGreeting<'_> {
         let broker_id = self.id().unwrap_or_default();
         let releases = self.as_master().is_some_and(|master| master.may_release_promises(self.now));
@@ -242,8 +244,8 @@ impl Replica {
         self.greeting(promises)
     }
 
-    /// Sends a heartbeat at once to fetch the current assignment. The content of a notification is never applied
-    /// directly, because it may be outdated.
+    /// Sends a heartbeat at once to fetch the current assignment. The content of a role change notification from the
+    /// Controller is never applied directly, because it may be outdated.
     pub(super) fn heartbeat_now(&mut self) {
         self.session.heartbeat_now(self.now);
     }
@@ -301,9 +303,9 @@ impl Replica {
                 let is_promoting = response.is_some() && source.is_none();
                 slave.next_query_at =
                     Some(self.now.plus(if is_promoting { PROMOTING_RETRY_MILLIS } else { MASTER_QUERY_RETRY_MILLIS }));
-                // At startup, a replica assumes that its previous incarnation gave a promise. Drop that promise if the
-                // master allows it, because in a rolling restart this replica may have to become master within its
-                // first second.
+                // At startup, a replica assumes that its previous incarnation gave a promise. The replica drops that
+                // promise if the master allows it (`releases`), because in a rolling restart the replica may have to
+                // become master within its first second.
                 let releases =
                     |response: Command| ReplicaGreeting::decode(&response.ext).is_ok_and(|master| master.releases);
                 if source.is_some() && !self.has_promised && response.is_some_and(releases) {

@@ -50,7 +50,8 @@ impl Replica {
         self.phase() == Some(Phase::Leading)
     }
 
-    /// Returns whether this replica may accept messages at the time `now`, because no other replica can.
+    /// Returns whether this replica may accept messages at the time `now`: it leads, is not resigning, and holds a
+    /// lease, which ensures that no other replica accepts any.
     #[must_use]
     pub fn may_write(&self, now: Moment) -> bool {
         self.as_master().is_some_and(|master| master.may_write(now))
@@ -91,14 +92,16 @@ impl Replica {
         }
     }
 
-    /// Returns how many slaves must acknowledge a message if the configuration requires `replicas` replicas (Java:
-    /// `CommitLog.asyncPutMessage`).
+    /// Returns how many slaves must acknowledge a message if the configuration requires `replicas` replicas, including
+    /// the master (Java: `CommitLog.asyncPutMessage`). `waits_for_store` is the message's `waitStoreMsgOK`. The result
+    /// `ALL_IN_SYNC_STATE_SET` stands for all slaves in the SyncStateSet.
     pub(in crate::broker) fn required_slave_acks(
         &self,
         replicas: usize,
         waits_for_store: bool,
     ) -> Result<usize, NotEnoughReplicas> {
         let Some(master) = self.as_master().filter(|_| waits_for_store) else { return Ok(0) };
+        // `agreed` lists the slaves in the SyncStateSet that the Controller has accepted. Add one for the master.
         let in_sync = master.sync_state.agreed().len() + 1;
         if in_sync < self.min_in_sync {
             return Err(NotEnoughReplicas { in_sync, needed: self.min_in_sync });

@@ -76,8 +76,9 @@ impl Core {
 }
 
 impl Leadership {
-    /// Returns the offset up to which an elected master may have acknowledged sends. In Controller mode, a send need
-    /// not wait for the whole SyncStateSet, so that is the end of the log.
+    /// Returns the offset up to which an elected master may have acknowledged sends. In DLedger mode, that is the
+    /// committed offset. In Controller mode, it is the end of the log, because a send need not wait for the whole
+    /// SyncStateSet. Returns `None` in the other modes.
     fn acknowledged_end(&self, turn: &Turn) -> Option<PhysicalOffset> {
         match self.replica() {
             Some(_) => Some(turn.view.log_range().1),
@@ -85,8 +86,9 @@ impl Leadership {
         }
     }
 
-    /// Returns whether the first record of the current term has been dispatched, and with it everything committed
-    /// earlier.
+    /// Returns whether queries for max offsets may be answered. A DLedger member needs a current leader and must have
+    /// dispatched the first record of the current term, and with it everything committed earlier. A master in
+    /// Controller mode must have dispatched all earlier epochs. Any other broker may always answer.
     fn knows_max_offsets(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.replica() {
             return !replica.is_leading() || replica.has_dispatched_earlier_epochs(turn.view.dispatched());

@@ -17,9 +17,10 @@
 //! accepts a log that starts at a nonzero offset only after it has fetched the tables.
 //!
 //! A member adopts a fetched table only if its position is at or after that of the local table. Because the fetched
-//! table wins a tie, all members end up with the tables of the elected member. A store converted from a master thus
-//! keeps everything in the first leader's files, plus the topics of its messages. A fetched table contains no pending
-//! changes, so it has nothing uncommitted, even if it comes from an outdated leader.
+//! table wins a tie, all members end up with the tables of the elected member. After a conversion from master-slave
+//! mode, the group therefore has the topics and groups in the first leader's files, plus any missing topics that this
+//! leader recreates from its messages. A fetched table contains no pending changes, so it has nothing uncommitted, even
+//! if it comes from an outdated leader.
 //!
 //! Each member removes the queues of a deleted topic when it dispatches the record, also during recovery. Until then
 //! the leader accepts no message for the topic, because the message would get a queue offset from a queue that is about
@@ -161,7 +162,8 @@ impl Core {
                 // queue offsets were counted in the queue that is about to be removed, so the topic accepts no messages
                 // until the log is dispatched up to `end`.
                 self.metadata.uncommitted.being_deleted.insert(Arc::clone(topic), end);
-                // Later offset records may belong to a recreated topic, so the old offsets must go before them.
+                // Later offset records may belong to a recreated topic, so the deleted topic's consumer offsets are
+                // removed now, before those records are applied.
                 self.consumption.offsets.on_topic_deleted(now, *start, topic);
                 self.metadata.uncommitted.adopted_deletions.insert(*start);
             }
@@ -345,8 +347,9 @@ fn parse_change(turn: &Turn, start: PhysicalOffset, bytes: &Bytes) -> Option<(Ph
     }
 }
 
-/// Lets topics accept messages again once their deletion has been dispatched. Also ends the recreation of topics once
-/// the log inherited from master-slave mode has been dispatched.
+/// Lets topics accept messages again once their deletion has been dispatched. Once the log inherited from master-slave
+/// mode has been dispatched, the leader also stops recreating missing topics from their messages (see
+/// `recreate_topic`).
 pub(in crate::broker) fn reopen_deleted_topics(catalogue: &mut Catalogue, turn: &Turn) {
     let dispatched = turn.view.dispatched();
     catalogue.uncommitted.being_deleted.retain(|_, until| dispatched < *until);

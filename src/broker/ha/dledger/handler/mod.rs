@@ -68,7 +68,8 @@ impl Core {
         self.apply_quorum_effects(now, effects, actions);
     }
 
-    /// Runs the member's timers, continues a promotion in progress, and appends changed consumer offsets.
+    /// Runs the member's timers, continues a promotion in progress, and appends changed consumer offsets. A leader also
+    /// adjusts its learners to the configuration and transfers leadership if needed (`reconcile`).
     pub(in crate::broker) fn tick_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
         if self.ha.log.member.is_none() {
             return;
@@ -111,7 +112,7 @@ impl Core {
     }
 
     /// Gives up the leader role. Waiting requests fail, and state built up while leading is discarded, so that it is
-    /// not served as if it were committed.
+    /// not served as if it were committed. `has_led` is false if the member was elected but still being promoted.
     pub(in crate::broker) fn step_down_as_leader(
         &mut self,
         now: Millis,
@@ -222,7 +223,8 @@ impl Core {
     pub(in crate::broker) fn on_committed(&mut self, end: PhysicalOffset, actions: &mut Vec<Action>) {
         actions.push(Action::Commit { end });
         self.on_durability_advanced(DurabilityAdvanced::Committed(end), actions);
-        // With elections, a delivery of a delayed message is durable once it is committed.
+        // Report the committed offset as flushed: in DLedger and Controller mode, the delivery of a delayed message is
+        // durable once it is committed.
         self.schedule.delays.on_flushed(end);
     }
 

@@ -22,7 +22,8 @@ use crate::protocol::headers::broker_admin::{EpochCacheResponse, ExchangeHaInfo,
 use crate::protocol::ids::PhysicalOffset;
 
 impl Leadership {
-    /// Adds this master's HA address, request address and end offset at startup to `command`.
+    /// Adds this master's HA address and request address to `command`. As `masterFlushOffset`, it adds the offset at
+    /// which the commit log ended at startup.
     pub(in crate::broker) fn encode_ha_info(&self, turn: &Turn, command: &mut Command) {
         let (ha_address, address) = (turn.config.ha_endpoint(), turn.config.client_endpoint());
         ExchangeHaInfo {
@@ -56,7 +57,8 @@ impl Leadership {
         response
     }
 
-    /// Sets the master flush offset that a slave reports (908). As in Java, a master accepts and ignores the request.
+    /// Handles `mqadmin resetMasterFlushOffset` (908). A slave stores the offset only to report it in its HA status. As
+    /// in Java, a master accepts and ignores the request.
     pub(crate) fn reset_master_flush_offset(&mut self, turn: &Turn, command: &Command) -> Result<Command, Error> {
         let header = match ResetMasterFlushOffsetRequest::decode(&command.ext) {
             // As in Java, a request without an offset changes nothing.

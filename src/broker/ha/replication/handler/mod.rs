@@ -65,7 +65,7 @@ impl Core {
                 self.on_follower_ack(now, session, actions);
             }
             LinkEvent::FollowerClosed { session } => self.ha.links.on_closed(session, &mut self.ha.log.progress),
-            // The link belongs to a past term and has already been told to close.
+            // Ignore a link that belongs to a past term. It has already been told to close.
             LinkEvent::LeaderConnected { leader_info, .. }
                 if !self.ha.is_following_in(leader_info.map(|leader_info| leader_info.term)) => {}
             LinkEvent::LeaderConnected { leader, dialect, leader_info } => {
@@ -119,7 +119,7 @@ impl Core {
             }
             LinkEvent::Truncate { to, .. } => {
                 self.ha.log.epoch_log.truncate(to);
-                // The POP messages that this slave delivered may differ from the master's messages at the same offsets.
+                // Discard the POP state, because its offsets may now refer to different messages in the master's log.
                 self.pop.stop_service(&self.turn, actions);
                 self.consumption.offsets.set_log_position(self.consumption.offsets.log_position().min(Some(to)));
             }
@@ -293,8 +293,8 @@ impl Leadership {
         Ok(Durability { flush: wait_store_ok && turn.waits_for_flush(), replicas, commit: false })
     }
 
-    /// Returns whether this master started empty and still waits for the other brokers of its name to be reported or to
-    /// connect.
+    /// Returns whether this master started with an empty commit log and still waits for the other brokers of its name,
+    /// which may have older messages. It waits until the NameServers have listed them and they have connected.
     #[must_use]
     pub fn awaits_other_replicas(&self) -> bool {
         self.divergence.is_awaiting_members()
@@ -327,8 +327,8 @@ impl Leadership {
         }
         self.divergence.on_members(turn.identity.id, members, &self.log.progress);
         self.update_divergence(turn);
-        // Always report the presence (the online status), because the container keeps this master unready until the
-        // first report.
+        // Report the presence (the online status) even if it has not changed, because the container keeps this master
+        // unready until the first report.
         self.group.presence = Some(self.presence());
         actions.extend(self.group.presence.clone().map(Action::SetPresence));
     }

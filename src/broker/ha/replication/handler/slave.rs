@@ -6,7 +6,9 @@
 //!
 //! The outcome of a truncation depends on the mode. To quarantine data is to copy it to a separate directory first.
 //! - In DLedger mode, the log is truncated, because the data was never acknowledged.
-//! - In Controller mode, the log is truncated. The data is quarantined if consumers could see it.
+//! - In Controller mode, the log is truncated. The data is quarantined if consumers could see it or the master is a
+//!   Java broker. A whole log that spans more than a minute is kept instead: this replica has diverged from its leader.
+//!   If the log has a later epoch than the master's, the next rule applies.
 //! - Otherwise, the data is quarantined and truncated only if a power failure of the master can explain its loss. If
 //!   the data spans more than a minute or is the whole log, it is kept: this replica has diverged from its leader.
 //!
@@ -127,7 +129,8 @@ impl Core {
                 let master_is_java =
                     self.ha.replica().is_some_and(|replica| replica.replication_state().master_is_java);
                 match local.truncated_time_range {
-                    // This replica has the group's whole history, but an empty replica was elected while it was down.
+                    // The truncation would remove the whole log, and more than a power failure can explain. This
+                    // happens if an empty replica was elected while this one, which has the group's history, was down.
                     Some((oldest, newest)) if to <= local.first && newest.since(oldest) > POWER_FAILURE_MILLIS => {
                         ReplicationDecision::Diverge
                     }
@@ -263,7 +266,7 @@ pub fn apply_replication(
 }
 
 /// Removes the prefix of `bytes` that the local log already has, because a Java master resends the newest data. Returns
-/// `None` if the overlapping bytes differ.
+/// the offset and the bytes that remain, or `None` if the overlapping bytes differ or cannot be read.
 fn strip_overlap(store: &Store, at: PhysicalOffset, bytes: &Bytes) -> Option<(PhysicalOffset, Bytes)> {
     let overlap = usize::try_from(store.written() - at).unwrap_or(0).min(bytes.len());
     // The store may hold part of a record that does not count as written yet. In that case the link simply continues

@@ -20,6 +20,8 @@ impl Core {
         if !self.turn.is_slave() {
             return;
         }
+        // The first two arms discard a table in DLedger mode if it is older than the local one, or if this member is
+        // not a follower.
         match fetched {
             Fetched::Topics(table)
                 if !self
@@ -34,8 +36,9 @@ impl Core {
                 self.metadata.topics.adopt_from_master(table);
                 self.metadata.uncommitted.copied(ConfigFile::Topics);
             }
-            // The master may have been elected before it learned of a topic. It still has the topic's messages, so this
-            // slave keeps them too.
+            // In Controller mode, the master may lack a topic because it was elected before it learned of that topic.
+            // Its commit log still has the topic's messages, so this slave removes the topic but keeps the messages
+            // too.
             Fetched::Topics(table)
                 if master_may_have_missed_topics(&self.metadata, &self.ha, table.data_version.state_version) =>
             {
@@ -63,8 +66,8 @@ impl Core {
             // fetches them when it returns, before it goes online.
             Fetched::ConsumerOffsets(_) | Fetched::DelayOffsets(_) if self.ha.group.is_acting() => {}
             Fetched::ConsumerOffsets(offsets) => {
-                // A "rewind" is an offset reset. Save it at once: after a crash, the higher offsets in the old file
-                // would make this broker skip messages as a master.
+                // If the master has reset an offset (a "rewind") since the last sync, save the offsets at once. After a
+                // crash, the higher offsets in the old file would make this broker skip messages as a master.
                 if self.consumption.offsets.is_missing_rewinds_from(&offsets) {
                     self.responses.metadata_writes.make_offsets_due(self.turn.time.steady, &self.turn.config);
                 }

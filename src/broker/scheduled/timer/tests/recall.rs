@@ -20,9 +20,9 @@ fn send_timer(broker: &mut TestBroker, body: &str, millis: &str) -> Command {
     command(request::RECALL_MESSAGE, &[("topic", "t"), ("recallHandle", sent.ext.get("recallHandle").unwrap())], "")
 }
 
-/// Sends the requests so that the broker handles them in one batch (`true` allows the send fast path), and returns
-/// their response codes.
+/// Sends the requests so that the broker handles them in one batch, and returns their response codes.
 fn response_codes(broker: &mut TestBroker, requests: &[&Command]) -> Vec<i32> {
+    // The last argument allows sends to take the fast path.
     broker.send_together(&requests.iter().copied().cloned().collect::<Vec<_>>(), true);
     broker.replies.drain(..).map(|(_, response)| response.code).collect()
 }
