@@ -90,7 +90,7 @@ impl<'h> Cursor<'h> {
         let start = self.position;
         let mut number = 0_i64;
         while let Some(digit @ b'0'..=b'9') = self.peek() {
-            number = number.checked_mul(10)? + i64::from(digit - b'0');
+            number = number.checked_mul(10)?.checked_add(i64::from(digit - b'0'))?;
             self.position += 1;
         }
         let digits = self.position - start;
