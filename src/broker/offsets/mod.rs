@@ -6,7 +6,7 @@
 //!
 //! The table is keyed by topic and consumer group, called a pair. Any other part of the broker may use this state.
 //! `reset_plan.rs` classifies a reset as a skip (forwards) or a rewind (backwards); the request that resets offsets is
-//! in `clients/handler/broker_to_client.rs`.
+//! in `handler/reset.rs`.
 //!
 //! Invariant: merging an older copy of the table never undoes the rewind or deletion of an offset (`resets.rs`).
 

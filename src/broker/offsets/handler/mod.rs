@@ -3,6 +3,8 @@
 //! `catalogue` holds the topic and group tables, `consumption` the consumer offsets, and `turn` the context that all
 //! handlers share: time, configuration and a view of the store.
 
+mod reset;
+
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::ok;

@@ -1,0 +1,147 @@
+//! INVOKE_BROKER_TO_RESET_OFFSET, with which an administrator resets a group's consumer offsets (Java:
+//! `AdminBrokerProcessor.resetOffset`).
+//!
+//! A reset works like Java's default (`useServerSideResetOffset`). The broker changes the offsets itself, even if the
+//! group is offline, and ignores `isForce`. A client receives the new offset with its next pull, or at once if it has a
+//! held pull (one suspended by long polling).
+//!
+//! `Core` is the state of the whole broker, and its `turn` holds the time, the configuration and a view of the store.
+//! `to` is the request to respond to. `Outcome::Deferred` means that a separate action sends the response.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::broker::admin::handler::stats::queue as queue_of;
+use crate::broker::engine::action::Action;
+use crate::broker::engine::core::Core;
+use crate::broker::engine::request::{Client, RequestId, ok_json};
+use crate::broker::error::Error;
+use crate::broker::lite;
+use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::offsets::TopicGroup;
+use crate::broker::offsets::reset_plan::{OffsetSearch, ResetTarget};
+use crate::broker::pull::handler::{offset_reset_response, read_again};
+use crate::broker::requests::Outcome;
+use crate::broker::responses::GatedResponse;
+use crate::broker::retry::handler::admin::RetryTopics;
+use crate::protocol::body::progress::ResetOffsetBody;
+use crate::protocol::command::Command;
+use crate::protocol::headers::group_admin::ResetOffsetRequest;
+use crate::protocol::ids::{Millis, QueueId, QueueOffset};
+
+impl Core {
+    /// Handles INVOKE_BROKER_TO_RESET_OFFSET, which resets a group to an explicit offset in one queue or to a
+    /// timestamp.
+    pub(crate) fn reset_offset(
+        &mut self,
+        now: Millis,
+        to: RequestId,
+        client: &Client,
+        command: &Command,
+        actions: &mut Vec<Action>,
+    ) -> Result<Outcome, Error> {
+        let header = ResetOffsetRequest::decode(&command.ext)?;
+        let (topic, config) = self.metadata.topic_or_light_queue(&self.turn, header.topic)?;
+        let (group, _) = self.metadata.group_or_light_group(&self.turn, header.group)?;
+        // A newly elected master loads its POP state (`leases`, the records of in-flight messages) only when all
+        // messages that earlier masters acknowledged are in its consume queues. Until then the broker rejects resets,
+        // because a reset to the end of a queue would fail to skip those messages.
+        if self.ha.may_lag(&self.turn) && self.pop.leases().is_none() {
+            return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
+        }
+        let queue = header.queue_id.filter(|queue| queue.0 >= 0);
+        if let Some(queue) = queue.filter(|queue| queue.0 >= config.read_queue_nums) {
+            let (topic, client) = (topic.to_string(), client.remote.to_string());
+            return Err(Error::QueueIllegal { queue, topic, queues: config.read_queue_nums, client });
+        }
+        let search = OffsetSearch {
+            to,
+            group: group.clone(),
+            topic: topic.clone(),
+            queues: queue.map_or_else(|| (0..config.read_queue_nums).map(QueueId).collect(), |queue| vec![queue]),
+            time: Some(header.timestamp).filter(|time| time.0 >= 0),
+        };
+        // Lite topics are lightweight subtopics of `topic`. Each has its own queue and offsets.
+        if lite::handler::admin::consumes_lite_topics(&self.metadata, &group, &topic) {
+            lite::handler::admin::check_reset(&search, queue.is_some())?;
+            self.search_reset_offsets(search, actions);
+            return Ok(Outcome::Deferred);
+        }
+        match (queue, header.offset.filter(|offset| offset.0 != -1)) {
+            (Some(queue), Some(offset)) => {
+                let range = self.turn.view.queue_range(header.topic, queue);
+                if offset < range.min || offset > range.max + 1 {
+                    let (min, max) = (range.min, range.max);
+                    let reason = format!("Target offset {offset} not in consume queue range [{min}-{max}]");
+                    return Err(Error::Failed { reason });
+                }
+                self.apply_offset_reset(now, &search, ResetTarget::Offsets, &[(queue, offset)], actions);
+            }
+            _ if search.queues.is_empty() => return Err(Error::Failed { reason: "No queues to reset.".to_owned() }),
+            _ => self.search_reset_offsets(search, actions),
+        }
+        Ok(Outcome::Deferred)
+    }
+
+    /// Continues INVOKE_BROKER_TO_RESET_OFFSET once the store has looked up the target offsets.
+    pub(in crate::broker) fn on_reset_offsets_found(
+        &mut self,
+        now: Millis,
+        search: &OffsetSearch,
+        offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
+        actions: &mut Vec<Action>,
+    ) {
+        // The topic may have been deleted during the search. An offset that now lies beyond the end of its queue is
+        // rejected, because it would skip messages of a new topic with the same name.
+        let is_current =
+            |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&search.topic, *queue).max;
+        let checked = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
+            self.metadata.topic_or_light_queue(&self.turn, &search.topic)?;
+            self.metadata.group_or_light_group(&self.turn, &search.group)?;
+            self.consumption.applied_resets.check_order(search)?;
+            match offsets.iter().all(is_current) && !self.turn.is_slave() {
+                true => Ok(offsets),
+                false => {
+                    Err(Error::Busy { reason: "the topic or the broker's role has changed, try again".to_owned() })
+                }
+            }
+        });
+        let target = search.time.map_or(ResetTarget::End, ResetTarget::Time);
+        match checked {
+            Ok(offsets) => self.apply_offset_reset(now, search, target, &offsets, actions),
+            Err(error) => actions.push(Action::Reply { to: search.to, response: error.to_response() }),
+        }
+    }
+
+    /// Resets the group's offsets and responds once they are persisted. The group's held pulls receive the new offsets
+    /// immediately.
+    fn apply_offset_reset(
+        &mut self,
+        now: Millis,
+        search: &OffsetSearch,
+        target: ResetTarget,
+        offsets: &[(QueueId, QueueOffset)],
+        actions: &mut Vec<Action>,
+    ) {
+        let OffsetSearch { to, group, topic, .. } = search;
+        tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
+        self.consumption.applied_resets.record(search);
+        let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
+        RetryTopics::new(self).before_offset_reset(&pair, target, offsets);
+        let mut table = BTreeMap::new();
+        for (queue, offset) in offsets {
+            self.consumption.offsets.reset(now, topic, group, *queue, *offset);
+            table.insert(queue_of(&self.turn, topic, queue.0), offset.0);
+        }
+        for pull in self.consumption.pending_pulls.release_group(topic, group) {
+            match self.consumption.offsets.take_reset(topic, group, pull.queue) {
+                Some(offset) => actions
+                    .push(Action::Reply { to: pull.to, response: offset_reset_response(&self.turn, &pull, offset) }),
+                None => read_again(vec![pull], actions),
+            }
+        }
+        let response = ok_json(&ResetOffsetBody { offset_table: table });
+        let file = ConfigFile::offsets(&self.turn.config.store);
+        self.respond(*to, GatedResponse::after_metadata_change(file, response), actions);
+    }
+}
