@@ -178,7 +178,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// No NameServer responds, or no broker is registered.
-    pub async fn primaries(&self) -> Result<Partial<Vec<Broker>>, Error> {
+    pub async fn brokers_to_query(&self) -> Result<Partial<Vec<Broker>>, Error> {
         Ok(primaries(self.replica_groups_in(&Scope::default()).await?))
     }
 
@@ -204,8 +204,8 @@ impl AdminClient {
         Ok(masters)
     }
 
-    /// Like [`AdminClient::primaries`], for the brokers in `scope` that have `topic`.
-    pub(crate) async fn primaries_of(&self, topic: &str, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
+    /// Like [`AdminClient::brokers_to_query`], for the brokers in `scope` that have `topic`.
+    pub(crate) async fn brokers_to_query_for(&self, topic: &str, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
         // A route presents an acting master as a master, so the broker ids come from the cluster information.
         let (route, groups) = tokio::join!(self.route(topic), self.replica_groups_in(scope));
         let (route, mut groups) = (route?.unwrap_or_default(), groups?);

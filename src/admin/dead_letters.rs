@@ -146,7 +146,7 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, or no broker is registered.
     pub async fn dead_letter_queues(&self) -> Result<Partial<Vec<DeadLetterQueue>>, Error> {
-        let Partial { value: brokers, mut errors } = self.primaries().await?;
+        let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
         let on_broker = |broker| async move {
             let topics = self.topic_configs(broker).await?.into_keys().filter(|topic| topic_name::is_dlq(topic));
             try_concurrently(topics.map(|topic| self.dead_letters_on(broker, topic)).collect()).await
@@ -196,7 +196,7 @@ impl AdminClient {
         mode: Option<ConsumeMode>,
     ) -> Result<Partial<Resender>, Error> {
         let topic = topic_name::dlq_topic(group);
-        let Partial { value: brokers, mut errors } = self.primaries_of(&topic, &Scope::default()).await?;
+        let Partial { value: brokers, mut errors } = self.brokers_to_query_for(&topic, &Scope::default()).await?;
         let filter = id.map_or_else(MessageFilter::default, |id| MessageFilter::default().with_id(id));
         let source = &Source::new(self, &topic, None, filter);
         let records_progress = from.is_none() && id.is_none();

@@ -137,7 +137,7 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, or no broker is registered.
     pub async fn groups(&self, include_system: bool) -> Result<Partial<Vec<Group>>, Error> {
-        let Partial { value: brokers, mut errors } = self.primaries().await?;
+        let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
         let on_broker = |broker| async move {
             let mut configs = self.group_configs(broker).await?;
             configs.retain(|name, _| include_system || !groups::is_system(name));
@@ -157,7 +157,7 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, or no reachable broker has the group.
     pub async fn group(&self, name: &str) -> Result<Partial<Group>, Error> {
-        let Partial { value: brokers, mut errors } = self.primaries().await?;
+        let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
         let on_broker = |broker| async move {
             let Some(config) = self.group_config(broker, name).await? else { return Ok(None) };
             self.fetch_group_on_broker(broker, config).await.map(Some)

@@ -97,8 +97,8 @@ impl AdminClient {
         position: Position,
     ) -> Result<Partial<ResetPlan>, Error> {
         let Partial { value: brokers, mut errors } = match topic {
-            Some(topic) => self.primaries_of(topic, &Scope::default()).await?,
-            None => self.primaries().await?,
+            Some(topic) => self.brokers_to_query_for(topic, &Scope::default()).await?,
+            None => self.brokers_to_query().await?,
         };
         let masters: Vec<&Broker> = brokers.iter().filter(|broker| broker.is_master()).collect();
         let plan = |broker| async move {

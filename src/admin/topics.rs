@@ -186,7 +186,7 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, or no broker is registered.
     pub async fn topics(&self, include_internal: bool) -> Result<Partial<Vec<Topic>>, Error> {
-        let Partial { value: brokers, mut errors } = self.primaries().await?;
+        let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
         let results =
             concurrently(brokers.iter().map(|broker| self.topics_on_broker(broker, include_internal)).collect());
         let mut topics: BTreeMap<String, Vec<TopicOnBroker>> = BTreeMap::new();
@@ -216,7 +216,7 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, or the topic does not exist.
     pub async fn topic(&self, topic: &str) -> Result<Partial<Topic>, Error> {
-        let Partial { value: brokers, mut errors } = self.primaries_of(topic, &Scope::default()).await?;
+        let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, &Scope::default()).await?;
         let describe = |broker| async move { self.describe(broker, self.topic_config(broker, topic).await?).await };
         let brokers = successes(concurrently(brokers.iter().map(describe).collect()).await, &mut errors);
         Ok(Partial { value: new_topic(topic.to_owned(), brokers), errors })
@@ -227,7 +227,7 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds, or the topic does not exist.
     pub async fn groups_of_topic(&self, topic: &str) -> Result<Partial<Vec<String>>, Error> {
-        let Partial { value: brokers, mut errors } = self.primaries_of(topic, &Scope::default()).await?;
+        let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, &Scope::default()).await?;
         let lists = concurrently(brokers.iter().map(|broker| self.groups_of_topic_on(broker, topic)).collect()).await;
         let mut groups: Vec<_> = successes(lists, &mut errors).into_iter().flatten().collect();
         groups.retain(|group| !super::groups::is_system(group));
@@ -339,7 +339,7 @@ impl AdminClient {
         settings: &TopicSettings,
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
-        let Partial { value: brokers, mut errors } = self.primaries_of(topic, scope).await?;
+        let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, scope).await?;
         let update = |broker| async move {
             let config = self.topic_config(broker, topic).await?;
             if settings.applied_to(&config) == config {
@@ -437,7 +437,7 @@ impl AdminClient {
 
     /// Deletes a topic from the masters even if a NameServer then refuses to delete its route.
     pub(super) async fn remove_topic(&self, topic: &str) -> Result<Partial<Vec<Applied>>, Error> {
-        let brokers = self.primaries_of(topic, &Scope::default()).await?;
+        let brokers = self.brokers_to_query_for(topic, &Scope::default()).await?;
         Ok(self.remove_topic_from(brokers, topic, None).await)
     }
 

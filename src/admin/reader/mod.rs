@@ -150,7 +150,7 @@ impl AdminClient {
         let source = Source::new(self, topic, group.as_deref(), filter);
         let new_queue_start = if from == Position::Last { Position::Time(self.now()) } else { from };
         let mut reader = Reader::new(Arc::clone(&source), follow, new_queue_start);
-        let Partial { value: brokers, mut errors } = match self.primaries_of(topic, &Scope::default()).await {
+        let Partial { value: brokers, mut errors } = match self.brokers_to_query_for(topic, &Scope::default()).await {
             Err(error @ Error::NotFound { .. }) if follow => Partial { value: Vec::new(), errors: vec![error] },
             result => result?,
         };
@@ -302,7 +302,7 @@ impl Reader {
         let (source, from, known) = (Arc::clone(&self.source), self.new_queue_start, self.queues.clone());
         let refresh = async move {
             tokio::time::sleep(ROUTE_REFRESH_INTERVAL).await;
-            let primaries = source.admin.primaries_of(&source.topic, &Scope::default()).await;
+            let primaries = source.admin.brokers_to_query_for(&source.topic, &Scope::default()).await;
             let Partial { value: brokers, mut errors } =
                 primaries.unwrap_or_else(|error| Partial { value: Vec::new(), errors: vec![error] });
             let cursors = open_cursors(&source, &brokers, from, &known).await.report_to(&mut errors);

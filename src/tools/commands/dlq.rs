@@ -87,7 +87,7 @@ struct Resent<'a> {
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { group } => {
-            let mut queues = out.accept(admin.dead_letter_queues().await?);
+            let mut queues = out.warn_and_unwrap(admin.dead_letter_queues().await?);
             queues.retain(|queue| group.as_ref().is_none_or(|group| *group == queue.group));
             out.show(&queues, |out| {
                 let mut table = Table::new(&["GROUP", ">DEAD LETTERS", ">NOT RESENT", "NEWEST"]);
@@ -120,7 +120,7 @@ async fn allow_missing_topic(
     if !matches!(result, Err(Error::Admin(admin::Error::NotFound { kind: "topic", .. }))) {
         return result;
     }
-    out.accept(admin.group(group).await?);
+    out.warn_and_unwrap(admin.group(group).await?);
     out.note(format_args!("Group {group} has no dead letters."));
     Ok(())
 }
@@ -132,7 +132,7 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
         Mode::Pull => ConsumeMode::Pull,
         Mode::Pop => ConsumeMode::Pop,
     });
-    let mut resender = out.accept(admin.resender(group, from, id.as_deref(), mode).await?);
+    let mut resender = out.warn_and_unwrap(admin.resender(group, from, id.as_deref(), mode).await?);
     let total = resender.remaining().min(count.unwrap_or(u64::MAX));
     if !dry_run && total > 0 {
         let letters = id.as_ref().map_or_else(|| format::count(total, "dead letter"), |id| format!("message {id}"));

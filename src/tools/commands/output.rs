@@ -158,7 +158,7 @@ impl Output {
     }
 
     /// Unwraps a result that was collected from several brokers, and prints a warning for each broker that failed.
-    pub fn accept<T>(&mut self, partial: Partial<T>) -> T {
+    pub fn warn_and_unwrap<T>(&mut self, partial: Partial<T>) -> T {
         for error in partial.errors {
             self.warn(format_args!("the result is incomplete: {error}"));
         }

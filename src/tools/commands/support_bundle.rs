@@ -58,8 +58,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let (mut topics, mut producers) = (Vec::new(), Vec::new());
     if !facts.brokers.is_empty() {
         let include_internal = true;
-        topics = out.accept(admin.topics(include_internal).await?);
-        producers = out.accept(top::producers(admin).await?);
+        topics = out.warn_and_unwrap(admin.topics(include_internal).await?);
+        producers = out.warn_and_unwrap(top::producers(admin).await?);
     }
     let mut brokers = Vec::new();
     for facts in &facts.brokers {

@@ -121,7 +121,7 @@ struct TopicWithGroups {
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { all } => {
-            let topics = out.accept(admin.topics(all).await?);
+            let topics = out.warn_and_unwrap(admin.topics(all).await?);
             out.show(&topics, |out| out.table(&list_table(&topics)))
         }
         Action::Show { topic } => {
@@ -129,7 +129,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             if topic.errors.is_empty() {
                 topic.errors = groups.errors;
             }
-            let shown = TopicWithGroups { topic: out.accept(topic), groups: groups.value };
+            let shown = TopicWithGroups { topic: out.warn_and_unwrap(topic), groups: groups.value };
             out.show(&shown, |out| print_topic(&shown, out))
         }
         Action::Create { topic, settings, scope } => {
@@ -211,7 +211,7 @@ pub(super) fn print_applied(subject: &str, mut result: Partial<Vec<Applied>>, ou
         }
         return Err(last.into());
     }
-    let applied = out.accept(result);
+    let applied = out.warn_and_unwrap(result);
     out.show(&applied, |out| {
         let verbs = [
             (Change::Created, "Created"),

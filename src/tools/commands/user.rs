@@ -94,11 +94,11 @@ struct Update {
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { scope } => {
-            let users = out.accept(admin.users(None, &scope.into()).await?);
+            let users = out.warn_and_unwrap(admin.users(None, &scope.into()).await?);
             out.show(&users, |out| out.table(&table(&users)))
         }
         Action::Show { user, scope } => {
-            let users = out.accept(admin.users(Some(&user), &scope.into()).await?);
+            let users = out.warn_and_unwrap(admin.users(Some(&user), &scope.into()).await?);
             out.show(&users, |out| out.table(&table(&users)).and_then(|()| out.section(&acl::table(&users))))
         }
         Action::Create { user, password_file, is_super, scope } => {
@@ -138,7 +138,7 @@ fn print_change(
     out: &mut Output,
 ) -> Result<(), Error> {
     if out.is_json() && !result.value.is_empty() {
-        let brokers = out.accept(result);
+        let brokers = out.warn_and_unwrap(result);
         return out.json(
             &json!({ "user": user, "password": generated_password.as_ref().map(Secret::expose), "brokers": brokers }),
         );

@@ -29,7 +29,7 @@ impl Selection {
             return Ok(vec![Broker::from_address(address)]);
         }
         let masters = admin.masters(&self.scope()).await?;
-        Ok(if masters.value.is_empty() { masters.into_complete()? } else { out.accept(masters) })
+        Ok(if masters.value.is_empty() { masters.into_complete()? } else { out.warn_and_unwrap(masters) })
     }
 
     /// Returns the broker of `-b`, or else all brokers of the cluster, each master before its slaves.
@@ -43,7 +43,7 @@ impl Selection {
 
 /// Returns a broker to query for each broker name in the route of `topic`.
 pub(super) async fn with_topic(topic: &str, admin: &AdminClient, out: &mut Output) -> Result<Vec<Broker>, Error> {
-    Ok(out.accept(admin.primaries_of(topic, &Scope::default()).await?))
+    Ok(out.warn_and_unwrap(admin.brokers_to_query_for(topic, &Scope::default()).await?))
 }
 
 /// Runs `request` for all `brokers` concurrently, returns the successful results and warns about the others.

@@ -79,7 +79,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             brokers::with_topic(cluster, admin, out).await?
         }
         (Some(topic), _) => brokers::with_topic(topic, admin, out).await?,
-        (None, _) => out.accept(admin.primaries().await?),
+        (None, _) => out.warn_and_unwrap(admin.brokers_to_query().await?),
     };
     let mut progress = Progress::default();
     let fetch = async |broker: &Broker| Progress::fetch(admin, broker, group, topic).await;
@@ -106,7 +106,7 @@ async fn client_ips(
 ) -> Result<BTreeMap<MessageQueue, String>, Error> {
     let queues = match admin.group(group).await {
         Err(admin::Error::NotFound { .. }) => Vec::new(),
-        result => out.accept(result?).queues,
+        result => out.warn_and_unwrap(result?).queues,
     };
     let holders = queues.into_iter().filter_map(|lag| {
         let ip = lag.client_id?.split('@').next()?.to_owned();
@@ -163,7 +163,7 @@ async fn print_all_groups(admin: &AdminClient, out: &mut Output) -> Result<(), E
     // `%RETRY%group+topic`.
     let names: BTreeSet<&str> =
         topics.iter().filter_map(|topic| topic.strip_prefix(topic_name::RETRY_PREFIX)?.split('+').next()).collect();
-    let brokers = if names.is_empty() { Vec::new() } else { out.accept(admin.primaries().await?) };
+    let brokers = if names.is_empty() { Vec::new() } else { out.warn_and_unwrap(admin.brokers_to_query().await?) };
     let fetch_all = async |broker: &Broker| {
         let mut on_broker = Vec::new();
         for name in &names {

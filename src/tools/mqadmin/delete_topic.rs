@@ -25,6 +25,6 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         out.line(format!("delete topic [{topic}] from cluster [{cluster}] success."))?;
         return out.line(format!("delete topic [{topic}] from NameServer success."));
     }
-    out.accept(deletion);
+    out.warn_and_unwrap(deletion);
     Ok(())
 }

@@ -58,7 +58,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     if !arguments.once && !out.is_json() && out.is_terminal() && io::stdin().is_terminal() {
         return screen::run(admin, &arguments, snapshot).await.map_err(Error::Output);
     }
-    let snapshot = out.accept(snapshot);
+    let snapshot = out.warn_and_unwrap(snapshot);
     for problem in snapshot.problems() {
         out.note(format_args!("warning: {problem}"));
     }
@@ -100,7 +100,7 @@ async fn query(admin: &AdminClient, view: View) -> Result<Partial<Snapshot>, adm
 /// Returns the producers that are connected to the brokers, with one entry per client and producer group. For each
 /// broker name, it queries the primary: the master, or a slave if there is no master.
 pub(super) async fn producers(admin: &AdminClient) -> Result<Partial<Vec<ClientConnection>>, admin::Error> {
-    let Partial { value: brokers, mut errors } = admin.primaries().await?;
+    let Partial { value: brokers, mut errors } = admin.brokers_to_query().await?;
     let mut all_producers = Vec::new();
     for result in join_all(brokers.iter().map(|broker| admin.producers(broker))).await {
         match result {
