@@ -6,23 +6,30 @@ use crate::protocol::ids::Moment;
 const RETRY_MILLIS: i64 = 1_000;
 
 /// The save state of one value.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct SaveTracker<T> {
-    saved: T,
+    /// The content of the file. It is unknown during a write and after a failed one, which may have replaced the file.
+    saved: Option<T>,
     /// The value that is being written, if a write is in progress.
     writing: Option<T>,
     retry_at: Option<Moment>,
 }
 
+impl<T: Clone + Default + PartialEq> Default for SaveTracker<T> {
+    fn default() -> SaveTracker<T> {
+        SaveTracker::new(T::default())
+    }
+}
+
 impl<T: Clone + PartialEq> SaveTracker<T> {
     /// Creates a tracker for a file that currently holds `saved`.
     pub fn new(saved: T) -> SaveTracker<T> {
-        SaveTracker { saved, writing: None, retry_at: None }
+        SaveTracker { saved: Some(saved), writing: None, retry_at: None }
     }
 
-    /// Returns whether the file holds `value`.
+    /// Returns whether the file is known to hold `value`.
     pub fn is_saved(&self, value: &T) -> bool {
-        self.saved == *value
+        self.saved.as_ref() == Some(value)
     }
 
     /// Returns whether `value` should be written now. If so, the caller writes it and calls
@@ -30,7 +37,7 @@ impl<T: Clone + PartialEq> SaveTracker<T> {
     pub fn begin_write(&mut self, now: Moment, value: &T) -> bool {
         let should_write = self.writing.is_none() && !self.is_saved(value) && self.retry_at.is_none_or(|at| at <= now);
         if should_write {
-            (self.writing, self.retry_at) = (Some(value.clone()), None);
+            (self.saved, self.writing, self.retry_at) = (None, Some(value.clone()), None);
         }
         should_write
     }
@@ -38,7 +45,7 @@ impl<T: Clone + PartialEq> SaveTracker<T> {
     /// Records the result of the write.
     pub fn on_write_finished(&mut self, now: Moment, succeeded: bool) {
         if let Some(written) = self.writing.take().filter(|_| succeeded) {
-            self.saved = written;
+            self.saved = Some(written);
         }
         self.retry_at = (!succeeded).then(|| now.plus(RETRY_MILLIS));
     }
@@ -46,5 +53,25 @@ impl<T: Clone + PartialEq> SaveTracker<T> {
     /// Returns the time at which a failed write is retried.
     pub fn next_deadline(&self) -> Option<Moment> {
         self.retry_at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_previous_value_is_written_again_after_a_failed_write() {
+        let (start, mut tracker) = (Moment(0), SaveTracker::new("old"));
+        assert!(tracker.begin_write(start, &"new"));
+        assert!(!tracker.is_saved(&"old"));
+        tracker.on_write_finished(start, false);
+
+        let retry = start.plus(RETRY_MILLIS);
+        assert_eq!(tracker.next_deadline(), Some(retry));
+        assert!(tracker.begin_write(retry, &"old"));
+        tracker.on_write_finished(retry, true);
+        assert!(tracker.is_saved(&"old"));
+        assert_eq!(tracker.next_deadline(), None);
     }
 }
