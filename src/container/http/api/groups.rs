@@ -13,6 +13,7 @@ use super::{round_rate, truncate_name};
 use crate::admin::is_system_group;
 use crate::broker::Snapshot;
 use crate::broker::metrics::snapshot::OTHERS;
+use crate::env::let_others_run;
 use crate::protocol::body::heartbeat::ConsumeType;
 
 /// Maximum number of topics that are listed for one group.
@@ -78,7 +79,7 @@ pub(super) async fn rows(snapshots: Vec<&Snapshot>) -> Rows<GroupRow> {
     let mut sums = BTreeMap::new();
     for snapshot in snapshots {
         add_snapshot(&mut sums, snapshot);
-        tokio::task::yield_now().await;
+        let_others_run().await;
     }
     let is_complete = sums.keys().all(|name| &***name != OTHERS);
     Rows { rows: sums.into_iter().map(|(name, sum)| sum.finish(name)).collect(), is_complete }
