@@ -1,0 +1,117 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.net.InetAddress;
+import java.net.Socket;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.List;
+import java.util.Random;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.LockSupport;
+
+/** Runs the loads that the suite requests. harness/driver.rs describes the protocol. */
+abstract class Driver {
+    static final int THREADS = 16;
+    static final byte[] BODY = new byte[1024];
+
+    /** The results of the current load. */
+    final AtomicLong messages = new AtomicLong(), failed = new AtomicLong();
+    /** Percentiles cover the first calls of a load, as many as fit here. */
+    private final long[] latencyNanos = new long[1 << 21];
+    private final AtomicInteger latencyCount = new AtomicInteger();
+    private final ExecutorService pool = Executors.newCachedThreadPool();
+
+    /** A blocking call of a client. It returns the number of messages, or -1 if the thread should stop. */
+    interface Call {
+        int run(int thread) throws Exception;
+    }
+
+    abstract void run(String load, double seconds, long amount) throws Exception;
+
+    /** Serves the suite at the given port, and exits when the suite disconnects or a load throws an exception. */
+    final void serve(String port) {
+        new Random(1).nextBytes(BODY);
+        try (Socket socket = new Socket(InetAddress.getLoopbackAddress(), Integer.parseInt(port))) {
+            socket.setTcpNoDelay(true);
+            BufferedReader requests = new BufferedReader(new InputStreamReader(socket.getInputStream()));
+            PrintStream responses = new PrintStream(socket.getOutputStream(), true);
+            for (String line; (line = requests.readLine()) != null; ) {
+                String[] words = line.split(" ");
+                messages.set(0);
+                failed.set(0);
+                latencyCount.set(0);
+                long start = System.nanoTime();
+                run(words[0], Double.parseDouble(words[1]), Long.parseLong(words[2]));
+                long elapsed = System.nanoTime() - start;
+                responses.println(messages + " " + failed + " " + elapsed + " " + percentiles());
+            }
+        } catch (Throwable error) {
+            error.printStackTrace();
+        }
+        Runtime.getRuntime().halt(0);
+    }
+
+    private String percentiles() {
+        int count = Math.min(latencyCount.get(), latencyNanos.length);
+        Arrays.sort(latencyNanos, 0, count);
+        return count == 0 ? "0 0" : latencyNanos[count / 2] + " " + latencyNanos[count * 99 / 100];
+    }
+
+    final void recordFailure(Exception error) {
+        if (failed.getAndIncrement() == 0) {
+            error.printStackTrace();
+        }
+    }
+
+    static long deadline(double seconds) {
+        return System.nanoTime() + (long) (seconds * 1e9);
+    }
+
+    /** Repeats a call in all threads, at a total of {@code rate} calls per second, or without pauses if that is 0. */
+    final void repeat(double seconds, long rate, Call call) throws Exception {
+        long start = System.nanoTime(), end = deadline(seconds);
+        AtomicInteger threads = new AtomicInteger();
+        AtomicLong calls = new AtomicLong();
+        Callable<Void> worker = () -> {
+            int thread = threads.getAndIncrement();
+            while (true) {
+                long due = rate == 0 ? System.nanoTime() : start + calls.getAndIncrement() * 1_000_000_000 / rate;
+                if (due >= end || !timeCall(call, thread, due)) {
+                    return null;
+                }
+            }
+        };
+        List<Future<Void>> workers = pool.invokeAll(Collections.nCopies(THREADS, worker));
+        for (Future<Void> finished : workers) {
+            finished.get();
+        }
+    }
+
+    /** Latency counts from the due time. As in `mqcontainer bench`, oversleeping that time does not count. */
+    private boolean timeCall(Call call, int thread, long due) {
+        long start = due;
+        for (long now = System.nanoTime(); now < due; start = now = System.nanoTime()) {
+            LockSupport.parkNanos(due - now);
+        }
+        try {
+            int count = call.run(thread);
+            if (count < 0) {
+                return false;
+            }
+            messages.addAndGet(count);
+            int index = latencyCount.getAndIncrement();
+            if (index < latencyNanos.length) {
+                latencyNanos[index] = System.nanoTime() - start;
+            }
+        } catch (Exception error) {
+            recordFailure(error);
+        }
+        return true;
+    }
+}

@@ -1,0 +1,293 @@
+//! RocketMQ brokers, run by mqcontainer or by Java, with a NameServer in a process of its own that is not measured.
+
+use std::cell::Cell;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use mqcontainer::bench::deployment;
+use mqcontainer::protocol::body::route::ClusterInfo;
+use mqcontainer::protocol::codes::request;
+use mqcontainer::protocol::ids::BrokerId;
+use mqcontainer::protocol::json;
+use tempfile::TempDir;
+
+use super::connection::{Connection, with_fields};
+use super::generator::{self, Generator, UNTIL_DONE};
+use super::process::{Processes, free_port, loopback};
+use super::{Contender, Load, Measurement, Server, files, wait_for};
+use crate::Result;
+
+/// Every broker's differences from Java's defaults. Saturated sends wait instead of being rejected, and consumers that
+/// leave the choice to the broker use POP.
+const COMMON_CONF: &str = "waitTimeMillsInSendQueue=10000\ndefaultMessageRequestMode=POP\n";
+
+/// The program that runs the brokers.
+#[derive(Clone)]
+pub enum Program {
+    Mqcontainer(PathBuf),
+    Java { class_path: String },
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Replication {
+    /// Independent masters, named broker-0, broker-1 and so on.
+    None,
+    /// A master that waits for one slave.
+    MasterSlave,
+    Dledger,
+}
+
+/// The description of a cluster. As a [`Contender`], it stands for a new cluster in each round.
+#[derive(Clone)]
+pub struct Plan {
+    pub name: String,
+    pub program: Program,
+    pub brokers: usize,
+    pub has_process_per_broker: bool,
+    pub replication: Replication,
+    /// Further lines for each broker's `.conf` file.
+    pub broker_conf: String,
+    /// Further tables for mqcontainer's configuration.
+    pub container_toml: String,
+    /// The NameServer is mqcontainer, even for Java brokers.
+    pub namesrv_program: PathBuf,
+    pub generator: PathBuf,
+    /// Options for every run of the load generator, such as credentials.
+    pub generator_options: Vec<&'static str>,
+}
+
+impl Plan {
+    pub fn new(name: &str, mqcontainer: &Path, generator: &Path) -> Plan {
+        Plan {
+            name: name.to_owned(),
+            program: Program::Mqcontainer(mqcontainer.to_owned()),
+            brokers: 1,
+            has_process_per_broker: false,
+            replication: Replication::None,
+            broker_conf: String::new(),
+            container_toml: String::new(),
+            namesrv_program: mqcontainer.to_owned(),
+            generator: generator.to_owned(),
+            generator_options: Vec::new(),
+        }
+    }
+
+    pub fn is_java(&self) -> bool {
+        matches!(self.program, Program::Java { .. })
+    }
+
+    pub fn start(&self) -> Result<Cluster> {
+        let namesrv_port = free_port()?;
+        let cluster = Cluster {
+            plan: self.clone(),
+            namesrv: loopback(namesrv_port),
+            brokers: Processes::default(),
+            namesrv_process: Processes::default(),
+            ports: (0..self.brokers).map(|_| free_port()).collect::<Result<_>>()?,
+            start_seconds: Cell::new(0.0),
+            drains: Cell::new(0),
+            dir: files::temporary_dir()?,
+        };
+        let toml = deployment::namesrv(free_port()?, namesrv_port, cluster.dir.path());
+        let mut command = mqcontainer(&self.namesrv_program, &cluster.write("namesrv.toml", &toml)?);
+        cluster.namesrv_process.start("namesrv", cluster.dir.path(), &mut command)?;
+        cluster.start_brokers()?;
+        Ok(cluster)
+    }
+}
+
+impl Contender for Plan {
+    fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+pub struct Cluster {
+    pub plan: Plan,
+    /// The NameServer's address.
+    pub namesrv: String,
+    pub brokers: Processes,
+    namesrv_process: Processes,
+    ports: Vec<u16>,
+    /// The time from the latest start of the brokers until all were registered.
+    pub start_seconds: Cell<f64>,
+    /// The number of calls of `drain`, each of which uses a new consumer group.
+    drains: Cell<u32>,
+    pub dir: TempDir,
+}
+
+impl Cluster {
+    /// Starts the brokers, which reuse their stores after a stop or a kill.
+    pub fn start_brokers(&self) -> Result {
+        // Earlier registrations would make the new brokers seem ready.
+        self.await_registrations(|info| info.broker_addr_table.is_empty())?;
+        let confs: Vec<PathBuf> = (0..self.plan.brokers).map(|index| self.write_conf(index)).collect::<Result<_>>()?;
+        let per_process = if self.plan.has_process_per_broker { 1 } else { confs.len() };
+        let commands: Vec<Command> =
+            confs.chunks(per_process).map(|confs| self.command(confs)).collect::<Result<_>>()?;
+        let started_at = Instant::now();
+        for (index, mut command) in commands.into_iter().enumerate() {
+            self.brokers.start(&format!("server-{index}"), self.dir.path(), &mut command)?;
+        }
+        self.await_brokers()?;
+        self.start_seconds.set(started_at.elapsed().as_secs_f64());
+        Ok(())
+    }
+
+    pub fn connect(&self, broker: usize) -> Result<Connection> {
+        Connection::open(&loopback(self.ports[broker]))
+    }
+
+    pub fn store(&self, broker: usize) -> PathBuf {
+        self.dir.path().join(format!("store-{broker}"))
+    }
+
+    /// Runs `mqcontainer bench` with `arguments`.
+    pub fn generate(&self, arguments: &str) -> Result<Measurement> {
+        Generator::start(self, arguments)?.finish()
+    }
+
+    /// Like [`Server::send`], with further `options` for the load generator.
+    pub fn send_with(&self, load: Load, seconds: f64, options: &str) -> Result<Measurement> {
+        let measured = self.generate(&format!("{} {options}", generator::send_arguments(load, seconds)))?;
+        self.discard_messages().map(|()| measured)
+    }
+
+    /// Waits until the NameServer has the route of `topic`.
+    pub fn await_route(&self, topic: &str) -> Result {
+        let request = with_fields(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)]);
+        let mut namesrv = Connection::open(&self.namesrv)?;
+        wait_for("the route of a new topic", || Ok(namesrv.call(&request).is_ok()))
+    }
+
+    fn await_brokers(&self) -> Result {
+        self.await_registrations(|info| {
+            let groups = || info.broker_addr_table.values().map(|group| &group.broker_addrs);
+            groups().map(|group| group.len()).sum::<usize>() == self.plan.brokers
+                && groups().all(|group| group.contains_key(&BrokerId::MASTER.0))
+        })
+    }
+
+    fn await_registrations(&self, condition: impl Fn(&ClusterInfo) -> bool) -> Result {
+        wait_for("the brokers' registrations", || {
+            self.namesrv_process.ensure_running()?;
+            self.brokers.ensure_running()?;
+            let Ok(mut namesrv) = Connection::open(&self.namesrv) else { return Ok(false) };
+            let response = namesrv.call(&with_fields(request::GET_BROKER_CLUSTER_INFO, &[]))?;
+            Ok(condition(&json::from_java(&response.body.to_bytes())?))
+        })
+    }
+
+    /// Writes a broker's `.conf` file, which both programs can read.
+    fn write_conf(&self, index: usize) -> Result<PathBuf> {
+        let (name, id) = if self.plan.replication == Replication::None { (index, 0) } else { (0, index) };
+        let replication = match self.plan.replication {
+            Replication::None => String::new(),
+            Replication::MasterSlave => {
+                let role = if index == 0 { "SYNC_MASTER" } else { "SLAVE" };
+                format!("brokerRole={role}\ntotalReplicas=2\ninSyncReplicas=2\n")
+            }
+            Replication::Dledger => {
+                let peers = self.ports.iter().enumerate().map(|(id, port)| format!("n{id}-{}", loopback(port + 1)));
+                let peers = peers.collect::<Vec<_>>().join(";");
+                format!("enableDLegerCommitLog=true\ndLegerGroup=broker-0\ndLegerPeers={peers}\ndLegerSelfId=n{id}\n")
+            }
+        };
+        let bind = if self.plan.is_java() { "bindAddress=127.0.0.1\n" } else { "" };
+        let broker = deployment::Broker {
+            name: &format!("broker-{name}"),
+            id,
+            port: self.ports[index],
+            namesrv: &self.namesrv,
+            store: &self.store(index),
+            extra_lines: &format!("{COMMON_CONF}{bind}{replication}{}", self.plan.broker_conf),
+        };
+        self.write(&format!("broker-{index}.conf"), &broker.conf())
+    }
+
+    /// Returns the command of a process that runs the brokers `confs`.
+    fn command(&self, confs: &[PathBuf]) -> Result<Command> {
+        let (port, home) = (free_port()?, self.dir.path());
+        Ok(match (&self.plan.program, confs) {
+            (Program::Mqcontainer(program), _) => {
+                let toml = deployment::container(port, &self.namesrv, confs, None) + &self.plan.container_toml;
+                mqcontainer(program, &self.write(&format!("container-{port}.toml"), &toml)?)
+            }
+            (Program::Java { class_path }, [conf]) => {
+                deployment::java(class_path, "org.apache.rocketmq.broker.BrokerStartup", conf, home)
+            }
+            (Program::Java { class_path }, _) => {
+                let conf = self.write("container.conf", &deployment::java_container(port, &self.namesrv, confs))?;
+                deployment::java(class_path, deployment::JAVA_CONTAINER_CLASS, &conf, home)
+            }
+        })
+    }
+
+    pub fn write(&self, name: &str, text: &str) -> Result<PathBuf> {
+        let path = self.dir.path().join(name);
+        fs::write(&path, text)?;
+        Ok(path)
+    }
+}
+
+fn mqcontainer(program: &Path, config: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.args(["run", "-c"]).arg(config).env("RUST_LOG", "warn");
+    command
+}
+
+impl Contender for Cluster {
+    fn name(&self) -> &str {
+        &self.plan.name
+    }
+
+    fn suspend(&self) {
+        self.brokers.suspend();
+        self.namesrv_process.suspend();
+    }
+
+    /// The NameServer may expire the brokers after a long suspension, but they register again.
+    fn resume(&self) -> Result {
+        self.brokers.resume()?;
+        self.namesrv_process.resume()?;
+        self.brokers.await_idle()?;
+        self.await_brokers()
+    }
+}
+
+impl Server for Cluster {
+    fn send(&self, load: Load, seconds: f64) -> Result<Measurement> {
+        self.send_with(load, seconds, "")
+    }
+
+    fn fill(&self, messages: u32) -> Result {
+        let mode = generator::mode(Load::Saturated);
+        self.generate(&format!("send --topic backlog --connections 16 {mode} --messages {messages} {UNTIL_DONE}"))?;
+        self.brokers.await_idle()
+    }
+
+    fn drain(&self) -> Result<Measurement> {
+        let number = self.drains.replace(self.drains.get() + 1);
+        self.generate(&format!("consume --topic backlog --connections 1 --group drain-{number} --drain {UNTIL_DONE}"))
+    }
+
+    fn evict(&self) -> Result {
+        let evict = if self.plan.is_java() { files::evict_mapped } else { files::evict };
+        self.suspend();
+        ["commitlog", "consumequeue/backlog"].iter().try_for_each(|dir| evict(&self.store(0).join(dir)))?;
+        self.resume()
+    }
+
+    fn discard_messages(&self) -> Result {
+        // A broker that is not idle may still read its commit log to build the consume queues.
+        self.brokers.await_idle()?;
+        let commit_logs = (0..self.plan.brokers).map(|broker| self.store(broker).join("commitlog"));
+        commit_logs.filter(|dir| dir.exists()).try_for_each(|dir| files::discard_full_files(&dir))
+    }
+
+    fn disk_read_bytes(&self) -> Result<f64> {
+        self.brokers.disk_read_bytes()
+    }
+}

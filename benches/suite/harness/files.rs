@@ -1,0 +1,82 @@
+//! The servers' files: their directories, disk space and presence in the page cache.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use rustix::fs::{Advice, FallocateFlags};
+use tempfile::TempDir;
+
+use super::process::output;
+use crate::Result;
+
+/// The newest commit log files are never discarded: one is being written, and the next may be allocated already.
+const COMMIT_LOG_FILES_KEPT: usize = 2;
+
+/// Creates a directory under target/, because /tmp may be in memory.
+pub fn temporary_dir() -> Result<TempDir> {
+    Ok(TempDir::with_prefix_in("suite-", env!("CARGO_TARGET_TMPDIR"))?)
+}
+
+/// Returns the files in `dir` and its subdirectories, sorted by path.
+pub fn files_below(dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() { files.extend(files_below(&path)?) } else { files.push(path) }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// Deallocates the full files of a commit log. The broker does not notice unless it reads them.
+pub fn discard_full_files(commit_log: &Path) -> Result {
+    for path in files_below(commit_log)?.iter().rev().skip(COMMIT_LOG_FILES_KEPT) {
+        let file = File::options().write(true).open(path)?;
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        rustix::fs::fallocate(&file, flags, 0, file.metadata()?.len())?;
+    }
+    Ok(())
+}
+
+/// Writes the files below `dir` to disk and removes them from the page cache, except for pages that are mapped.
+pub fn evict(dir: &Path) -> Result {
+    for path in files_below(dir)? {
+        let file = File::open(path)?;
+        file.sync_all()?;
+        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?;
+    }
+    Ok(())
+}
+
+/// Like [`evict`], for files that a suspended process has mapped. Only a direct write removes mapped pages from the
+/// cache, so this overwrites each file with its own content.
+pub fn evict_mapped(dir: &Path) -> Result {
+    for path in files_below(dir)? {
+        if fs::metadata(&path)?.blocks() > 0 {
+            dd(&path, &path, &["oflag=direct", "conv=notrunc,sparse"])?;
+        }
+    }
+    evict(dir)
+}
+
+/// Writes a file of `mib` MiB, and returns the rate in MiB/s at which the disk reads it sequentially.
+pub fn sequential_read_rate(mib: u32) -> Result<f64> {
+    let dir = temporary_dir()?;
+    let path = dir.path().join("file");
+    // Some virtual disks do not store zeros.
+    let (block, mut file) = (vec![b'x'; 1 << 20], File::create(&path)?);
+    (0..mib).try_for_each(|_| std::io::Write::write_all(&mut file, &block))?;
+    evict(dir.path())?;
+    let started_at = Instant::now();
+    dd(&path, Path::new("/dev/null"), &["iflag=direct"])?;
+    Ok(f64::from(mib) / started_at.elapsed().as_secs_f64())
+}
+
+/// Copies with `dd`, which provides the aligned buffers that direct I/O needs.
+fn dd(from: &Path, to: &Path, flags: &[&str]) -> Result {
+    let files = [format!("if={}", from.display()), format!("of={}", to.display())];
+    output(Command::new("dd").args(files).arg("bs=8M").args(flags)).map(drop)
+}

@@ -1,0 +1,78 @@
+//! Runs `mqcontainer bench` against a cluster and reads its results.
+
+use std::fs;
+use std::process::{Child, Command, Stdio};
+
+use serde_json::Value;
+use tempfile::NamedTempFile;
+
+use super::cluster::Cluster;
+use super::process::last_lines;
+use super::{LEAD_IN_SECONDS, Load, Measurement};
+use crate::Result;
+
+/// The options of a load that ends by itself rather than after some time.
+pub const UNTIL_DONE: &str = "--warmup 0s --duration 240s";
+
+/// Returns the arguments of `mqcontainer bench` for a load.
+pub fn send_arguments(load: Load, seconds: f64) -> String {
+    format!("send --connections 16 {} {}", mode(load), timing(seconds))
+}
+
+pub fn mode(load: Load) -> String {
+    match load {
+        Load::Synchronous => "--mode sync".to_owned(),
+        Load::Saturated => "--mode async --inflight 64".to_owned(),
+        Load::FixedRate(rate) => format!("--rate {rate}"),
+    }
+}
+
+pub fn timing(seconds: f64) -> String {
+    format!("--warmup {:.0}ms --duration {:.0}ms", LEAD_IN_SECONDS * 1e3, seconds * 1e3)
+}
+
+/// A running `mqcontainer bench`.
+pub struct Generator {
+    child: Child,
+    report: NamedTempFile,
+}
+
+impl Generator {
+    /// Starts the command. `arguments` are separated by spaces.
+    pub fn start(cluster: &Cluster, arguments: &str) -> Result<Generator> {
+        let report = NamedTempFile::new_in(cluster.dir.path())?;
+        let mut command = Command::new(&cluster.plan.generator);
+        command.arg("bench").args(arguments.split_whitespace()).args(&cluster.plan.generator_options);
+        command.args(["--namesrv", &cluster.namesrv, "--json"]).arg(report.path());
+        command.arg("--server-pid").args(cluster.brokers.pids().iter().map(u32::to_string));
+        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+        Ok(Generator { child, report })
+    }
+
+    /// Waits for the end of the load.
+    pub fn finish(self) -> Result<Measurement> {
+        let output = self.child.wait_with_output()?;
+        if !output.status.success() {
+            let reason = last_lines(&String::from_utf8_lossy(&output.stderr));
+            return Err(format!("the load generator failed:\n{reason}").into());
+        }
+        let report: Value = serde_json::from_slice(&fs::read(self.report.path())?)?;
+        let number = |pointer: &str| {
+            report.pointer(pointer).and_then(Value::as_f64).ok_or_else(|| format!("the load has no result {pointer}"))
+        };
+        let mut failed = 0.0;
+        for (reason, count) in report["result"]["errors"].as_object().into_iter().flatten() {
+            eprintln!("warning: {count} requests failed: {reason}");
+            failed += count.as_f64().unwrap_or_default();
+        }
+        Ok(Measurement {
+            messages: number("/result/messages")?,
+            failed,
+            seconds: number("/result/elapsed_s")?,
+            cpu_seconds: number("/server/cpu_s")?,
+            // There is no latency without a message.
+            p50_millis: number("/result/latency/p50_us")? / 1e3,
+            p99_millis: number("/result/latency/p99_us")? / 1e3,
+        })
+    }
+}

@@ -1,0 +1,103 @@
+//! Starts servers, applies loads to them and measures what the loads cost.
+
+pub mod cluster;
+pub mod connection;
+pub mod driver;
+pub mod files;
+pub mod generator;
+pub mod machine;
+pub mod peer;
+pub mod process;
+pub mod toolchain;
+
+use std::time::{Duration, Instant};
+
+use crate::Result;
+
+/// The time for which a load runs before each measurement, so that connections are open and caches are filled.
+const LEAD_IN_SECONDS: f64 = 0.5;
+/// The time limit for anything that the suite waits for.
+const TIMEOUT: Duration = Duration::from_secs(240);
+
+/// A way of sending 1 KiB messages.
+#[derive(Clone, Copy)]
+pub enum Load {
+    /// One send in flight on each of 16 connections.
+    Synchronous,
+    /// 1,024 sends in flight.
+    Saturated,
+    /// This many messages per second in total, regardless of the responses.
+    FixedRate(u32),
+}
+
+/// The result of one load, which has handled at least one message.
+#[derive(Clone, Copy, Default)]
+pub struct Measurement {
+    pub messages: f64,
+    pub failed: f64,
+    pub seconds: f64,
+    /// The CPU time of the server's processes.
+    pub cpu_seconds: f64,
+    pub p50_millis: f64,
+    pub p99_millis: f64,
+}
+
+impl Measurement {
+    pub fn cpu_micros(&self) -> f64 {
+        self.cpu_seconds * 1e6 / self.messages
+    }
+}
+
+/// A column of a table: something that takes turns with others in each round.
+pub trait Contender {
+    fn name(&self) -> &str;
+
+    /// Stops its processes with SIGSTOP, so that they use no CPU while another contender is measured.
+    fn suspend(&self) {}
+
+    /// Continues its processes, and waits until they serve.
+    fn resume(&self) -> Result {
+        Ok(())
+    }
+
+    /// Resumes the contender for the duration of `work`.
+    fn while_running(&self, work: &mut dyn FnMut() -> Result) -> Result {
+        let result = self.resume().and_then(|()| work());
+        self.suspend();
+        result
+    }
+}
+
+/// A message server of any product, with its client.
+pub trait Server: Contender {
+    /// Measures a load, and then discards the messages.
+    fn send(&self, load: Load, seconds: f64) -> Result<Measurement>;
+
+    /// Stores a backlog with the saturated load.
+    fn fill(&self, messages: u32) -> Result;
+
+    /// Reads the whole backlog with one consumer.
+    fn drain(&self) -> Result<Measurement>;
+
+    /// Removes the backlog from the page cache.
+    fn evict(&self) -> Result;
+
+    /// Frees the disk space and the dirty pages of stored messages, so that a long run neither fills the disk nor
+    /// measures the writeback of an earlier load.
+    fn discard_messages(&self) -> Result;
+
+    /// Returns the bytes that the server has read from disk since it started.
+    fn disk_read_bytes(&self) -> Result<f64>;
+}
+
+/// Polls until `is_done` returns true. `subject` completes the error message "timed out waiting for".
+pub fn wait_for(subject: &str, mut is_done: impl FnMut() -> Result<bool>) -> Result {
+    let deadline = Instant::now() + TIMEOUT;
+    while !is_done()? {
+        if Instant::now() > deadline {
+            return Err(format!("timed out waiting for {subject}").into());
+        }
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    Ok(())
+}

@@ -1,0 +1,121 @@
+//! Child processes and their resource usage.
+
+use std::cell::RefCell;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use mqcontainer::env::{ChildProcess, Usage, claim_port};
+
+use super::wait_for;
+use crate::Result;
+
+/// The number of lines of a process's output that an error quotes.
+const QUOTED_LINES: usize = 15;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Processes that are suspended and measured together. They are killed on drop.
+#[derive(Default)]
+pub struct Processes(RefCell<Vec<ChildProcess>>);
+
+impl Processes {
+    /// Adds a process that runs in `dir` and writes its output to NAME.log there.
+    pub fn start(&self, name: &str, dir: &Path, command: &mut Command) -> Result {
+        let child = ChildProcess::start(command.current_dir(dir), &dir.join(format!("{name}.log")));
+        self.0.borrow_mut().push(child.map_err(|error| format!("{:?}: {error}", command.get_program()))?);
+        Ok(())
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.0.borrow().iter().map(ChildProcess::pid).collect()
+    }
+
+    /// Fails with the end of a process's output if it has exited.
+    pub fn ensure_running(&self) -> Result {
+        let exited = self.0.borrow_mut().iter_mut().find_map(|child| child.has_exited().then(|| child.output()));
+        exited.map_or(Ok(()), |output| Err(format!("a process has exited:\n{}", last_lines(&output)).into()))
+    }
+
+    pub fn suspend(&self) {
+        self.0.borrow().iter().for_each(ChildProcess::pause);
+    }
+
+    pub fn resume(&self) -> Result {
+        self.0.borrow().iter().for_each(ChildProcess::resume);
+        self.ensure_running()
+    }
+
+    /// Shuts the processes down gracefully.
+    pub fn stop(&self) -> Result {
+        let mut children = self.0.take();
+        children.iter().for_each(ChildProcess::terminate);
+        wait_for("a shutdown", || Ok(children.iter_mut().all(ChildProcess::has_exited)))
+    }
+
+    /// Kills the processes, as in a crash.
+    pub fn kill(&self) {
+        self.0.take();
+    }
+
+    pub fn cpu_seconds(&self) -> Result<f64> {
+        self.sum(|pid| Ok(Usage::from_pid(pid)?.cpu.as_secs_f64()))
+    }
+
+    /// Returns the proportional set size, which counts shared pages once.
+    pub fn memory_mib(&self) -> Result<f64> {
+        self.sum(|pid| Ok(Usage::proportional_bytes(pid)? as f64 / f64::from(1 << 20)))
+    }
+
+    pub fn disk_read_bytes(&self) -> Result<f64> {
+        self.sum(|pid| {
+            let counters = fs::read_to_string(format!("/proc/{pid}/io"))?;
+            let bytes = counters.lines().find_map(|line| line.strip_prefix("read_bytes: "));
+            Ok(bytes.ok_or("the kernel does not count disk reads")?.parse()?)
+        })
+    }
+
+    /// Waits until the processes use less than a tenth of a core, so that earlier work does not affect a measurement.
+    pub fn await_idle(&self) -> Result {
+        const INTERVAL: Duration = Duration::from_millis(250);
+        let deadline = Instant::now() + IDLE_TIMEOUT;
+        while Instant::now() < deadline {
+            let before = self.cpu_seconds()?;
+            std::thread::sleep(INTERVAL);
+            if self.cpu_seconds()? - before < INTERVAL.as_secs_f64() / 10.0 {
+                return Ok(());
+            }
+        }
+        eprintln!("warning: the server is still busy after {IDLE_TIMEOUT:?}; its work counts in the next measurement");
+        Ok(())
+    }
+
+    fn sum(&self, value: impl Fn(u32) -> Result<f64>) -> Result<f64> {
+        self.pids().into_iter().map(value).sum()
+    }
+}
+
+/// Runs a command to its end and returns its standard output.
+pub fn output(command: &mut Command) -> Result<String> {
+    let program = command.get_program().to_owned();
+    let output = command.output().map_err(|error| format!("{program:?}: {error}"))?;
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    if !output.status.success() {
+        return Err(format!("{program:?} failed:\n{}", last_lines(&format!("{stdout}{stderr}"))).into());
+    }
+    Ok(stdout.into_owned())
+}
+
+pub fn last_lines(text: &str) -> String {
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n")
+}
+
+/// Reserves a port, together with the two that a broker derives from it.
+pub fn free_port() -> Result<u16> {
+    Ok(claim_port(&[-2, 0, 1])?)
+}
+
+pub fn loopback(port: u16) -> String {
+    format!("127.0.0.1:{port}")
+}

@@ -1,0 +1,95 @@
+//! The benchmark suite. It measures everything in docs/benchmarks/README.md; docs/benchmarks/method.md explains how.
+//!
+//! ```text
+//! parts/      one file per question: starts servers, applies loads in alternating rounds, records samples
+//! suite.rs    what the parts share: the rounds, the warm-up, and the servers that are slow to warm up
+//! harness/    starts and measures mqcontainer, Java, Kafka and NATS
+//! drivers/    load programs that use the Java and Go clients
+//! results.rs  the samples and their JSON file
+//! render.rs   the tables and charts of the results page
+//! ```
+
+#![allow(clippy::disallowed_methods, reason = "a benchmark uses the real clock, files and processes")]
+
+mod harness;
+mod options;
+mod parts;
+mod render;
+mod results;
+mod suite;
+
+use std::process::ExitCode;
+use std::time::Instant;
+
+use harness::machine;
+use options::Options;
+use parts::{PARTS, Part};
+use results::{Results, Row, Run};
+use suite::Suite;
+
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+fn main() -> ExitCode {
+    match run(&Options::from_command_line()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(options: &Options) -> Result {
+    if options.render {
+        return render::publish(&Results::load(&options.out)?, &options.out);
+    }
+    let parts: Vec<&Part> = match options.parts.as_slice() {
+        [] => PARTS.iter().collect(),
+        names => names.iter().filter_map(|name| PARTS.iter().find(|part| part.name == name)).collect(),
+    };
+    let revision = options.revision.clone().map_or_else(machine::revision, Ok)?;
+    let mut results = if options.smoke { Results::default() } else { Results::load(&options.out)? };
+    // If the run ends early or a part fails, the page must not be left with two revisions either.
+    if !options.mix_revisions {
+        results.discard_other_revisions(&revision, options.parts.is_empty())?;
+    }
+    mqcontainer::env::raise_file_limit();
+    let suite = Suite::new(options.clone());
+    let (mut summary, mut has_failures) = (String::new(), false);
+    for part in parts {
+        let (run, rows) = run_part(&suite, part, &revision)?;
+        summary += &format!("{:<14}{:>5.1} min, steal {:.1}%\n", part.name, run.minutes, run.steal_percent);
+        summary.extend(run.failures.iter().map(|failure| format!("    FAILED: {failure}\n")));
+        has_failures |= !run.failures.is_empty();
+        if rows.is_empty() {
+            continue;
+        }
+        results.replace(part.name, run, rows);
+        println!("## {}\n\n{}", part.name, render::table(&results, part.name));
+        if !options.smoke {
+            results.save(&options.out)?;
+            render::publish(&results, &options.out)?;
+        }
+    }
+    print!("{summary}");
+    if has_failures { Err("some measurements failed; the others are complete".into()) } else { Ok(()) }
+}
+
+fn run_part(suite: &Suite, part: &Part, revision: &str) -> Result<(Run, Vec<Row>)> {
+    eprintln!("== {}", part.name);
+    let (started_at, ticks) = (Instant::now(), machine::CpuTicks::now()?);
+    suite.attempt(part.name, (part.run)(suite));
+    let (rows, failures) = suite.finish_part(part.name);
+    let run = Run {
+        revision: revision.to_owned(),
+        date: chrono::Utc::now().format("%Y-%m-%d").to_string(),
+        machine: machine::description()?,
+        rounds: suite.options.rounds,
+        round_seconds: suite.options.seconds,
+        steal_percent: ticks.steal_percent_since()?,
+        minutes: started_at.elapsed().as_secs_f64() / 60.0,
+        failures,
+    };
+    eprintln!("== {} took {:.1} min", part.name, run.minutes);
+    Ok((run, rows))
+}

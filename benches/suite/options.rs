@@ -1,0 +1,75 @@
+//! The command line of the suite.
+
+use std::path::PathBuf;
+
+use clap::builder::PossibleValuesParser;
+use clap::{Parser, ValueEnum};
+
+use crate::parts::PARTS;
+
+/// Measures everything on the results page, and rewrites its tables and charts
+#[derive(Clone, Parser)]
+pub struct Options {
+    /// The parts to run, in this order. Default: all
+    #[arg(value_name = "PART", value_parser = PossibleValuesParser::new(PARTS.iter().map(|part| part.name)))]
+    pub parts: Vec<String>,
+    /// Measurements of each server
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rounds: u32,
+    /// Length of each measurement
+    #[arg(long, default_value_t = 4.0, value_parser = parse_seconds)]
+    pub seconds: f64,
+    /// The mqcontainer binary to measure
+    #[arg(long, value_name = "FILE", default_value = env!("CARGO_BIN_EXE_mqcontainer"), value_parser = parse_file)]
+    pub server: PathBuf,
+    /// The binary whose `bench` command generates the load. Default: --server
+    #[arg(long, value_name = "FILE", value_parser = parse_file)]
+    pub generator: Option<PathBuf>,
+    /// An earlier release, which gets its own column in the parts send, consume and access
+    #[arg(long, value_name = "FILE", value_parser = parse_file)]
+    pub previous: Option<PathBuf>,
+    /// Servers to leave out. Java and Kafka need java and mvn, and NATS needs go
+    #[arg(long, value_name = "SERVER", value_delimiter = ',')]
+    pub without: Vec<OtherServer>,
+    /// The revision from which --server was built. Default: the last commit that changed the program
+    #[arg(long)]
+    pub revision: Option<String>,
+    /// Keep the results of other parts even if they are from another revision
+    #[arg(long)]
+    pub mix_revisions: bool,
+    /// The directory of the results page
+    #[arg(long, value_name = "DIR", default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/benchmarks"))]
+    pub out: PathBuf,
+    /// Check that the parts work: run one short round with tiny loads, and write no files
+    #[arg(long)]
+    pub smoke: bool,
+    /// Measure nothing, and rewrite the page from the saved results
+    #[arg(long, conflicts_with_all = ["parts", "smoke"])]
+    pub render: bool,
+    /// Passed by `cargo bench`
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub enum OtherServer {
+    Java,
+    Kafka,
+    Nats,
+}
+
+impl Options {
+    pub fn from_command_line() -> Options {
+        let options = Options::parse();
+        if options.smoke { Options { rounds: 1, seconds: 0.5, ..options } } else { options }
+    }
+}
+
+fn parse_seconds(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|seconds| (0.1..=600.0).contains(seconds)).ok_or("expected 0.1 to 600 seconds")
+}
+
+/// Returns the absolute path, because servers run in their own directories.
+fn parse_file(text: &str) -> std::io::Result<PathBuf> {
+    std::fs::canonicalize(text)
+}

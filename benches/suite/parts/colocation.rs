@@ -1,0 +1,67 @@
+//! Should brokers share a process? Compares eight brokers in one process with a process each.
+
+use crate::Result;
+use crate::harness::Load;
+use crate::harness::cluster::{Cluster, Plan};
+use crate::harness::generator::{self, Generator};
+use crate::results::{CPU, MEMORY, P99, START_TIME, THROUGHPUT};
+use crate::suite::{Column, Suite};
+
+const BROKERS: usize = 8;
+const IDLE: &str = "Idle";
+const FIXED_RATE: &str = "500 messages/s each";
+const SATURATED: &str = "Saturated";
+const ALONE: &str = "One broker alone";
+const BESIDE: &str = "Beside a saturated neighbor";
+
+pub const CHARTED: &[(&str, &str)] =
+    &[(IDLE, MEMORY), (FIXED_RATE, CPU), (SATURATED, CPU), (SATURATED, THROUGHPUT), (ALONE, P99), (BESIDE, P99)];
+
+pub fn run(suite: &Suite) -> Result {
+    let shared = suite.plan("One process");
+    let mut separate = suite.plan("A process each");
+    separate.has_process_per_broker = true;
+    let java = suite.java_plan().map(|mut plan| {
+        plan.name = "Java's BrokerContainer".to_owned();
+        plan
+    });
+    let mut plans: Vec<Plan> = [shared, separate].into_iter().chain(java).collect();
+    plans.iter_mut().for_each(|plan| plan.brokers = BROKERS);
+    suite.alternate(&plans, |plan, column| {
+        let cluster = plan.start()?;
+        column.record(IDLE, START_TIME, cluster.start_seconds.get());
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        column.record(IDLE, MEMORY, cluster.brokers.memory_mib()?);
+        // Each round has a new cluster, and Java would need minutes to warm up.
+        if plan.is_java() { Ok(()) } else { apply_loads(&cluster, column, suite.options.seconds) }
+    });
+    Ok(())
+}
+
+fn apply_loads(cluster: &Cluster, column: &Column, seconds: f64) -> Result {
+    let send = |load, seconds, options: &str| {
+        format!("send {} {} {options}", generator::mode(load), generator::timing(seconds))
+    };
+    // The first message of a queue creates its files.
+    cluster.generate(&format!("send --messages 1000 {}", generator::UNTIL_DONE))?;
+    cluster.brokers.await_idle()?;
+    // Two connections to each broker make 16 in all, as in the other parts.
+    let paced = cluster.generate(&send(Load::FixedRate(500 * BROKERS as u32), seconds, "--connections 2"))?;
+    column.record_load(FIXED_RATE, &[CPU, P99], &paced);
+
+    let probe = send(Load::FixedRate(500), seconds, "--connections 4 --broker broker-0");
+    let alone = cluster.generate(&probe)?;
+    column.record_load(ALONE, &[P99], &alone);
+    // The neighbor's load outlasts the probe.
+    let flood = Generator::start(cluster, &send(Load::Saturated, seconds + 0.5, "--connections 16 --broker broker-1"))?;
+    let (beside, flood) = (cluster.generate(&probe), flood.finish()?);
+    let beside = beside?;
+    column.record_load(BESIDE, &[P99], &beside);
+    column.record(BESIDE, "p99 as a multiple of that alone", beside.p99_millis / alone.p99_millis);
+    column.record_load("That neighbor", &[THROUGHPUT], &flood);
+
+    let saturated = cluster.generate(&send(Load::Saturated, seconds, "--connections 2"))?;
+    column.record_load(SATURATED, &[CPU, THROUGHPUT], &saturated);
+    column.record(SATURATED, MEMORY, cluster.brokers.memory_mib()?);
+    Ok(())
+}

@@ -1,0 +1,54 @@
+//! How fast does one consumer drain a backlog, from the page cache and from disk?
+
+use crate::Result;
+use crate::harness::{Measurement, Server, files};
+use crate::results::{CPU, THROUGHPUT};
+use crate::suite::{Column, Suite};
+
+const BACKLOG_MESSAGES: u32 = 1_000_000;
+const CACHED: &str = "Cached";
+const COLD: &str = "From disk";
+
+pub const CHARTED: &[(&str, &str)] = &[(CACHED, CPU), (CACHED, THROUGHPUT), (COLD, THROUGHPUT)];
+
+pub fn run(suite: &Suite) -> Result {
+    let messages = suite.scaled(BACKLOG_MESSAGES);
+    suite.with_all_servers(|servers| {
+        let fill = |server: &&dyn Server| {
+            // The first drain warms up the JVMs.
+            let filled = server.while_running(&mut || server.fill(messages).and_then(|()| server.drain().map(drop)));
+            suite.attempt(server.name(), filled).is_some()
+        };
+        suite.alternate(servers.iter().copied().filter(fill), |server, column| {
+            column.record_load(CACHED, &[CPU, THROUGHPUT], &drain_repeatedly(server, suite.options.seconds)?);
+            drain_from_disk(server, column)?;
+            column.record(COLD, "the disk's sequential rate, MiB/s", files::sequential_read_rate(suite.scaled(512))?);
+            Ok(())
+        });
+        servers.iter().try_for_each(|server| server.while_running(&mut || server.discard_messages()))
+    })
+}
+
+/// Drains the backlog as often as it takes to fill a round.
+fn drain_repeatedly(server: &dyn Server, seconds: f64) -> Result<Measurement> {
+    let mut total = Measurement::default();
+    while total.seconds < seconds {
+        let drained = server.drain()?;
+        total.messages += drained.messages;
+        total.failed += drained.failed;
+        total.seconds += drained.seconds;
+        total.cpu_seconds += drained.cpu_seconds;
+    }
+    Ok(total)
+}
+
+/// Also records the server's disk reads, which show whether the backlog really came from disk.
+fn drain_from_disk(server: &dyn Server, column: &Column) -> Result {
+    server.evict()?;
+    let bytes_before = server.disk_read_bytes()?;
+    let drained = server.drain()?;
+    let mib = (server.disk_read_bytes()? - bytes_before) / f64::from(1 << 20);
+    column.record_load(COLD, &[CPU, THROUGHPUT], &drained);
+    column.record(COLD, "disk reads, MiB/s", mib / drained.seconds);
+    Ok(())
+}

@@ -1,0 +1,47 @@
+//! The parts of the suite. Each answers one question and fills one table of the results page.
+
+mod access;
+mod brokers;
+mod colocation;
+mod consume;
+mod consumers;
+mod light_queues;
+mod pop_and_transactions;
+mod proxy;
+mod replication;
+mod send;
+mod timers;
+mod topics;
+
+use crate::Result;
+use crate::suite::Suite;
+
+pub struct Part {
+    /// The name on the command line, in results.json and in the page's markers.
+    pub name: &'static str,
+    pub run: fn(&Suite) -> Result,
+    /// The title of the chart.
+    pub title: &'static str,
+    /// The workload and metric of each panel of the chart. Most parts have none.
+    pub charted: &'static [(&'static str, &'static str)],
+}
+
+const fn without_chart(name: &'static str, run: fn(&Suite) -> Result) -> Part {
+    Part { name, run, title: "", charted: &[] }
+}
+
+pub const PARTS: &[Part] = &[
+    Part { name: "send", run: send::run, title: "Sending 1 KiB messages", charted: send::CHARTED },
+    Part { name: "consume", run: consume::run, title: "Draining a backlog", charted: consume::CHARTED },
+    without_chart("access", access::run),
+    Part { name: "colocation", run: colocation::run, title: "Eight brokers", charted: colocation::CHARTED },
+    without_chart("topics", topics::run),
+    without_chart("consumers", consumers::run),
+    without_chart("brokers", brokers::run),
+    without_chart("light-queues", light_queues::run),
+    without_chart("replication", replication::run),
+    without_chart("proxy", proxy::run),
+    without_chart("timers", timers::run),
+    without_chart("pop", pop_and_transactions::pop),
+    without_chart("transactions", pop_and_transactions::transactions),
+];

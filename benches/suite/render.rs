@@ -1,0 +1,119 @@
+//! The tables and charts of the results page. A part's table replaces the text between `<!-- PART -->` and
+//! `<!-- /PART -->` in README.md, and its chart is PART.svg.
+
+use std::fs;
+use std::path::Path;
+
+use mqcontainer::bench::chart::{self, BarPanel, Chart, LegendEntry};
+use mqcontainer::bench::stats::{self, median};
+
+use crate::Result;
+use crate::parts::{PARTS, Part};
+use crate::results::{FAILED, Results, Row, Run, THROUGHPUT};
+
+const COLOURS: [&str; 6] =
+    [chart::BLUE, chart::LIGHT_BLUE, chart::ORANGE, chart::GREEN, chart::GREY, chart::LIGHT_GREEN];
+
+/// The rows of one question, arranged with a column per server and a line per workload and metric.
+struct Grid<'a> {
+    rows: Vec<&'a Row>,
+    servers: Vec<&'a str>,
+    lines: Vec<(&'a str, &'a str)>,
+}
+
+impl<'a> Grid<'a> {
+    fn new(results: &'a Results, question: &str) -> Grid<'a> {
+        let rows: Vec<&Row> = results.rows.iter().filter(|row| row.question == question).collect();
+        let is_shown = |row: &&&Row| row.metric != FAILED || row.samples.iter().any(|count| *count > 0.0);
+        let mut lines = distinct(rows.iter().filter(is_shown).map(|row| (&*row.workload, &*row.metric)));
+        let workloads = distinct(lines.iter().map(|line| line.0));
+        lines.sort_by_key(|line| workloads.iter().position(|workload| *workload == line.0));
+        Grid { servers: distinct(rows.iter().map(|row| &*row.server)), lines, rows }
+    }
+
+    /// Returns the samples of each server, which are empty if it was not measured.
+    fn cells(&self, line: (&str, &str)) -> impl Iterator<Item = &[f64]> {
+        self.servers.iter().map(move |server| {
+            let row = self.rows.iter().find(|row| row.server == *server && (&*row.workload, &*row.metric) == line);
+            row.map_or(&[][..], |row| &row.samples)
+        })
+    }
+}
+
+/// Removes duplicates and keeps the order.
+fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut found = Vec::new();
+    for item in items {
+        if !found.contains(&item) {
+            found.push(item);
+        }
+    }
+    found
+}
+
+/// Rewrites the charts in `dir`, and the tables of its README.md if it has one.
+pub fn publish(results: &Results, dir: &Path) -> Result {
+    let path = dir.join("README.md");
+    let mut page = path.exists().then(|| fs::read_to_string(&path)).transpose()?;
+    for part in PARTS {
+        let mut section = table(results, part.name);
+        if let Some(run) = results.runs.get(part.name).filter(|_| !part.charted.is_empty()) {
+            fs::write(dir.join(format!("{}.svg", part.name)), draw_chart(results, part, run))?;
+            section = format!("![{}]({}.svg)\n\n{section}", part.title, part.name);
+        }
+        let (open, close) = (format!("<!-- {} -->\n", part.name), format!("<!-- /{} -->", part.name));
+        if let Some(page) = &mut page
+            && let Some((start, end)) = page.find(&open).zip(page.find(&close)).filter(|(start, end)| start < end)
+        {
+            page.replace_range(start + open.len()..end, &section);
+        }
+    }
+    Ok(page.map_or(Ok(()), |page| fs::write(path, page))?)
+}
+
+/// Returns the Markdown table of a question, followed by the conditions of its measurement.
+pub fn table(results: &Results, question: &str) -> String {
+    let Some(run) = results.runs.get(question) else { return "Not measured.\n".to_owned() };
+    let grid = Grid::new(results, question);
+    let mut text = format!("| | {} |\n|---|{}\n", grid.servers.join(" | "), "---|".repeat(grid.servers.len()));
+    for &(workload, metric) in &grid.lines {
+        let cells: Vec<String> = grid.cells((workload, metric)).map(format_cell).collect();
+        text += &format!("| {workload}: {metric} | {} |\n", cells.join(" | "));
+    }
+    let incomplete = if run.failures.is_empty() { "" } else { " Some measurements failed; see results.json." };
+    format!("{text}\n<sub>{}{incomplete}</sub>\n", conditions(run))
+}
+
+fn conditions(run: &Run) -> String {
+    let Run { revision, date, machine, rounds, round_seconds, steal_percent, .. } = run;
+    format!("Rounds: {rounds} of {round_seconds} s. Revision {revision}, {date}, {machine}, steal {steal_percent:.1}%.")
+}
+
+fn format_cell(samples: &[f64]) -> String {
+    let Some(median) = median(samples.to_vec()) else { return "-".to_owned() };
+    let (min, max) = samples.iter().fold((median, median), |(min, max), sample| (min.min(*sample), max.max(*sample)));
+    let [median, min, max] = [median, min, max].map(format_number);
+    if samples.len() == 1 { median } else { format!("{median} ({min} to {max})") }
+}
+
+/// Formats a number with three digits, or as an integer with thousands separators.
+pub fn format_number(value: f64) -> String {
+    let mut text = if value.fract() == 0.0 { format!("{value}") } else { stats::format_number(value) };
+    if !text.contains('.') {
+        (1..text.len().saturating_sub(2)).rev().step_by(3).for_each(|index| text.insert(index, ','));
+    }
+    text
+}
+
+fn draw_chart(results: &Results, part: &Part, run: &Run) -> String {
+    let grid = Grid::new(results, part.name);
+    let panel = |&(workload, metric): &(&'static str, &'static str)| BarPanel {
+        title: workload.to_owned(),
+        unit: metric,
+        better: if metric == THROUGHPUT { chart::MORE_IS_BETTER } else { chart::LESS_IS_BETTER },
+        bars: grid.cells((workload, metric)).map(|samples| median(samples.to_vec())).collect(),
+    };
+    let legend = grid.servers.iter().zip(COLOURS).map(|(name, colour)| LegendEntry { name: name.to_string(), colour });
+    let (title, panels) = (part.title.to_owned(), part.charted.iter().map(panel).collect());
+    Chart { title, legend: legend.collect(), panels, source: conditions(run) }.svg()
+}
