@@ -262,6 +262,7 @@ impl Table {
             connection,
             filter_servers: registration.filter_servers.clone(),
         };
+        self.broker_connections.insert(connection);
         let acting_master = registration.acting_master.unwrap_or(false);
         let name: Arc<str> = registration.name.as_str().into();
         let group = self.groups.entry(Arc::clone(&name)).or_insert_with(|| Group {

@@ -109,6 +109,9 @@ impl Table {
 
     /// Removes every broker whose last registration arrived over a connection that has now closed.
     pub fn on_connection_closed(&mut self, connection: ConnectionId, rules: &Rules) -> Removed {
+        if !self.broker_connections.remove(&connection) {
+            return Removed::default();
+        }
         self.remove(rules, |_, member| member.connection == connection)
     }
 

@@ -100,6 +100,9 @@ pub struct Table {
     limits: Limits,
     groups: BTreeMap<Arc<str>, Group>,
     topics: BTreeMap<Arc<str>, Topic>,
+    /// The open connections over which a broker has registered. Closing any other connection, such as a client's, needs
+    /// no search of all members.
+    broker_connections: BTreeSet<ConnectionId>,
     /// The number of members of all groups.
     member_count: usize,
     /// The number of queue entries, one for each pair of topic and broker name.

@@ -1,6 +1,6 @@
 //! Topic routes (GET_ROUTEINFO_BY_TOPIC): the brokers that serve a topic, and their addresses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{MASTER, Rules, Table, Topic};
 use crate::protocol::body::route::{BrokerData, QueueData, TopicRouteData};
@@ -79,10 +79,9 @@ pub fn filter_by_zone(route: &mut TopicRouteData, zone: &str) {
     };
     let (kept, dropped): (Vec<_>, Vec<_>) = std::mem::take(&mut route.broker_datas).into_iter().partition(is_kept);
     route.broker_datas = kept;
-    for broker in dropped {
-        route.queue_datas.retain(|queues| queues.broker_name != broker.broker_name);
-        for address in broker.broker_addrs.values() {
-            route.filter_server_table.remove(address);
-        }
+    let dropped_names: BTreeSet<&String> = dropped.iter().map(|broker| &broker.broker_name).collect();
+    route.queue_datas.retain(|queues| !dropped_names.contains(&queues.broker_name));
+    for address in dropped.iter().flat_map(|broker| broker.broker_addrs.values()) {
+        route.filter_server_table.remove(address);
     }
 }
