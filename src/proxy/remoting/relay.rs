@@ -49,6 +49,10 @@ const HEARTBEAT_DEDUP_WINDOW: Duration = Duration::from_secs(1);
 /// fail.
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long the brokers of a consumer group are cached. Finding them takes a route lookup for each subscribed topic,
+/// and a rebalance sends one request that needs them for each topic.
+const GROUP_BROKERS_MAX_AGE: Duration = Duration::from_secs(1);
+
 /// A client's heartbeat, kept so that it can be replayed to brokers.
 pub(super) struct Heartbeat {
     pub(super) command: Command,
@@ -78,6 +82,8 @@ struct State {
     /// The brokers in the routes that the client has received since its last heartbeat.
     routed_brokers: HashSet<String>,
     heartbeat: Option<Arc<Heartbeat>>,
+    /// For the consumer groups of `heartbeat`: their brokers, and the time at which that list expires.
+    group_brokers: HashMap<String, (Vec<String>, Duration)>,
     /// For each QUERY_MESSAGE request (a search by message key), the number of brokers queried so far. The map key is a
     /// hash of the topic and message key.
     queries: HashMap<u64, usize>,
@@ -258,20 +264,30 @@ impl Relay {
     /// Returns the brokers of the topics that the client consumes in `group`. If the client is not a member, returns
     /// the brokers of the group's retry topic.
     async fn brokers_of_group(&self, group: &str) -> Vec<String> {
-        let mut topics = vec![topic_name::retry_topic(group)];
+        if let Some((brokers, expires_at)) = self.state().group_brokers.get(group)
+            && self.shared.monotonic_now() < *expires_at
+        {
+            return brokers.clone();
+        }
+        let (mut topics, mut is_member) = (vec![topic_name::retry_topic(group)], false);
         if let Some(heartbeat) = self.heartbeat()
             && let Some(consumer) = heartbeat.data.consumer_data_set.iter().find(|data| data.group_name == group)
         {
             topics = consumer.subscription_data_set.iter().map(|subscription| subscription.topic.clone()).collect();
+            is_member = true;
         }
         // Descending order puts the retry topic, which starts with `%`, last. A broker that has only that topic may not
         // know a new member yet.
         topics.sort_by(|one, other| other.cmp(one));
-        let mut brokers = Vec::new();
+        let (mut brokers, mut seen) = (Vec::new(), HashSet::new());
         for topic in topics {
-            let mut more = self.brokers_of(&topic).await.unwrap_or_default();
-            more.retain(|broker| !brokers.contains(broker));
-            brokers.append(&mut more);
+            let more = self.brokers_of(&topic).await.unwrap_or_default();
+            brokers.extend(more.into_iter().filter(|broker| seen.insert(broker.clone())));
+            tokio::task::consume_budget().await;
+        }
+        if is_member && !brokers.is_empty() {
+            let expires_at = self.shared.monotonic_now() + GROUP_BROKERS_MAX_AGE;
+            self.state().group_brokers.insert(group.to_owned(), (brokers.clone(), expires_at));
         }
         brokers
     }
@@ -334,6 +350,7 @@ impl Relay {
         } else if brokers.is_empty() {
             return Ok(Command::default());
         }
+        self.state().group_brokers.clear();
         // Add the brokers of the client's groups, because it may have fetched its routes over another connection.
         for group in groups {
             brokers.extend(self.brokers_of_group(&group).await);
@@ -352,6 +369,7 @@ impl Relay {
             let (grant, received_at) = (last.grant.clone(), last.received_at);
             *last = Arc::new(Heartbeat { command, grant, is_edited: true, data, received_at });
         }
+        self.state().group_brokers.clear();
         self.broadcast(HashSet::new(), command, grant).await
     }
 

@@ -6,6 +6,7 @@
 //! heartbeat due at once. A `Grant` names a user and the rights that a request needs, and `Session::owner` is the grant
 //! that identifies the client's user.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,13 +49,6 @@ pub(in crate::proxy) struct ClientProfile {
     pub is_lite: bool,
     /// The client's topics. For a consumer, each includes its filter.
     pub topics: Vec<SubscriptionData>,
-}
-
-impl ClientProfile {
-    fn has_capacity(&self) -> bool {
-        self.topics.len() < TOPICS_MAX
-            && self.topics.iter().map(|known| known.sub_string.len()).sum::<usize>() < FILTER_BYTES_MAX
-    }
 }
 
 /// A client's dedicated connection to one broker. Dropping it closes the connection.
@@ -108,7 +102,10 @@ impl Session {
         let mut state = self.state();
         if profile.group.is_some() {
             state.profile.topics.clear();
+            state.filter_bytes = 0;
         }
+        let additional = profile.topics.len().min(TOPICS_MAX).saturating_sub(state.profile.topics.len());
+        state.profile.topics.reserve_exact(additional);
         state.next_heartbeat = Duration::ZERO;
         drop(state);
         for topic in profile.topics.iter().take(TOPICS_MAX) {
@@ -120,11 +117,15 @@ impl Session {
     /// settings only to a previous Proxy.
     pub(in crate::proxy) fn observe_topic(&self, group: Option<&str>, is_lite: bool, subscription: &SubscriptionData) {
         let mut state = self.state();
+        let has_capacity = state.profile.topics.len() < TOPICS_MAX && state.filter_bytes < FILTER_BYTES_MAX;
         let profile = &mut state.profile;
-        if profile.topics.iter().all(|known| known.topic != subscription.topic) && profile.has_capacity() {
+        if has_capacity
+            && let Err(index) = profile.topics.binary_search_by(|known| known.topic.cmp(&subscription.topic))
+        {
             (profile.group, profile.is_lite) = (group.map(str::to_owned), is_lite);
             profile.topics.reserve_exact(1);
-            profile.topics.push(subscription.clone());
+            profile.topics.insert(index, subscription.clone());
+            state.filter_bytes += subscription.sub_string.len();
             state.next_heartbeat = Duration::ZERO;
         }
     }
@@ -157,18 +158,18 @@ impl Session {
     }
 
     async fn send_heartbeats(self: Arc<Self>, shared: Arc<Shared>, profile: ClientProfile) {
-        let (mut masters, mut has_failed) = (Vec::<Master>::new(), false);
+        let (mut masters, mut master_names, mut has_failed) = (Vec::<Master>::new(), BTreeSet::new(), false);
         // If no topic is known, use the group's retry topic, which exists on every broker with which a member has
         // registered.
         let fallback = profile.group.as_deref().filter(|_| profile.topics.is_empty()).map(topic_name::retry_topic);
         for topic in profile.topics.iter().map(|subscription| &subscription.topic).chain(&fallback) {
             match heartbeat_targets(&shared, topic, profile.group.is_some()).await {
-                Ok(mut more) => {
-                    more.retain(|master| masters.iter().all(|known| known.name != master.name));
-                    masters.append(&mut more);
+                Ok(more) => {
+                    masters.extend(more.into_iter().filter(|master| master_names.insert(Arc::clone(&master.name))))
                 }
                 Err(_) => has_failed = true,
             }
+            tokio::task::consume_budget().await;
         }
         for master in &masters {
             has_failed |= !self.send_heartbeat(&shared, master, profile.clone()).await;

@@ -80,8 +80,10 @@ struct State {
     has_ended: bool,
     outboxes: Vec<Weak<TelemetryOutbox>>,
     pending_requests: Vec<relay::PendingRequest>,
-    /// The client's consumer group and topics.
+    /// The client's consumer group and topics. The topics are sorted by name.
     profile: ClientProfile,
+    /// The total length of the filter expressions in `profile`.
+    filter_bytes: usize,
     links: Vec<links::Link>,
     /// When the client's next heartbeat to its brokers is due.
     next_heartbeat: Duration,
