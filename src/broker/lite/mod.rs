@@ -91,7 +91,7 @@ impl Lite {
     /// Returns when the next poll or lease expires or the journal must be read. The deadline is immediate if a consumer
     /// with a new poll or ready queue is still waiting to be served.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        if self.journal.is_replayed() && !self.subscriptions.woken_consumers.is_empty() {
+        if self.journal.is_replayed() && self.subscriptions.has_woken() {
             return Some(Moment(0));
         }
         let poll = self.polls.next_deadline().map(|until| until.plus(self.poll_grace_millis()));
@@ -117,7 +117,10 @@ impl Lite {
     /// Responds to the waiting requests of one connection, or of all connections if `connection` is `None`.
     fn release_requests(&mut self, context: &mut LiteContext<'_>, connection: Option<ConnectionId>) {
         let is_selected = |candidate: ConnectionId| connection.is_none_or(|closed| closed == candidate);
-        self.polls.release(context, |_, poll| is_selected(poll.connection));
+        match connection {
+            Some(connection) => self.polls.release_connection(context, connection),
+            None => self.polls.release(context, |_, _| true),
+        }
         for request in self.deferred_subscriptions.extract_if(.., |request| is_selected(request.connection)) {
             context.effects.push(LiteEffect::Reply {
                 to: request.request_id,

@@ -10,6 +10,7 @@
 //! subscription covers all lite topics of a parent topic. A `Scan` is a store read that runs outside the turn.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use super::LiteEffect;
@@ -70,6 +71,7 @@ pub(super) struct SuspendedPolls {
     /// The polls by consumer and request. The request id is always `Some`; `None` only serves as a range bound.
     waiting: BTreeMap<(LiteConsumer, Option<RequestId>), LitePoll>,
     by_deadline: BTreeMap<(Moment, RequestId), LiteConsumer>,
+    by_connection: BTreeMap<(ConnectionId, RequestId), LiteConsumer>,
 }
 
 impl SuspendedPolls {
@@ -79,17 +81,30 @@ impl SuspendedPolls {
 
     fn insert(&mut self, consumer: &LiteConsumer, poll: LitePoll) {
         self.by_deadline.insert((poll.deadline, poll.request_id), consumer.clone());
+        self.by_connection.insert((poll.connection, poll.request_id), consumer.clone());
         self.waiting.insert((consumer.clone(), Some(poll.request_id)), poll);
+    }
+
+    fn remove(&mut self, consumer: LiteConsumer, request_id: RequestId) -> Option<LitePoll> {
+        let poll = self.waiting.remove(&(consumer, Some(request_id)))?;
+        self.by_deadline.remove(&(poll.deadline, request_id));
+        self.by_connection.remove(&(poll.connection, request_id));
+        Some(poll)
+    }
+
+    /// Returns the first consumer after `previous` that is in the same group and has a poll.
+    fn next_in_group(&self, previous: &LiteConsumer) -> Option<LiteConsumer> {
+        let after_previous = Excluded((previous.clone(), Some(RequestId(u64::MAX))));
+        let ((consumer, _), _) = self.waiting.range((after_previous, Unbounded)).next()?;
+        (consumer.group == previous.group).then(|| consumer.clone())
     }
 
     /// Removes and returns a consumer's newest poll. That poll is served first, because a client that polls again may
     /// have abandoned its older polls.
     fn take_newest(&mut self, consumer: &LiteConsumer) -> Option<LitePoll> {
-        let keys = self.waiting.range((consumer.clone(), None)..).map(|(key, _)| key);
-        let key = keys.take_while(|key| key.0 == *consumer).last()?.clone();
-        let poll = self.waiting.remove(&key)?;
-        self.by_deadline.remove(&(poll.deadline, poll.request_id));
-        Some(poll)
+        let mut polls = self.waiting.range((consumer.clone(), None)..=(consumer.clone(), Some(RequestId(u64::MAX))));
+        let request_id = polls.next_back()?.1.request_id;
+        self.remove(consumer.clone(), request_id)
     }
 
     /// Sends an empty response to each poll whose deadline is at or before `time`.
@@ -97,7 +112,15 @@ impl SuspendedPolls {
         while self.next_deadline().is_some_and(|deadline| deadline <= time)
             && let Some(((_, to), consumer)) = self.by_deadline.pop_first()
         {
-            self.waiting.remove(&(consumer, Some(to))).iter().for_each(|poll| respond_empty(context, poll));
+            self.remove(consumer, to).iter().for_each(|poll| respond_empty(context, poll));
+        }
+    }
+
+    /// Sends an empty response to each poll of a connection.
+    pub(super) fn release_connection(&mut self, context: &mut LiteContext<'_>, connection: ConnectionId) {
+        let polls = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
+        for (consumer, to) in polls.map(|((_, to), consumer)| (consumer.clone(), *to)).collect::<Vec<_>>() {
+            self.remove(consumer, to).iter().for_each(|poll| respond_empty(context, poll));
         }
     }
 
@@ -109,6 +132,7 @@ impl SuspendedPolls {
     ) {
         for (_, poll) in self.waiting.extract_if(.., |(consumer, _), poll| should_release(consumer, poll)) {
             self.by_deadline.remove(&(poll.deadline, poll.request_id));
+            self.by_connection.remove(&(poll.connection, poll.request_id));
             respond_empty(context, &poll);
         }
     }
@@ -195,25 +219,54 @@ impl Lite {
             && self.examined_queues < examined_limit
             && let Some(consumer) = self.subscriptions.woken_consumers.pop_first()
         {
-            while let Some(poll) = self.polls.take_newest(&consumer) {
-                let leased_read = self.lease_messages(context, consumer.clone(), poll, examined_limit);
-                if leased_read.queues.is_empty() {
-                    self.polls.insert(&consumer, leased_read.poll);
-                    break;
-                }
-                context.effects.push(LiteEffect::Scan(Arc::new(leased_read)));
-            }
+            self.serve_consumer(context, &consumer, examined_limit);
             if self.examined_queues == examined_limit {
                 self.subscriptions.woken_consumers.insert(consumer);
             }
         }
+        while self.journal.is_replayed()
+            && self.examined_queues < examined_limit
+            && let Some(wildcard) = self.subscriptions.woken_wildcards.pop_first()
+        {
+            self.serve_wildcard(context, wildcard, examined_limit);
+        }
         self.polls.expire_until(context, now.plus(-self.poll_grace_millis()));
+    }
+
+    /// Serves a consumer's polls until one finds no messages.
+    fn serve_consumer(&mut self, context: &mut LiteContext<'_>, consumer: &LiteConsumer, examined_limit: usize) {
+        while let Some(poll) = self.polls.take_newest(consumer) {
+            let leased_read = self.lease_messages(context, consumer.clone(), poll, examined_limit);
+            if leased_read.queues.is_empty() {
+                return self.polls.insert(consumer, leased_read.poll);
+            }
+            context.effects.push(LiteEffect::Scan(Arc::new(leased_read)));
+        }
+    }
+
+    /// Serves only as many consumers of a wildcard group as it takes to examine the group's ready queues, so that the
+    /// cost of a message does not depend on the size of the group.
+    fn serve_wildcard(&mut self, context: &mut LiteContext<'_>, wildcard: TopicGroup, examined_limit: usize) {
+        // No subscriber has an empty client id, so this sorts before all subscribers of the group.
+        let mut previous = LiteConsumer { group: Arc::clone(&wildcard.group), client: Arc::default() };
+        while self.subscriptions.has_ready_queues(&wildcard)
+            && let Some(consumer) = self.polls.next_in_group(&previous)
+        {
+            if self.examined_queues == examined_limit {
+                self.subscriptions.woken_wildcards.insert(wildcard);
+                return;
+            }
+            self.serve_consumer(context, &consumer, examined_limit);
+            if self.examined_queues == examined_limit {
+                self.subscriptions.woken_consumers.insert(consumer.clone());
+            }
+            previous = consumer;
+        }
     }
 
     /// Returns how long polls stay suspended past their deadlines: 0, unless the broker is still checking for messages.
     pub(super) fn poll_grace_millis(&self) -> i64 {
-        let is_up_to_date =
-            self.journal.is_replayed() && self.running_listings == 0 && self.subscriptions.woken_consumers.is_empty();
+        let is_up_to_date = self.journal.is_replayed() && self.running_listings == 0 && !self.subscriptions.has_woken();
         if is_up_to_date { 0 } else { POLL_GRACE_MILLIS }
     }
 

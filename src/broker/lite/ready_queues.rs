@@ -37,6 +37,10 @@ impl ReadyQueues {
         self.queues.extend(queues);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
     pub(super) fn take_next(&mut self) -> Option<Arc<str>> {
         let later = (self.last_taken.as_deref().map_or(Unbounded, Excluded), Unbounded);
         let queue = Arc::clone(self.queues.range::<str, _>(later).next().or_else(|| self.queues.first())?);

@@ -67,6 +67,8 @@ pub(super) struct Subscriptions {
     pub(super) wildcards_to_list: BTreeSet<TopicGroup>,
     /// Consumers that have a new ready queue or a new poll.
     pub(super) woken_consumers: BTreeSet<LiteConsumer>,
+    /// Keys of `wildcards` that have a new ready queue.
+    pub(super) woken_wildcards: BTreeSet<TopicGroup>,
 }
 
 /// Returns the name prefix that stands for all lite topics of a parent topic.
@@ -195,15 +197,13 @@ impl Subscriptions {
             return;
         }
         let first = TopicGroup { topic: wildcard_of(lite::topic_of(queue)), group: Arc::default() };
-        let mut woken = Vec::new();
         for (wildcard, ready_queues) in
             self.wildcards.range_mut(&first..).take_while(|(key, _)| key.topic == first.topic)
         {
             if group.is_none_or(|group| *wildcard.group == *group) && ready_queues.add(queue) {
-                woken.push(wildcard.clone());
+                self.woken_wildcards.insert(wildcard.clone());
             }
         }
-        woken.iter().for_each(|wildcard| self.wake_consumers(wildcard));
     }
 
     /// Marks every queue that a group subscribes to as ready.
@@ -221,7 +221,7 @@ impl Subscriptions {
     pub(super) fn on_wildcard_listed(&mut self, wildcard: &TopicGroup, queues: Queues) {
         if let Some(ready_queues) = self.wildcards.get_mut(wildcard) {
             ready_queues.add_all(queues);
-            self.wake_consumers(wildcard);
+            self.woken_wildcards.insert(wildcard.clone());
         }
     }
 
@@ -239,7 +239,7 @@ impl Subscriptions {
         }
         for (wildcard, mut ready_queues) in std::mem::take(&mut self.wildcards) {
             if ready_queues.restore_deferred() {
-                self.wake_consumers(&wildcard);
+                self.woken_wildcards.insert(wildcard.clone());
             }
             if !self.direct_subscribers(&wildcard.topic, Some(&wildcard.group)).is_empty() {
                 self.wildcards.insert(wildcard, ready_queues);
@@ -247,8 +247,12 @@ impl Subscriptions {
         }
     }
 
-    fn wake_consumers(&mut self, wildcard: &TopicGroup) {
-        let direct_subscribers = self.direct_subscribers(&wildcard.topic, Some(&wildcard.group));
-        self.woken_consumers.extend(direct_subscribers.into_iter().map(|(consumer, _)| consumer));
+    /// Returns whether a consumer or a wildcard group has something new to check.
+    pub(super) fn has_woken(&self) -> bool {
+        !self.woken_consumers.is_empty() || !self.woken_wildcards.is_empty()
+    }
+
+    pub(super) fn has_ready_queues(&self, wildcard: &TopicGroup) -> bool {
+        self.wildcards.get(wildcard).is_some_and(|ready_queues| !ready_queues.is_empty())
     }
 }
