@@ -87,7 +87,7 @@ impl PopService {
         } else {
             return;
         }
-        self.polls.take(topic_group, &|poll| poll.request_id == to);
+        self.polls.remove_served(topic_group, to);
     }
 
     /// Returns whether the group's cursor and leases in the queue are unchanged since the read began.

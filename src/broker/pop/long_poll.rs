@@ -93,6 +93,24 @@ pub(super) struct PollQueue {
     pub retry_topics: [Arc<str>; 2],
     /// A counter of served pops, which rotates the queue that each pop reads first.
     pub pops_served: usize,
+    /// The number of waiting polls whose deadline had passed at the last call of `Polls::wake_overdue`.
+    pub overdue_count: usize,
+    /// The number of waiting polls for each value of `Poll::queue`.
+    count_by_queue: BTreeMap<Option<QueueId>, usize>,
+    /// The attempt ids of the waiting polls that have one.
+    attempts: BTreeSet<(Arc<str>, RequestId)>,
+}
+
+impl PollQueue {
+    /// Returns the number of waiting polls that name this queue or, for `None`, that read all queues.
+    pub fn count_for_queue(&self, queue: Option<QueueId>) -> usize {
+        self.count_by_queue.get(&queue).copied().unwrap_or_default()
+    }
+
+    /// Returns whether a waiting poll has this attempt id.
+    pub fn has_attempt(&self, attempt_id: &Arc<str>) -> bool {
+        self.attempts.range((Arc::clone(attempt_id), RequestId(0))..).next().is_some_and(|(id, _)| id == attempt_id)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -103,6 +121,8 @@ pub(super) struct Polls {
     deadlines: BTreeMap<(Moment, RequestId), TopicGroup>,
     /// The number of polls of each connection.
     count_by_connection: BTreeMap<ConnectionId, usize>,
+    /// The key of the poll queue of each poll, by the poll's connection.
+    by_connection: BTreeMap<(ConnectionId, RequestId), TopicGroup>,
     /// The poll queues to check for messages, in the order in which they were woken.
     woken: VecDeque<TopicGroup>,
     woken_set: BTreeSet<TopicGroup>,
@@ -134,6 +154,7 @@ impl Polls {
     pub fn add(&mut self, topic_group: &TopicGroup, poll: Poll) {
         self.deadlines.insert((poll.deadline, poll.request_id), topic_group.clone());
         *self.count_by_connection.entry(poll.connection).or_default() += 1;
+        self.by_connection.insert((poll.connection, poll.request_id), topic_group.clone());
         let poll_queue = self.poll_queues.entry(topic_group.clone()).or_insert_with(|| {
             let retry_topics = [Source::RetryV1, Source::RetryV2]
                 .map(|source| source.topic(&topic_group.topic, &topic_group.group).into());
@@ -147,8 +168,13 @@ impl Polls {
                 read_state: ReadState::Idle,
                 retry_topics,
                 pops_served: poll.request_id.0 as usize,
+                overdue_count: 0,
+                count_by_queue: BTreeMap::new(),
+                attempts: BTreeSet::new(),
             }
         });
+        *poll_queue.count_by_queue.entry(poll.queue).or_default() += 1;
+        poll_queue.attempts.extend(poll.attempt_id.clone().map(|attempt_id| (attempt_id, poll.request_id)));
         let may_be_duplicate = poll.attempt_id.is_some();
         poll_queue.waiting.push_back(WaitingPoll {
             poll: Arc::new(poll),
@@ -165,21 +191,48 @@ impl Polls {
         let mut taken = Vec::new();
         poll_queue.waiting.retain(|WaitingPoll { poll, .. }| {
             let is_wanted = predicate(poll);
-            if is_wanted {
-                self.deadlines.remove(&(poll.deadline, poll.request_id));
-                *self.count_by_connection.entry(poll.connection).or_default() -= 1;
-                taken.push(Arc::clone(poll));
-            }
+            taken.extend(is_wanted.then(|| Arc::clone(poll)));
             !is_wanted
         });
+        taken.iter().for_each(|poll| self.remove_from_indexes(topic_group, poll));
         taken
     }
 
-    /// Removes and returns the matching polls of all groups. The caller must respond to them.
-    pub fn take_all(&mut self, predicate: &dyn Fn(&Poll) -> bool) -> Vec<Arc<Poll>> {
-        let has_match = |topic_group: &&TopicGroup| self.iter_for(topic_group).any(|poll| predicate(poll));
-        let topic_groups: Vec<_> = self.poll_queues.keys().filter(has_match).cloned().collect();
-        topic_groups.iter().flat_map(|topic_group| self.take(topic_group, predicate)).collect()
+    /// Removes a poll that has its response. Polls are served from the front of their queue, so the search is short.
+    pub fn remove_served(&mut self, topic_group: &TopicGroup, request_id: RequestId) {
+        let Some(PollQueue { waiting, .. }) = self.poll_queues.get_mut(topic_group) else { return };
+        let position = waiting.iter().position(|waiting| waiting.poll.request_id == request_id);
+        if let Some(served) = position.and_then(|position| waiting.remove(position)) {
+            self.remove_from_indexes(topic_group, &served.poll);
+        }
+    }
+
+    /// Removes and returns the polls of a connection. The caller must respond to them.
+    pub fn take_for_connection(&mut self, connection: ConnectionId) -> Vec<Arc<Poll>> {
+        let polls = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
+        let topic_groups: BTreeSet<TopicGroup> = polls.map(|(_, topic_group)| topic_group.clone()).collect();
+        topic_groups
+            .iter()
+            .flat_map(|topic_group| self.take(topic_group, &|poll| poll.connection == connection))
+            .collect()
+    }
+
+    /// Removes and returns the polls of all groups. The caller must respond to them.
+    pub fn take_all(&mut self) -> Vec<Arc<Poll>> {
+        let topic_groups: Vec<_> = self.poll_queues.keys().cloned().collect();
+        topic_groups.iter().flat_map(|topic_group| self.take(topic_group, &|_| true)).collect()
+    }
+
+    fn remove_from_indexes(&mut self, topic_group: &TopicGroup, poll: &Poll) {
+        let is_overdue = self.deadlines.remove(&(poll.deadline, poll.request_id)).is_none();
+        *self.count_by_connection.entry(poll.connection).or_default() -= 1;
+        self.by_connection.remove(&(poll.connection, poll.request_id));
+        let Some(poll_queue) = self.poll_queues.get_mut(topic_group) else { return };
+        poll_queue.overdue_count -= usize::from(is_overdue);
+        *poll_queue.count_by_queue.entry(poll.queue).or_default() -= 1;
+        if let Some(attempt_id) = &poll.attempt_id {
+            poll_queue.attempts.remove(&(Arc::clone(attempt_id), poll.request_id));
+        }
     }
 
     /// Removes the poll queues and connections that have no polls.
@@ -241,6 +294,9 @@ impl Polls {
         while self.next_deadline().is_some_and(|until| until <= now)
             && let Some((_, topic_group)) = self.deadlines.pop_first()
         {
+            if let Some(poll_queue) = self.poll_queues.get_mut(&topic_group) {
+                poll_queue.overdue_count += 1;
+            }
             self.wake(&topic_group);
         }
     }

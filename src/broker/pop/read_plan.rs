@@ -6,6 +6,7 @@
 //! *deferred* while an earlier message is unacknowledged. `cx` holds the parts of the broker that POP borrows for a
 //! call.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Context;
@@ -119,8 +120,8 @@ impl PopService {
                     read.backlogs.len() - 1
                 });
                 read.backlogs[index].redeliveries.extend(checkpoint.leases.iter().map(|lease| (id, *lease)));
-                read.backlogs[index].redeliveries.sort_by_key(|(_, lease)| lease.offset);
             }
+            read.backlogs.iter_mut().for_each(|backlog| backlog.redeliveries.sort_by_key(|(_, lease)| lease.offset));
             *may_be_duplicate = !read.backlogs.is_empty();
             if *may_be_duplicate {
                 let backlog_indexes = (0..read.backlogs.len()).collect();
@@ -147,6 +148,7 @@ impl PopService {
         let retries = [(!options.retry_v2 || options.reads_retry_v1).then_some(v1), Some(v2)];
         let retries = retries.into_iter().flatten().filter(|_| !topic_name::is_retry(&topic_group.topic));
         let mut backlogs: Vec<QueueBacklog> = Vec::new();
+        let first_pops = FirstPops::new(self.polls.iter_for(topic_group));
         for name in [Arc::clone(&topic_group.topic)].into_iter().chain(retries) {
             // After a crash, a retry topic may exist in the commit log but not in the topic table.
             let default_queue_count = if options.separate_retry_queues { topic.write_queue_nums } else { 1 };
@@ -158,7 +160,7 @@ impl PopService {
             };
             for id in 0..queues {
                 queue.id = QueueId(id);
-                backlogs.extend(self.prepare_backlog(topic_group, &queue, new_queues, cx));
+                backlogs.extend(self.prepare_backlog(topic_group, &queue, &first_pops, new_queues, cx));
             }
             // In-flight messages are redelivered even if their queue has since been removed.
             let removed = self.leases.cursors_of(&queue.topic_group).filter(|(other, _)| other.id.0 >= queues);
@@ -174,6 +176,7 @@ impl PopService {
         &mut self,
         topic_group: &TopicGroup,
         queue: &GroupQueue,
+        first_pops: &FirstPops,
         new_queues: &mut Vec<NewQueue>,
         cx: &mut Context<'_>,
     ) -> Option<QueueBacklog> {
@@ -182,11 +185,7 @@ impl PopService {
         if is_retry && (range.max.0 == 0 || cx.catalogue.is_being_deleted(cx.turn, &queue.topic_group.topic)) {
             return None;
         }
-        let pop = self
-            .polls
-            .iter_for(topic_group)
-            .find(|poll| poll.kind == PollKind::Pop && poll.reads_queue(queue.id, is_retry));
-        let from_oldest = pop.map(|poll| poll.from_oldest);
+        let from_oldest = first_pops.starts_at_oldest(queue.id, is_retry);
         if let Some(from_oldest) = from_oldest {
             self.ensure_cursor(queue, range, from_oldest, cx);
         }
@@ -230,15 +229,18 @@ impl PopService {
         let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return };
         let shared_backlog_count = read.backlogs.len();
         let mut unassigned_messages: usize = read.backlogs.iter().map(QueueBacklog::len).sum();
-        let mut timed_out = Vec::new();
+        let mut timed_out = BTreeSet::new();
         for WaitingPoll { poll, scanned_to, was_congested, .. } in &mut poll_queue.waiting {
             let is_overdue = poll.deadline <= cx.turn.time.steady;
             let has_capacity = unassigned_messages > 0 && read.plans.len() < POLLS_PER_READ_MAX;
+            if !has_capacity && poll_queue.overdue_count == 0 {
+                break;
+            }
             if !has_capacity && !is_overdue {
                 continue;
             }
             if *was_congested && cx.turn.time.steady.since(poll.deadline) > CONGESTED_OVERTIME_MILLIS {
-                timed_out.push(poll.request_id);
+                timed_out.insert(poll.request_id);
                 continue;
             }
             let mut backlog_indexes: Vec<usize> = (0..shared_backlog_count)
@@ -274,6 +276,37 @@ impl PopService {
             let polls = self.polls.take(&read.topic_group, &|poll| timed_out.contains(&poll.request_id));
             cx.effects.extend(polls.iter().map(|poll| empty_response(poll, cx.turn)));
         }
+    }
+}
+
+/// For each queue, the `Poll::from_oldest` setting of the first waiting pop that reads it. That pop decides where a new
+/// group starts in the queue.
+#[derive(Default)]
+struct FirstPops {
+    /// For the queues of retry topics, which every pop reads.
+    retry_queues: Option<bool>,
+    /// For the queues that a pop names before the first pop of all queues.
+    named_queues: BTreeMap<QueueId, bool>,
+    other_queues: Option<bool>,
+}
+
+impl FirstPops {
+    fn new<'a>(polls: impl Iterator<Item = &'a Arc<Poll>>) -> FirstPops {
+        let mut first_pops = FirstPops::default();
+        for pop in polls.filter(|poll| poll.kind == PollKind::Pop) {
+            first_pops.retry_queues.get_or_insert(pop.from_oldest);
+            let Some(queue) = pop.queue else {
+                first_pops.other_queues = Some(pop.from_oldest);
+                break;
+            };
+            first_pops.named_queues.entry(queue).or_insert(pop.from_oldest);
+        }
+        first_pops
+    }
+
+    /// Returns whether a new group starts at the queue's oldest message, or `None` if no pop reads the queue.
+    fn starts_at_oldest(&self, queue: QueueId, is_retry: bool) -> Option<bool> {
+        if is_retry { self.retry_queues } else { self.named_queues.get(&queue).copied().or(self.other_queues) }
     }
 }
 

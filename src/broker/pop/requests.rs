@@ -96,7 +96,7 @@ impl PopService {
         let options = &cx.turn.config.pop;
         let is_full = self.polls.len() >= options.polls_in_all
             || self.polls.count_for_connection(client.connection) >= CONNECTION_POLLS_MAX
-            || self.polls.iter_for(&topic_group).filter(|other| other.queue == queue).count()
+            || self.polls.get(&topic_group).map_or(0, |poll_queue| poll_queue.count_for_queue(queue))
                 >= options.polls_per_queue;
         let poll = Poll {
             request_id: to,
@@ -125,7 +125,9 @@ impl PopService {
             cx.effects.push(empty_response(&poll, cx.turn));
             return Ok(());
         }
-        if poll.attempt_id.is_some() {
+        if let Some(attempt_id) = &poll.attempt_id
+            && self.polls.get(&topic_group).is_some_and(|poll_queue| poll_queue.has_attempt(attempt_id))
+        {
             // End any held poll with the same attempt id with an empty response. This request is its retry, so the
             // client no longer awaits that response.
             let superseded = self.polls.take(&topic_group, &|other| {

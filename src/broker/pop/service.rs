@@ -227,7 +227,7 @@ impl PopState {
         effects: &mut dyn Effects<PopEffect>,
     ) {
         if let Some(service) = &mut self.service {
-            let polls = service.polls.take_all(&|poll| poll.connection == connection);
+            let polls = service.polls.take_for_connection(connection);
             effects.extend(polls.iter().map(|poll| empty_response(poll, turn)));
         }
     }
@@ -258,7 +258,7 @@ impl PopState {
     /// Sends an empty response to every waiting poll.
     pub fn cancel_polls(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
         if let Some(service) = &mut self.service {
-            effects.extend(service.polls.take_all(&|_| true).iter().map(|poll| empty_response(poll, turn)));
+            effects.extend(service.polls.take_all().iter().map(|poll| empty_response(poll, turn)));
         }
     }
 
