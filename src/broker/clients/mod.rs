@@ -4,18 +4,26 @@
 //! Nothing here is persisted: after a restart, clients register and lock again. `Clients` does not depend on topics,
 //! offsets, delay levels, the broker's role or waiting responses; only `handler` uses those.
 
+pub mod client_ids;
 pub mod handler;
+pub mod heartbeat;
 pub mod lock_quorum;
 pub mod locks;
+pub mod notifier;
 pub mod registry;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use lock_quorum::LockVotes;
 use locks::Locks;
+use notifier::ChangeNotifier;
 use registry::{Consumers, Producers};
 
 use crate::broker::engine::request::RequestId;
+use crate::protocol::ids::Moment;
+use crate::remoting::ConnectionId;
 
 /// Producers, consumers and their locks.
 #[derive(Debug, Default)]
@@ -24,9 +32,23 @@ pub struct Clients {
     pub producers: Producers,
     /// The registered consumers.
     pub consumers: Consumers,
+    /// The schedule for notifying consumers that their group has changed.
+    pub notifier: ChangeNotifier,
+    /// The large heartbeats that are being decoded outside the actor, as long as their connections are open.
+    heartbeats_in_decoding: BTreeSet<(ConnectionId, RequestId)>,
     /// The queue locks of ordered consumers.
     pub locks: Locks,
     /// Queue lock requests that wait until a majority of the brokers with this broker name has granted them
     /// (`lockInStrictMode`).
     pub votes: LockVotes<RequestId>,
+}
+
+impl Clients {
+    /// Removes a closed connection from all groups. Its heartbeats that are still being decoded will have no effect.
+    pub fn on_connection_closed(&mut self, connection: ConnectionId, now: Moment) {
+        self.producers.on_connection_closed(connection);
+        self.notifier.on_changed(self.consumers.on_connection_closed(connection), now);
+        let requests = (connection, RequestId(0))..=(connection, RequestId(u64::MAX));
+        self.heartbeats_in_decoding.extract_if(requests, |_| true).for_each(drop);
+    }
 }

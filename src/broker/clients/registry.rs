@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
+use super::client_ids::ClientIds;
 use crate::protocol::body::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel, SubscriptionData};
 use crate::protocol::ids::{Moment, Now};
 use crate::remoting::ConnectionId;
@@ -39,6 +40,30 @@ pub struct Member {
 /// Members by connection.
 pub type Members = BTreeMap<ConnectionId, Member>;
 
+/// Subscriptions by topic.
+pub type Subscriptions = BTreeMap<String, SubscriptionData>;
+
+/// The groups of each connection, so that closing a connection does not visit all groups.
+#[derive(Debug, Default)]
+struct Memberships(BTreeSet<(ConnectionId, Arc<str>)>);
+
+impl Memberships {
+    fn groups_of(&self, connection: ConnectionId) -> Vec<Arc<str>> {
+        let memberships = self.0.range((connection, Arc::default())..).take_while(|(other, _)| *other == connection);
+        memberships.map(|(_, group)| Arc::clone(group)).collect()
+    }
+}
+
+/// Returns the connection and group of each member whose heartbeat has timed out.
+fn expired_members<'a>(
+    groups: impl Iterator<Item = (&'a str, &'a Members)>,
+    now: Moment,
+) -> Vec<(ConnectionId, Arc<str>)> {
+    let is_expired = |member: &Member| now.since(member.last_heartbeat.steady) > HEARTBEAT_TIMEOUT_MILLIS;
+    let members = groups.flat_map(|(group, members)| members.iter().map(move |(id, member)| (*id, group, member)));
+    members.filter(|(.., member)| is_expired(member)).map(|(id, group, _)| (id, group.into())).collect()
+}
+
 /// Producer groups.
 #[derive(Debug, Default)]
 pub struct Producers {
@@ -46,6 +71,7 @@ pub struct Producers {
     /// Index of all members as (client id, connection, group). In request-reply messaging, it finds the connection of
     /// the producer to which a reply is addressed.
     by_client: BTreeSet<(Arc<str>, ConnectionId, String)>,
+    memberships: Memberships,
 }
 
 impl Producers {
@@ -66,6 +92,7 @@ impl Producers {
         if let Some(before) = before {
             self.by_client.remove(&(before.client_id, connection, group.to_owned()));
         }
+        self.memberships.0.insert((connection, group.into()));
         self.by_client.insert((client, connection, group.to_owned()));
     }
 
@@ -94,25 +121,25 @@ impl Producers {
 
     /// Removes a connection from one producer group.
     pub fn unregister(&mut self, group: &str, connection: ConnectionId) {
-        self.retain(|name, id, _| name != group || *id != connection);
+        let Some(members) = self.groups.get_mut(group) else { return };
+        let Some(member) = members.remove(&connection) else { return };
+        if members.is_empty() {
+            self.groups.remove(group);
+        }
+        self.by_client.remove(&(member.client_id, connection, group.to_owned()));
+        self.memberships.0.remove(&(connection, group.into()));
     }
 
     /// Removes a closed connection from all producer groups.
     pub fn on_connection_closed(&mut self, connection: ConnectionId) {
-        self.retain(|_, id, _| *id != connection);
+        self.memberships.groups_of(connection).iter().for_each(|group| self.unregister(group, connection));
     }
 
     /// Removes producers whose heartbeats have timed out and returns their connections.
     pub fn expire(&mut self, now: Moment) -> Vec<ConnectionId> {
-        let mut expired = Vec::new();
-        self.retain(|_, id, member| {
-            let live = now.since(member.last_heartbeat.steady) <= HEARTBEAT_TIMEOUT_MILLIS;
-            if !live {
-                expired.push(*id);
-            }
-            live
-        });
-        expired
+        let expired = expired_members(self.iter(), now);
+        expired.iter().for_each(|(connection, group)| self.unregister(group, *connection));
+        expired.into_iter().map(|(connection, _)| connection).collect()
     }
 
     /// Returns the members of a group.
@@ -130,20 +157,6 @@ impl Producers {
     pub fn members_from(&self, first: &str) -> impl Iterator<Item = (&str, &Members)> + use<'_> {
         self.groups.range::<str, _>((Included(first), Unbounded)).map(|(group, members)| (group.as_str(), members))
     }
-
-    fn retain(&mut self, mut keep: impl FnMut(&str, &ConnectionId, &Member) -> bool) {
-        let Producers { groups, by_client } = self;
-        groups.retain(|group, members| {
-            members.retain(|id, member| {
-                let stays = keep(group, id, member);
-                if !stays {
-                    by_client.remove(&(Arc::clone(&member.client_id), *id, group.clone()));
-                }
-                stays
-            });
-            !members.is_empty()
-        });
-    }
 }
 
 /// One group of consumers.
@@ -156,9 +169,11 @@ pub struct ConsumerGroup {
     /// Where the group starts in a queue for which it has no consumer offset.
     pub consume_from_where: ConsumeFromWhere,
     /// The group's subscriptions by topic.
-    pub subscriptions: BTreeMap<String, SubscriptionData>,
+    pub subscriptions: Subscriptions,
     /// The connected members.
     pub members: Members,
+    /// The client ids of `members`.
+    pub client_ids: ClientIds,
     /// The fingerprint (the client's hash of its heartbeat data) of the group's last heartbeat, or 0 for a version 1
     /// heartbeat.
     pub fingerprint: i32,
@@ -167,7 +182,8 @@ pub struct ConsumerGroup {
 impl ConsumerGroup {
     /// Returns whether members are notified when the group changes. Broadcasting consumers and POP consumers (such as
     /// clients of a Proxy) do not need to know the other members.
-    fn needs_change_notifications(&self) -> bool {
+    #[must_use]
+    pub fn needs_change_notifications(&self) -> bool {
         self.message_model != MessageModel::Broadcasting && self.consume_type != ConsumeType::ConsumePop
     }
 }
@@ -179,38 +195,40 @@ pub struct Consumers {
     /// The last state of groups whose members have all left. It is kept so that the metrics can go on reporting the lag
     /// in the topics to which they subscribed.
     offline: BTreeMap<Arc<str>, ConsumerGroup>,
-}
-
-/// The consumers to notify that their group has changed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ChangedGroups {
-    /// Each changed group with the connections of its members, in order.
-    pub to_notify: Vec<(Arc<str>, Vec<ConnectionId>)>,
+    memberships: Memberships,
 }
 
 /// The data that a heartbeat carries for one consumer group.
 #[derive(Clone, Debug)]
-pub struct GroupHeartbeat<'a> {
-    /// The group's part of the heartbeat.
-    pub data: &'a ConsumerData,
+pub struct GroupHeartbeat {
+    /// The group's name and settings. Its list of subscriptions is not used.
+    pub data: ConsumerData,
     /// The heartbeat's fingerprint, 0 for version 1.
     pub fingerprint: i32,
-    /// Set for a version 2 heartbeat that omits the subscriptions. The broker keeps the ones that it already has.
-    pub without_subscriptions: bool,
+    /// `None` for a version 2 heartbeat that omits the subscriptions. The broker keeps the ones that it already has.
+    pub subscriptions: Option<Subscriptions>,
+}
+
+/// The changes that a heartbeat made to a consumer group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupChanges {
+    /// Whether the group has a new member or client id, or subscribes to different topics.
+    pub needs_rebalance: bool,
+    /// Whether the heartbeat's fingerprint differs from that of the group's previous heartbeat.
+    pub fingerprint_changed: bool,
 }
 
 impl Consumers {
-    /// Adds or refreshes a consumer on its heartbeat. Returns the members to notify, and whether the heartbeat's
-    /// fingerprint differs from that of the group's previous heartbeat.
+    /// Adds or refreshes a consumer on its heartbeat. A new group is ignored once `GROUPS_MAX` is reached.
     pub fn register(
         &mut self,
         group: &Arc<str>,
-        heartbeat: &GroupHeartbeat<'_>,
+        heartbeat: GroupHeartbeat,
         connection: ConnectionId,
         member: Member,
-    ) -> (ChangedGroups, bool) {
+    ) -> GroupChanges {
         if !self.groups.contains_key(group) && self.groups.len() >= GROUPS_MAX {
-            return (ChangedGroups::default(), false);
+            return GroupChanges::default();
         }
         self.offline.remove(group);
         let data = heartbeat.data;
@@ -220,6 +238,7 @@ impl Consumers {
             consume_from_where: data.consume_from_where,
             subscriptions: BTreeMap::new(),
             members: Members::new(),
+            client_ids: ClientIds::default(),
             fingerprint: heartbeat.fingerprint,
         });
         known.consume_type = data.consume_type;
@@ -227,33 +246,47 @@ impl Consumers {
         known.consume_from_where = data.consume_from_where;
         let fingerprint_changed =
             std::mem::replace(&mut known.fingerprint, heartbeat.fingerprint) != heartbeat.fingerprint;
-        let joined = known.members.insert(connection, member).is_none();
-        let resubscribed = !heartbeat.without_subscriptions && update_subscriptions(known, &data.subscription_data_set);
-        let changed = if joined || resubscribed { self.members_to_notify([group]) } else { ChangedGroups::default() };
-        (changed, fingerprint_changed)
-    }
-
-    /// Removes a connection from one consumer group and returns the members to notify.
-    pub fn unregister(&mut self, group: &str, connection: ConnectionId) -> ChangedGroups {
-        self.remove_members(|name, id, _| &**name == group && id == connection)
-    }
-
-    /// Removes a closed connection from all consumer groups and returns the members to notify.
-    pub fn on_connection_closed(&mut self, connection: ConnectionId) -> ChangedGroups {
-        self.remove_members(|_, id, _| id == connection)
-    }
-
-    /// Removes consumers whose heartbeats have timed out. Returns the members to notify and the expired connections.
-    pub fn expire(&mut self, now: Moment) -> (ChangedGroups, Vec<ConnectionId>) {
-        let mut expired = Vec::new();
-        let changed = self.remove_members(|_, id, member| {
-            let is_expired = now.since(member.last_heartbeat.steady) > HEARTBEAT_TIMEOUT_MILLIS;
-            if is_expired {
-                expired.push(id);
+        let client_id = Arc::clone(&member.client_id);
+        let previous_id = known.members.insert(connection, member).map(|previous| previous.client_id);
+        let joined = previous_id.as_ref() != Some(&client_id);
+        if joined {
+            if let Some(previous_id) = previous_id {
+                known.client_ids.remove(&previous_id);
             }
-            is_expired
-        });
-        (changed, expired)
+            known.client_ids.add(&client_id);
+            self.memberships.0.insert((connection, Arc::clone(group)));
+        }
+        let resubscribed =
+            heartbeat.subscriptions.is_some_and(|listed| update_subscriptions(&mut known.subscriptions, listed));
+        GroupChanges { needs_rebalance: joined || resubscribed, fingerprint_changed }
+    }
+
+    /// Removes a connection from one consumer group. Returns the group's name if the connection was a member.
+    pub fn unregister(&mut self, name: &str, connection: ConnectionId) -> Option<Arc<str>> {
+        let group = self.groups.get_mut(name)?;
+        let member = group.members.remove(&connection)?;
+        group.client_ids.remove(&member.client_id);
+        if group.members.is_empty() {
+            let emptied = self.groups.remove_entry(name);
+            self.offline.extend(emptied.filter(|_| self.offline.len() < GROUPS_MAX));
+        }
+        self.memberships.0.take(&(connection, name.into())).map(|(_, name)| name)
+    }
+
+    /// Removes a closed connection from all consumer groups and returns those groups.
+    pub fn on_connection_closed(&mut self, connection: ConnectionId) -> Vec<Arc<str>> {
+        self.memberships.groups_of(connection).iter().filter_map(|group| self.unregister(group, connection)).collect()
+    }
+
+    /// Removes consumers whose heartbeats have timed out. Returns their groups and their connections.
+    pub fn expire(&mut self, now: Moment) -> (Vec<Arc<str>>, Vec<ConnectionId>) {
+        let expired = expired_members(self.members_from(""), now).into_iter();
+        expired.filter_map(|(connection, group)| Some((self.unregister(&group, connection)?, connection))).unzip()
+    }
+
+    /// Returns the client ids of a group if it is online.
+    pub fn client_ids_mut(&mut self, group: &str) -> Option<&mut ClientIds> {
+        self.groups.get_mut(group).map(|group| &mut group.client_ids)
     }
 
     /// Returns a group if it is online.
@@ -300,56 +333,26 @@ impl Consumers {
     pub fn groups_subscribed_to<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
         self.groups.iter().filter(move |(_, group)| group.subscriptions.contains_key(topic)).map(|(name, _)| name)
     }
-
-    fn remove_members(
-        &mut self,
-        mut should_remove: impl FnMut(&Arc<str>, ConnectionId, &Member) -> bool,
-    ) -> ChangedGroups {
-        let mut shrunk = Vec::new();
-        let free_slots = GROUPS_MAX.saturating_sub(self.offline.len());
-        let emptied = self.groups.extract_if(.., |name, group| {
-            let before = group.members.len();
-            group.members.retain(|id, member| !should_remove(name, *id, member));
-            if group.members.len() != before {
-                shrunk.push(Arc::clone(name));
-            }
-            group.members.is_empty()
-        });
-        // `extract_if` is lazy, and every group has to be visited even when `offline` is full.
-        let emptied: Vec<_> = emptied.collect();
-        self.offline.extend(emptied.into_iter().take(free_slots));
-        self.members_to_notify(&shrunk)
-    }
-
-    fn members_to_notify<'a>(&self, groups: impl IntoIterator<Item = &'a Arc<str>>) -> ChangedGroups {
-        let mut notify = Vec::new();
-        for name in groups {
-            if let Some(group) = self.groups.get(name)
-                && group.needs_change_notifications()
-            {
-                notify.push((Arc::clone(name), group.members.keys().copied().collect()));
-            }
-        }
-        ChangedGroups { to_notify: notify }
-    }
 }
 
-/// Updates the group's subscriptions from a heartbeat. Returns whether a topic was added or removed (Java:
-/// `ConsumerGroupInfo.updateSubscription`).
-fn update_subscriptions(group: &mut ConsumerGroup, subscriptions: &[SubscriptionData]) -> bool {
-    let before = group.subscriptions.len();
-    group.subscriptions.retain(|topic, _| subscriptions.iter().any(|data| data.topic == *topic));
-    let mut changed = group.subscriptions.len() != before;
-    for data in subscriptions {
-        match group.subscriptions.get(&data.topic) {
-            Some(old) if old.sub_version >= data.sub_version => {}
-            old => {
-                changed |= old.is_none();
-                group.subscriptions.insert(data.topic.clone(), data.clone());
+/// Replaces a group's subscriptions with those that a heartbeat lists, except where the group has the same or a newer
+/// version. Returns whether a topic was added or removed (Java: `ConsumerGroupInfo.updateSubscription`).
+///
+/// Both maps are sorted by topic, so one pass over each is enough.
+fn update_subscriptions(subscriptions: &mut Subscriptions, listed: Subscriptions) -> bool {
+    let previous = std::mem::replace(subscriptions, listed);
+    let (previous_count, mut common_topics) = (previous.len(), 0);
+    let mut previous = previous.into_iter().peekable();
+    for (topic, subscription) in subscriptions.iter_mut() {
+        while previous.next_if(|(other, _)| other < topic).is_some() {}
+        if let Some((_, known)) = previous.next_if(|(other, _)| other == topic) {
+            common_topics += 1;
+            if known.sub_version >= subscription.sub_version {
+                *subscription = known;
             }
         }
     }
-    changed
+    common_topics != previous_count || common_topics != subscriptions.len()
 }
 
 #[cfg(test)]
@@ -367,42 +370,33 @@ mod tests {
         }
     }
 
-    fn data(model: MessageModel, topics: &[(&str, i64)]) -> ConsumerData {
-        let subscription = |(topic, version): &(&str, i64)| SubscriptionData {
-            topic: (*topic).to_owned(),
-            sub_version: *version,
-            ..SubscriptionData::default()
+    /// Registers a heartbeat for group `g` that lists these topics and versions. Returns whether it needs a rebalance.
+    fn heartbeat(consumers: &mut Consumers, connection: u64, member: Member, topics: &[(&str, i64)]) -> bool {
+        let subscription = |(topic, version): &(&str, i64)| {
+            ((*topic).to_owned(), SubscriptionData { sub_version: *version, ..SubscriptionData::default() })
         };
-        ConsumerData {
-            group_name: "g".to_owned(),
-            message_model: model,
-            subscription_data_set: topics.iter().map(subscription).collect(),
-            ..ConsumerData::default()
-        }
-    }
-
-    fn heartbeat(consumers: &mut Consumers, connection: u64, now: i64, data: &ConsumerData) -> Vec<u64> {
-        let heartbeat = GroupHeartbeat { data, fingerprint: 0, without_subscriptions: false };
-        notified(consumers.register(&"g".into(), &heartbeat, ConnectionId(connection), member(now)).0)
-    }
-
-    fn notified(changed: ChangedGroups) -> Vec<u64> {
-        changed.to_notify.into_iter().flat_map(|(_, connections)| connections).map(|id| id.0).collect()
+        let subscriptions = Some(topics.iter().map(subscription).collect());
+        let heartbeat = GroupHeartbeat { data: ConsumerData::default(), fingerprint: 0, subscriptions };
+        consumers.register(&"g".into(), heartbeat, ConnectionId(connection), member).needs_rebalance
     }
 
     #[test]
-    fn members_are_notified_of_joins_changes_and_leaves() {
+    fn joins_new_topics_and_leaves_change_a_group() {
         let mut consumers = Consumers::default();
-        let one = data(MessageModel::Clustering, &[("t", 1)]);
-        let two = data(MessageModel::Clustering, &[("t", 1), ("u", 1)]);
-        assert_eq!(heartbeat(&mut consumers, 1, 0, &one), [1]);
-        assert_eq!(heartbeat(&mut consumers, 1, 1, &one), [] as [u64; 0]);
-        assert_eq!(heartbeat(&mut consumers, 2, 1, &one), [1, 2]);
-        assert_eq!(heartbeat(&mut consumers, 2, 2, &two), [1, 2]);
+        assert!(heartbeat(&mut consumers, 1, member(0), &[("t", 1)]));
+        assert!(!heartbeat(&mut consumers, 1, member(1), &[("t", 2)]));
+        assert!(heartbeat(&mut consumers, 2, member(1), &[("t", 1)]));
+        assert!(heartbeat(&mut consumers, 2, member(2), &[("t", 1), ("u", 1)]));
         assert_eq!(consumers.groups_subscribed_to("u").count(), 1);
-        assert_eq!(notified(consumers.unregister("g", ConnectionId(1))), [2]);
-        assert_eq!(notified(consumers.on_connection_closed(ConnectionId(2))), [] as [u64; 0]);
-        assert!(consumers.get("g").is_none());
+        assert!(heartbeat(&mut consumers, 2, member(2), &[("u", 1), ("v", 1)]));
+        assert!(heartbeat(&mut consumers, 2, member(2), &[("u", 1)]));
+        assert!(heartbeat(&mut consumers, 2, Member { client_id: "d".into(), ..member(2) }, &[("u", 1)]));
+        assert_eq!(consumers.client_ids_mut("g").unwrap().json_body(), r#"{"consumerIdList":["c","d"]}"#);
+        assert_eq!(consumers.unregister("g", ConnectionId(1)).as_deref(), Some("g"));
+        assert_eq!(consumers.unregister("g", ConnectionId(1)), None);
+        assert_eq!(consumers.on_connection_closed(ConnectionId(2)), [Arc::from("g")]);
+        assert!(consumers.get("g").is_none() && consumers.last_known("g").is_some());
+        assert!(consumers.memberships.0.is_empty());
     }
 
     #[test]
@@ -421,39 +415,25 @@ mod tests {
         producers.register("h", ConnectionId(1), named("c"));
         assert_eq!(["a", "c"].map(|client| found(&producers, client)), [None, Some(1)]);
         producers.expire(Moment(HEARTBEAT_TIMEOUT_MILLIS + 1));
-        assert_eq!((found(&producers, "c"), producers.by_client.len()), (None, 0));
-    }
-
-    #[test]
-    fn proxy_clients_are_not_notified() {
-        let data =
-            ConsumerData { consume_type: ConsumeType::ConsumePop, ..data(MessageModel::Clustering, &[("t", 1)]) };
-        assert_eq!(heartbeat(&mut Consumers::default(), 1, 0, &data), [] as [u64; 0]);
-    }
-
-    #[test]
-    fn broadcasting_members_are_not_notified() {
-        let mut consumers = Consumers::default();
-        let data = data(MessageModel::Broadcasting, &[("t", 1)]);
-        assert_eq!(heartbeat(&mut consumers, 1, 0, &data), [] as [u64; 0]);
-        assert_eq!(heartbeat(&mut consumers, 2, 0, &data), [] as [u64; 0]);
+        assert_eq!((found(&producers, "c"), producers.by_client.len(), producers.memberships.0.len()), (None, 0, 0));
     }
 
     #[test]
     fn a_member_without_heartbeats_expires() {
         let mut consumers = Consumers::default();
-        let data = data(MessageModel::Clustering, &[("t", 1)]);
-        heartbeat(&mut consumers, 1, 0, &data);
-        heartbeat(&mut consumers, 2, 1, &data);
-        let (changed, expired) = consumers.expire(Moment(HEARTBEAT_TIMEOUT_MILLIS + 1));
-        assert_eq!((notified(changed), expired), (vec![2], vec![ConnectionId(1)]));
+        heartbeat(&mut consumers, 1, member(0), &[("t", 1)]);
+        heartbeat(&mut consumers, 2, member(1), &[("t", 1)]);
+        let expired = consumers.expire(Moment(HEARTBEAT_TIMEOUT_MILLIS + 1));
+        assert_eq!(expired, (vec!["g".into()], vec![ConnectionId(1)]));
     }
 
     #[test]
     fn an_older_subscription_does_not_replace_a_newer() {
         let mut consumers = Consumers::default();
-        heartbeat(&mut consumers, 1, 0, &data(MessageModel::Clustering, &[("t", 5)]));
-        heartbeat(&mut consumers, 2, 0, &data(MessageModel::Clustering, &[("t", 4)]));
-        assert_eq!(consumers.get("g").unwrap().subscriptions["t"].sub_version, 5);
+        heartbeat(&mut consumers, 1, member(0), &[("a", 5), ("b", 5), ("d", 5), ("e", 5)]);
+        heartbeat(&mut consumers, 2, member(0), &[("b", 4), ("c", 4), ("d", 6)]);
+        let subscriptions = consumers.get("g").unwrap().subscriptions.iter();
+        let versions: Vec<_> = subscriptions.map(|(topic, data)| (&**topic, data.sub_version)).collect();
+        assert_eq!(versions, [("b", 5), ("c", 4), ("d", 6)]);
     }
 }

@@ -5,8 +5,10 @@
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
-use crate::broker::testing::{TestBroker, command, response_parts};
+use crate::broker::engine::request::RequestId;
+use crate::broker::testing::{TestBroker, client, command, response_parts};
 use crate::protocol::codes::request::*;
+use crate::protocol::command::Command;
 use crate::remoting::ConnectionId;
 
 /// Returns the connections notified of a change to group `g` since the last call.
@@ -48,6 +50,55 @@ fn members_are_notified_of_group_changes() {
     assert_eq!(broker.take_response(id).unwrap().code, 0);
     assert_eq!(broker.call(GET_CONSUMER_LIST_BY_GROUP, &[("consumerGroup", "g")], "").code, 1);
     assert_eq!(broker.snapshot().producers, []);
+}
+
+#[test]
+fn broadcasting_and_pop_consumers_are_not_notified() {
+    for setting in [r#""messageModel":"BROADCASTING""#, r#""consumeType":"CONSUME_POP""#] {
+        let mut broker = TestBroker::new();
+        let body = format!(r#"{{"clientID":"a","consumerDataSet":[{{"groupName":"g",{setting}}}]}}"#);
+        assert_eq!(broker.call(HEART_BEAT, &[], &body).code, 0);
+        assert!(broker.machine.core.clients.consumers.get("g").is_some());
+        assert!(take_notified_connections(&mut broker).is_empty(), "{setting}");
+    }
+}
+
+/// Builds the heartbeat of a member of group `g` that subscribes to this many topics.
+fn heartbeat_with_topics(topics: usize) -> Command {
+    let subscriptions: Vec<_> = (0..topics).map(|index| format!(r#"{{"topic":"topic-{index}"}}"#)).collect();
+    let group = format!(r#"{{"groupName":"g","subscriptionDataSet":[{}]}}"#, subscriptions.join(","));
+    command(HEART_BEAT, &[], format!(r#"{{"clientID":"a","consumerDataSet":[{group}]}}"#))
+}
+
+#[test]
+fn a_large_heartbeat_is_decoded_outside_the_turn() {
+    let mut broker = TestBroker::new();
+    let reads = broker.reads;
+    let id = broker.send(heartbeat_with_topics(5_000));
+    assert_eq!((broker.take_response(id).unwrap().code, broker.reads), (0, reads + 1));
+    assert_eq!(broker.machine.core.clients.consumers.get("g").unwrap().subscriptions.len(), 5_000);
+    assert_eq!(take_notified_connections(&mut broker), [1]);
+    assert_eq!(broker.call(HEART_BEAT, &[], &"{".repeat(100_000)).code, 1);
+}
+
+#[test]
+fn a_large_heartbeat_has_no_effect_if_its_connection_closes_during_decoding() {
+    let mut broker = TestBroker::new();
+    let id = RequestId(u64::MAX);
+    let decoded =
+        broker.single_turn(vec![Event::Request { id, client: client(1), command: heartbeat_with_topics(5_000) }]);
+    broker.handle_event(Event::ConnectionClosed(ConnectionId(1)));
+    decoded.into_iter().for_each(|event| broker.handle_event(event));
+    assert!(broker.take_response(id).is_some());
+    assert!(broker.machine.core.clients.consumers.get("g").is_none());
+}
+
+#[test]
+fn a_batch_of_heartbeats_is_spread_over_turns() {
+    let mut broker = TestBroker::new();
+    // Each has about 42 KiB, so two of them exceed the budget of a turn.
+    broker.send_together(&vec![heartbeat_with_topics(2_000); 10], true);
+    assert_eq!((broker.replies.len(), broker.yields), (10, 5));
 }
 
 #[test]

@@ -27,10 +27,11 @@ use super::action::{Action, AfterAppend, AfterCall, AfterRecord};
 use super::consumption::Consumption;
 use super::context::Turn;
 use super::event::{Event, PullCompleted};
+use super::turn_budget::TurnBudget;
 use crate::broker::clients::Clients;
 use crate::broker::clients::handler::broker_to_client::on_consume_directly_record;
 use crate::broker::clients::handler::lock;
-use crate::broker::clients::handler::notify_consumer_ids_changed;
+use crate::broker::clients::handler::{heartbeat, notify_changed_groups};
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::ha::Leadership;
@@ -122,6 +123,8 @@ pub struct Core {
     pub ha: Leadership,
     pub(crate) responses: PendingResponses,
     pub(crate) stats: Stats,
+    /// The work on JSON bodies that the current turn has done.
+    pub(crate) budget: TurnBudget,
     /// The topic table's change count when the metrics last checked for new topics.
     pub(crate) metrics_topic_revision: Option<u64>,
     pub(crate) deferred_queries: DeferredQueries,
@@ -209,6 +212,7 @@ impl Core {
             transactions: Transactions::default(),
             lite: Lite::default(),
             stats: Stats::default(),
+            budget: TurnBudget::default(),
             metrics_topic_revision: None,
             deferred_queries: DeferredQueries::default(),
             unique_ids,
@@ -225,6 +229,7 @@ impl Core {
         let first_new_action = actions.len();
         match event {
             Event::Request { id, client, command } => self.handle_request(now, id, &client, command, actions),
+            Event::HeartbeatDecoded(decoded) => heartbeat::on_decoded(self, *decoded, actions),
             Event::ConnectionClosed(connection) => self.on_connection_closed(connection, actions),
             Event::CongestionCleared(connection) => self.pop.on_connection_drained(connection),
             Event::PullCompleted(pulled) => self.on_pull_completed(&pulled),
@@ -372,8 +377,8 @@ impl Core {
         let now = self.set_time(now);
         let steady = self.turn.time.steady;
         self.respond_to_timed_out(actions);
-        let expired = self.consumption.pending_pulls.release_expired(steady);
-        read_again(expired, actions);
+        let due_pulls = self.consumption.pending_pulls.release_due(steady);
+        read_again(due_pulls, actions);
         advance_pre_online(&mut self.schedule, &mut self.ha, &self.turn, actions);
         self.pause_while_stepped_down(actions);
         self.tick_member(now, actions);
@@ -400,6 +405,7 @@ impl Core {
             self.last_housekeeping = steady;
             self.run_housekeeping(actions);
         }
+        notify_changed_groups(&self.metadata, &mut self.clients, &self.turn, actions);
         self.persist_due_files(actions);
         self.notify_table_watchers(actions);
         if let Some(content) = self.ha.log.epoch_log.take_unsaved(steady) {
@@ -420,6 +426,7 @@ impl Core {
             Some(self.last_housekeeping.plus(HOUSEKEEPING_INTERVAL_MILLIS)),
             Some(self.stats.next_deadline()),
             self.consumption.pending_pulls.next_deadline(),
+            self.clients.notifier.next_deadline(),
             self.pop.next_deadline(),
             self.next_response_deadline(),
             self.ha.log.epoch_log.next_deadline(),
@@ -455,10 +462,8 @@ impl Core {
     }
 
     fn on_connection_closed(&mut self, connection: ConnectionId, actions: &mut Vec<Action>) {
-        self.clients.producers.on_connection_closed(connection);
+        self.clients.on_connection_closed(connection, self.turn.time.steady);
         lite::handler::on_connection_closed(self, Some(connection), actions);
-        let changed = self.clients.consumers.on_connection_closed(connection);
-        notify_consumer_ids_changed(&self.metadata, &self.turn, &changed, actions);
         self.pop.on_connection_closed(connection, &self.turn, actions);
         for pull in self.consumption.pending_pulls.release_connection(connection) {
             // The connection is closed, so this response is never delivered. It only makes the actor drop its entry for
@@ -601,7 +606,7 @@ impl Core {
         let now = self.turn.time.steady;
         let mut inactive = self.clients.producers.expire(now);
         let (changed, consumers) = self.clients.consumers.expire(now);
-        notify_consumer_ids_changed(&self.metadata, &self.turn, &changed, actions);
+        self.clients.notifier.on_changed(changed, now);
         inactive.extend(consumers);
         inactive.sort();
         inactive.dedup();

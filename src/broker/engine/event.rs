@@ -14,6 +14,7 @@ use crate::replication::LinkEvent;
 use crate::store::{Arrival, ReadResult};
 
 use super::action::{AfterCall, AfterEscape, AfterRecord};
+use crate::broker::clients::heartbeat::DecodedHeartbeat;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::ha::controller_mode::ReplicaFile;
 use crate::broker::ha::member_group::Members;
@@ -36,6 +37,8 @@ pub enum Event {
         /// The request.
         command: Command,
     },
+    /// A large heartbeat was decoded outside the actor.
+    HeartbeatDecoded(Box<DecodedHeartbeat>),
     /// A connection has ended.
     ConnectionClosed(ConnectionId),
     /// A connection has outbound capacity again, or has closed. An earlier scan was postponed because the connection

@@ -33,6 +33,7 @@ use super::action::{Action, AfterAppend, CleanupTarget};
 use super::core::Core;
 use super::event::Event;
 use super::retention_pins::retention_backlog;
+use super::turn_budget::TurnBudget;
 use crate::broker::engine::request::RequestId;
 use crate::broker::ha::replication::handler::slave::{ReplicationError, apply_replication};
 use crate::broker::metadata::persistence::ConfigFile;
@@ -107,8 +108,8 @@ impl Inputs {
         self.raft_events.is_empty() && self.internal_inputs.is_empty() && self.client_events.is_empty()
     }
 
-    /// Returns whether the last turn used up its budget for parsing filter expressions, in which case some requests may
-    /// still be unhandled. The owner then lets other tasks run and starts another turn.
+    /// Returns whether the last turn used up its budget for filter expressions or JSON bodies, in which case some
+    /// requests may still be unhandled. The owner then lets other tasks run and starts another turn.
     #[must_use]
     pub fn must_yield(&self) -> bool {
         self.must_yield
@@ -122,7 +123,9 @@ impl Inputs {
                 let fast_path = FastPathSend::prepare(&command, client.remote);
                 self.push_prepared(Event::Request { id, client, command }, fast_path);
             }
-            Input::Event(event @ Event::ConnectionClosed(_)) => self.client_events.push_back((event, None)),
+            Input::Event(event @ (Event::ConnectionClosed(_) | Event::HeartbeatDecoded(_))) => {
+                self.client_events.push_back((event, None))
+            }
             input => self.internal_inputs.push(input),
         }
     }
@@ -201,6 +204,7 @@ impl Machine {
             self.handle_input(now, input, &mut actions, host);
         }
         self.core.consumption.filters.begin_turn();
+        self.core.budget = TurnBudget::default();
         inputs.must_yield = false;
         while !inputs.must_yield
             && let Some((mut event, fast_path)) = inputs.client_events.pop_front()
@@ -210,8 +214,9 @@ impl Machine {
             {
                 actions.push(Action::AppendFastPath(accepted));
             } else {
+                self.core.budget.charge_event(&event);
                 self.core.handle(now, event, &mut actions);
-                inputs.must_yield = self.core.consumption.filters.is_turn_budget_spent();
+                inputs.must_yield = self.core.budget.is_spent() || self.core.consumption.filters.is_turn_budget_spent();
             }
         }
         self.finish_turn(now, day, &mut actions, host);

@@ -23,3 +23,4 @@ pub mod machine;
 pub mod request;
 pub(crate) mod retention_pins;
 pub mod scan;
+pub(crate) mod turn_budget;

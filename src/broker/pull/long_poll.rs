@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Moment, QueueId, QueueOffset};
@@ -23,6 +24,16 @@ use crate::broker::filter::sql::SqlSearch;
 
 /// Maximum number of held pulls per broker.
 pub const HELD_PULLS_MAX: usize = 100_000;
+
+/// Limits the pulls that are released for another read in one turn (one batch of events in the broker's actor), since
+/// each read starts a task. The limit applies separately to new arrivals, to postponed wake-ups and to timeouts.
+const RELEASES_PER_TURN_MAX: usize = 256;
+
+/// A pull with more tags than this is not indexed by tag, but checked for each new message in its queue.
+const INDEXED_TAGS_MAX: usize = 16;
+
+/// The pulls that wait on one queue, each under the codes of its tags or, if any tag may match, under `None`.
+type PullsByTag = BTreeSet<(Option<i64>, RequestId)>;
 
 /// A validated pull, with everything needed to build its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,8 +98,14 @@ pub struct SlavePullPolicy {
 #[derive(Debug, Default)]
 pub struct PendingPulls {
     held: BTreeMap<RequestId, Pull>,
-    by_queue: HashMap<(Arc<str>, QueueId), Vec<RequestId>>,
+    by_queue: HashMap<(Arc<str>, QueueId), PullsByTag>,
     by_deadline: BTreeSet<(Moment, RequestId)>,
+    by_connection: BTreeSet<(ConnectionId, RequestId)>,
+    /// Pulls for which a message has arrived, but whose release was postponed to a later turn. They are no longer in
+    /// `by_queue`.
+    woken: BTreeSet<RequestId>,
+    /// The number of pulls that new messages have released since the last call of `release_due`.
+    released_by_arrivals: usize,
 }
 
 impl PendingPulls {
@@ -102,13 +119,15 @@ impl PendingPulls {
         if self.held.len() >= HELD_PULLS_MAX {
             return Err(pull);
         }
-        self.by_queue.entry((Arc::clone(&pull.topic), pull.queue)).or_default().push(pull.to);
+        self.by_queue.entry((Arc::clone(&pull.topic), pull.queue)).or_default().extend(tag_index_keys(&pull));
+        self.by_connection.insert((pull.connection, pull.to));
         self.by_deadline.insert((deadline, pull.to));
         self.held.insert(pull.to, *pull);
         Ok(())
     }
 
-    /// Releases the pulls that wait on a new message's queue and match its tag.
+    /// Releases the pulls that wait on a new message's queue and match its tag. Beyond the limit of one turn,
+    /// they are left for [`PendingPulls::release_due`].
     pub fn release_matching(
         &mut self,
         topic: &Arc<str>,
@@ -117,9 +136,17 @@ impl PendingPulls {
         tags_code: i64,
     ) -> Vec<Pull> {
         let Some(waiting) = self.by_queue.get(&(Arc::clone(topic), queue)) else { return Vec::new() };
+        let with_tag = |tag| waiting.range((tag, RequestId(0))..=(tag, RequestId(u64::MAX))).map(|(_, id)| *id);
         let is_wanted =
-            |id: &&RequestId| self.held.get(id).is_some_and(|pull| offset >= pull.from && pull.tags.matches(tags_code));
-        let ids: Vec<RequestId> = waiting.iter().filter(is_wanted).copied().collect();
+            |id: &RequestId| self.held.get(id).is_some_and(|pull| offset >= pull.from && pull.tags.matches(tags_code));
+        let mut ids: Vec<RequestId> = with_tag(None).chain(with_tag(Some(tags_code))).filter(is_wanted).collect();
+        ids.sort_unstable();
+        let immediate_count = ids.len().min(RELEASES_PER_TURN_MAX - self.released_by_arrivals);
+        self.released_by_arrivals += immediate_count;
+        for id in ids.drain(immediate_count..) {
+            self.remove_from_queue_index(id);
+            self.woken.insert(id);
+        }
         ids.into_iter().filter_map(|id| self.release_on_arrival(id)).collect()
     }
 
@@ -131,17 +158,21 @@ impl PendingPulls {
         Some(Pull { hold_until: deadline.filter(|_| pull.sql_search.is_some()), ..pull })
     }
 
-    /// Releases the pulls whose deadline has passed.
-    pub fn release_expired(&mut self, now: Moment) -> Vec<Pull> {
-        let expired_ids: Vec<RequestId> =
-            self.by_deadline.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| *id).collect();
-        expired_ids.into_iter().filter_map(|id| self.release(id)).collect()
+    /// Releases pulls whose wake-up was postponed or whose deadline has passed. Call it once per turn.
+    pub fn release_due(&mut self, now: Moment) -> Vec<Pull> {
+        self.released_by_arrivals = 0;
+        let woken: Vec<RequestId> = self.woken.iter().take(RELEASES_PER_TURN_MAX).copied().collect();
+        let mut pulls: Vec<Pull> = woken.into_iter().filter_map(|id| self.release_on_arrival(id)).collect();
+        let expired = self.by_deadline.iter().take_while(|(deadline, _)| *deadline <= now);
+        let expired: Vec<RequestId> = expired.take(RELEASES_PER_TURN_MAX).map(|(_, id)| *id).collect();
+        pulls.extend(expired.into_iter().filter_map(|id| self.release(id)));
+        pulls
     }
 
     /// Releases the pulls of a closed connection, so that the caller can finish their requests.
     pub fn release_connection(&mut self, connection: ConnectionId) -> Vec<Pull> {
-        let ids: Vec<RequestId> =
-            self.held.values().filter(|pull| pull.connection == connection).map(|pull| pull.to).collect();
+        let pulls = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
+        let ids: Vec<RequestId> = pulls.map(|(_, id)| *id).collect();
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
@@ -164,9 +195,12 @@ impl PendingPulls {
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
-    /// Returns the earliest deadline of any held pull.
+    /// Returns the next time at which [`PendingPulls::release_due`] has a pull to release.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
+        if !self.woken.is_empty() {
+            return Some(Moment(0));
+        }
         self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
@@ -183,18 +217,35 @@ impl PendingPulls {
     }
 
     fn release(&mut self, id: RequestId) -> Option<Pull> {
-        let mut pull = self.held.remove(&id)?;
-        let deadline = pull.hold_until.take()?;
-        self.by_deadline.remove(&(deadline, id));
-        let key = (Arc::clone(&pull.topic), pull.queue);
-        if let Some(waiting) = self.by_queue.get_mut(&key) {
-            waiting.retain(|other| *other != id);
-            if waiting.is_empty() {
-                self.by_queue.remove(&key);
-            }
+        if !self.woken.remove(&id) {
+            self.remove_from_queue_index(id);
         }
+        let mut pull = self.held.remove(&id)?;
+        self.by_connection.remove(&(pull.connection, id));
+        self.by_deadline.remove(&(pull.hold_until.take()?, id));
         Some(pull)
     }
+
+    fn remove_from_queue_index(&mut self, id: RequestId) {
+        let Some(pull) = self.held.get(&id) else { return };
+        if let Entry::Occupied(mut waiting) = self.by_queue.entry((Arc::clone(&pull.topic), pull.queue)) {
+            for key in tag_index_keys(pull) {
+                waiting.get_mut().remove(&key);
+            }
+            if waiting.get().is_empty() {
+                waiting.remove();
+            }
+        }
+    }
+}
+
+/// Returns the entries of a pull in [`PullsByTag`].
+fn tag_index_keys(pull: &Pull) -> impl Iterator<Item = (Option<i64>, RequestId)> {
+    let codes = match &pull.tags {
+        TagFilter::Codes(codes) if codes.len() <= INDEXED_TAGS_MAX => &codes[..],
+        _ => &[],
+    };
+    codes.iter().copied().map(Some).chain(codes.is_empty().then_some(None)).map(|code| (code, pull.to))
 }
 
 #[cfg(test)]
@@ -255,10 +306,42 @@ mod tests {
     fn timeouts_closed_connections_and_deletions_release_pulls() {
         let mut pending = four_held_pulls();
         assert_eq!(pending.next_deadline(), Some(Moment(10)));
-        assert_eq!(ids(pending.release_expired(Moment(20))), [3, 2]);
+        assert_eq!(ids(pending.release_due(Moment(20))), [3, 2]);
         assert_eq!(ids(pending.release_connection(ConnectionId(0))), [4]);
         assert_eq!(ids(pending.release_all(Some("u"))), [] as [u64; 0]);
         assert_eq!(ids(pending.release_all(None)), [1]);
         assert!(pending.is_empty() && pending.by_queue.is_empty() && pending.by_deadline.is_empty());
+        assert!(pending.by_connection.is_empty());
+    }
+
+    #[test]
+    fn a_pull_is_woken_once_by_any_of_its_tags() {
+        for tags in [2, 100] {
+            let mut pending = PendingPulls::default();
+            pending.hold(pull(1, "t", 0, TagFilter::codes(0..tags), 10)).unwrap();
+            let mut woken_by = |code| ids(pending.release_matching(&"t".into(), QueueId(0), QueueOffset(0), code));
+            assert_eq!([tags, tags - 1, 0].map(&mut woken_by), [vec![], vec![1], vec![]]);
+            assert!(pending.by_queue.is_empty());
+        }
+    }
+
+    #[test]
+    fn many_pulls_are_released_over_several_turns() {
+        for is_timeout in [false, true] {
+            let mut pending = PendingPulls::default();
+            (0..1_000).for_each(|id| pending.hold(pull(id, "t", 0, TagFilter::All, 10)).unwrap());
+            let (now, mut released) = (Moment(if is_timeout { 10 } else { 0 }), Vec::new());
+            for _message in 0..if is_timeout { 0 } else { 2 } {
+                released.extend(ids(pending.release_matching(&"t".into(), QueueId(0), QueueOffset(0), 0)));
+                assert_eq!(released.len(), RELEASES_PER_TURN_MAX);
+            }
+            while pending.next_deadline().is_some_and(|deadline| deadline <= now) {
+                let pulls = pending.release_due(now);
+                assert!((1..=RELEASES_PER_TURN_MAX).contains(&pulls.len()));
+                released.extend(ids(pulls));
+            }
+            assert_eq!(released, Vec::from_iter(0..1_000));
+            assert!(pending.is_empty() && pending.by_queue.is_empty() && pending.by_connection.is_empty());
+        }
     }
 }

@@ -163,15 +163,10 @@ impl Core {
             // A query for the max offsets of all queues.
             own::QUEUE_ENDS => Ok(ok_json(&self.turn.view.queue_ends())),
             own::STEP_DOWN => self.handle_step_down_request(actions),
-            request::HEART_BEAT => {
-                let Core { turn, metadata: catalogue, clients, .. } = self;
-                heartbeat(catalogue, clients, turn, client, command, actions)
-            }
-            request::UNREGISTER_CLIENT => {
-                unregister_client(&self.metadata, &mut self.clients, &self.turn, client, command, actions)
-            }
+            request::HEART_BEAT => return heartbeat::handle(self, to, client, command, actions),
+            request::UNREGISTER_CLIENT => unregister_client(&mut self.clients, &self.turn, client, command),
             request::CHECK_CLIENT_CONFIG => check_client_config(&mut self.consumption, &self.turn, command),
-            request::GET_CONSUMER_LIST_BY_GROUP => consumer_list(&self.clients, command),
+            request::GET_CONSUMER_LIST_BY_GROUP => consumer_list(&mut self.clients, &mut self.budget, command),
             request::UNLOCK_BATCH_MQ => unlock_queues(&mut self.clients, &self.ha, &self.turn, command, actions),
             _ => return self.dispatch_admin(now, to, client, command, actions),
         };

@@ -178,17 +178,15 @@ fn subset_rule(clients: &Clients, query: &QueryAssignmentRequest, share_queue_nu
         _ => return AllocationRule::KeepCurrent,
     };
     let Some(group) = clients.consumers.get(&query.consumer_group) else { return AllocationRule::KeepCurrent };
-    let mut ids: Vec<&str> = group.members.values().map(|member| &*member.client_id).collect();
-    ids.sort();
-    ids.dedup();
-    if share_queue_num.is_some_and(|neighbours| neighbours == 0 || neighbours + 1 >= ids.len()) {
+    let members = group.client_ids.distinct_count();
+    if share_queue_num.is_some_and(|neighbours| neighbours == 0 || neighbours + 1 >= members) {
         return AllocationRule::EveryBroker;
     }
-    let member_index = ids.iter().position(|id| *id == query.client_id);
+    let member_index = group.client_ids.index_of(&query.client_id);
     member_index.map_or(AllocationRule::NoQueues, |member_index| AllocationRule::Subset {
         strategy,
         member_index,
-        members: ids.len(),
+        members,
         neighbours: share_queue_num.unwrap_or(0),
     })
 }

@@ -351,8 +351,8 @@ impl Actor {
         }
     }
 
-    /// Handles the requests that a turn left over because it used up its budget for parsing filter expressions. Other
-    /// tasks run before each further turn.
+    /// Handles the requests that a turn left over because it used up its budget for filter expressions or JSON bodies.
+    /// Other tasks run before each further turn.
     async fn handle_leftover_requests(&mut self) {
         while self.inputs.must_yield() {
             let_others_run().await;

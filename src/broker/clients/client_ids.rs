@@ -1,0 +1,92 @@
+//! The client ids of a consumer group's members. After each change of the group, every member requests either the list
+//! of ids or its own assignment, so neither request may do work for each member.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use crate::protocol::json;
+
+/// The client ids of one group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientIds {
+    /// The distinct ids in ascending order, each with the number of members (connections) that use it.
+    sorted: Vec<(Arc<str>, usize)>,
+    /// The result of [`ClientIds::json_body`], until the next change.
+    cached_json: Option<Bytes>,
+}
+
+/// The borrowing form of `ConsumerIdList`, the response body of GET_CONSUMER_LIST_BY_GROUP.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct BorrowedIdList<'a> {
+    consumer_id_list: Vec<&'a str>,
+}
+
+impl ClientIds {
+    /// Adds the id of a new member.
+    pub fn add(&mut self, id: &Arc<str>) {
+        self.cached_json = None;
+        match self.search(id) {
+            Ok(index) => self.sorted[index].1 += 1,
+            Err(index) => self.sorted.insert(index, (Arc::clone(id), 1)),
+        }
+    }
+
+    /// Removes the id of a member that has left. The id stays as long as another member uses it.
+    pub fn remove(&mut self, id: &str) {
+        let Ok(index) = self.search(id) else { return };
+        self.cached_json = None;
+        self.sorted[index].1 -= 1;
+        if self.sorted[index].1 == 0 {
+            self.sorted.remove(index);
+        }
+    }
+
+    /// Returns the number of distinct ids.
+    #[must_use]
+    pub fn distinct_count(&self) -> usize {
+        self.sorted.len()
+    }
+
+    /// Returns the index of `id` among the distinct ids in ascending order.
+    #[must_use]
+    pub fn index_of(&self, id: &str) -> Option<usize> {
+        self.search(id).ok()
+    }
+
+    /// Returns whether [`ClientIds::json_body`] can return its previous result.
+    #[must_use]
+    pub fn is_json_cached(&self) -> bool {
+        self.cached_json.is_some()
+    }
+
+    /// Returns the response body of GET_CONSUMER_LIST_BY_GROUP. As in Java, it lists an id once for each member.
+    pub fn json_body(&mut self) -> Bytes {
+        let ids = self.sorted.iter().flat_map(|(id, members)| std::iter::repeat_n(&**id, *members));
+        let encode = || json::to_java(&BorrowedIdList { consumer_id_list: ids.collect() }).into();
+        self.cached_json.get_or_insert_with(encode).clone()
+    }
+
+    fn search(&self, id: &str) -> Result<usize, usize> {
+        self.sorted.binary_search_by(|(other, _)| (**other).cmp(id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shared_id_is_listed_for_each_member_and_indexed_once() {
+        let mut ids = ClientIds::default();
+        ["b", "a", "c", "a"].into_iter().for_each(|id| ids.add(&id.into()));
+        assert_eq!(ids.json_body(), r#"{"consumerIdList":["a","a","b","c"]}"#);
+        assert_eq!((ids.distinct_count(), ids.index_of("c"), ids.index_of("d")), (3, Some(2), None));
+        ["a", "b"].into_iter().for_each(|id| ids.remove(id));
+        assert_eq!(ids.json_body(), r#"{"consumerIdList":["a","c"]}"#);
+        ids.add(&"d".into());
+        assert_eq!(ids.json_body(), r#"{"consumerIdList":["a","c","d"]}"#);
+    }
+}

@@ -1,0 +1,101 @@
+//! HEART_BEAT (34), versions 1 and 2, with which a client joins its producer and consumer groups and stays in them.
+//!
+//! `Core` is the state of the whole broker. `catalogue` holds the topic and group tables, and `turn` is the context
+//! that all handlers share: time, configuration and role.
+
+use std::sync::Arc;
+
+use crate::auth::ACCESS_KEY_FIELD;
+use crate::broker::clients::heartbeat::{DecodedHeartbeat, Heartbeat, LargeHeartbeat};
+use crate::broker::clients::registry::{GroupHeartbeat, Member};
+use crate::broker::engine::action::Action;
+use crate::broker::engine::context::Turn;
+use crate::broker::engine::core::Core;
+use crate::broker::engine::request::{Client, RequestId, ok};
+use crate::broker::engine::turn_budget::TURN_JSON_BYTES_MAX;
+use crate::broker::error::Error;
+use crate::broker::metadata::Catalogue;
+use crate::broker::requests::Outcome;
+use crate::protocol::command::Command;
+use crate::protocol::headers::client::HeartbeatResponse;
+use crate::protocol::{sys_flag, topic_name};
+
+/// Handles a heartbeat at once or, if it is large, has it decoded outside the actor first.
+pub(in crate::broker) fn handle(
+    core: &mut Core,
+    request_id: RequestId,
+    client: &Client,
+    command: &mut Command,
+    actions: &mut Vec<Action>,
+) -> Result<Outcome, Error> {
+    if command.body.len() <= TURN_JSON_BYTES_MAX {
+        return Ok(register(core, client, command, Heartbeat::decode(command)?).into());
+    }
+    core.clients.heartbeats_in_decoding.insert((client.connection, request_id));
+    let request = LargeHeartbeat { request_id, client: client.clone(), command: std::mem::take(command) };
+    actions.push(Action::Scan(Arc::new(request)));
+    Ok(Outcome::Deferred)
+}
+
+/// Continues a large heartbeat once it has been decoded.
+pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, actions: &mut Vec<Action>) {
+    let LargeHeartbeat { request_id, client, command } = decoded.request;
+    let is_connected = core.clients.heartbeats_in_decoding.remove(&(client.connection, request_id));
+    let response = match decoded.content {
+        Ok(heartbeat) if is_connected => register(core, &client, &command, heartbeat),
+        // A member without a connection would keep its share of the queues until its heartbeat times out.
+        Ok(_) => ok(),
+        Err(error) => error.to_response(),
+    };
+    actions.push(Action::Reply { to: request_id, response });
+}
+
+/// Registers the client in all groups of its heartbeat, and returns the response.
+fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Heartbeat) -> Command {
+    let Core { turn, metadata: catalogue, clients, .. } = core;
+    let member = Member {
+        client_id: heartbeat.client_id,
+        // Trust the access key field only with access control, where it is present only if the signature was verified.
+        user: command.ext.get(ACCESS_KEY_FIELD).filter(|_| turn.config.access.is_enabled()).map(Arc::from),
+        language: command.language,
+        version: command.version,
+        remote: client.remote,
+        last_heartbeat: turn.time,
+    };
+    // A version 1 heartbeat has fingerprint 0 and always counts as changed.
+    let mut subscriptions_changed = heartbeat.fingerprint == 0;
+    for group_heartbeat in heartbeat.consumer_groups {
+        let Some((group, settings)) = catalogue.find_or_create_group(turn, &group_heartbeat.data.group_name) else {
+            continue;
+        };
+        create_retry_topic(catalogue, turn, &group, settings.retry_queue_nums, &group_heartbeat);
+        let changes = clients.consumers.register(&group, group_heartbeat, client.connection, member.clone());
+        subscriptions_changed |= changes.fingerprint_changed;
+        clients.notifier.on_changed(changes.needs_rebalance.then_some(group), turn.time.steady);
+    }
+    for data in &heartbeat.producer_groups {
+        clients.producers.register(&data.group_name, client.connection, member.clone());
+    }
+    let mut response = ok();
+    HeartbeatResponse { supports_v2: true, subscriptions_changed }.encode(&mut response.ext);
+    response
+}
+
+/// Creates a consumer group's retry topic if it does not exist.
+fn create_retry_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str, queues: i32, heartbeat: &GroupHeartbeat) {
+    let retry_topic = topic_name::retry_topic(group);
+    if catalogue.topics.get(&retry_topic).is_some() {
+        return;
+    }
+    // `uncommitted` holds the metadata changes that the DLedger group has not committed yet. Do not create the retry
+    // topic while too many are pending; the next heartbeat tries again.
+    let may_create =
+        !turn.is_slave() && !catalogue.uncommitted.is_full() && !catalogue.is_being_deleted(turn, &retry_topic);
+    // A `%LMQ%` group gets no retry topic if its name contains characters that are illegal in a topic name.
+    if may_create && (!turn.serves_light_group(group) || topic_name::check_group(group).is_ok()) {
+        let mut topics = heartbeat.subscriptions.iter().flat_map(|subscriptions| subscriptions.keys());
+        let ordered = topics.any(|topic| catalogue.topics.get(topic).is_some_and(|(_, topic)| topic.order));
+        let sys_flag = if heartbeat.data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
+        catalogue.topics.get_or_create(turn.time.wall, &retry_topic, queues, ordered, sys_flag);
+    }
+}

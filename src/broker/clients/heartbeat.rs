@@ -1,0 +1,92 @@
+//! Converts a HEART_BEAT request into the form in which the broker registers it.
+//!
+//! A heartbeat lists all subscriptions of its client, which can be megabytes of JSON. The conversion does not depend on
+//! the broker's state, so a large heartbeat is converted on the I/O pool (`LargeHeartbeat`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::registry::{GroupHeartbeat, Subscriptions};
+use crate::broker::engine::event::Event;
+use crate::broker::engine::request::{Client, RequestId};
+use crate::broker::engine::scan::Scan;
+use crate::broker::error::Error;
+use crate::protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
+use crate::protocol::command::Command;
+use crate::protocol::json;
+use crate::store::{ReadError, ReadMode, View};
+
+/// The content of a heartbeat.
+#[derive(Debug)]
+pub(super) struct Heartbeat {
+    pub(super) client_id: Arc<str>,
+    /// The client's hash of its heartbeat data, or 0 in a version 1 heartbeat.
+    pub(super) fingerprint: i32,
+    pub(super) consumer_groups: Vec<GroupHeartbeat>,
+    pub(super) producer_groups: Vec<ProducerData>,
+}
+
+impl Heartbeat {
+    pub(super) fn decode(command: &Command) -> Result<Heartbeat, Error> {
+        let data: HeartbeatData = json::from_request(&command.body.to_bytes())
+            .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
+        let fingerprint = data.heartbeat_fingerprint;
+        let has_subscriptions = !data.without_sub || fingerprint == 0;
+        let to_group_heartbeat = |mut data: ConsumerData| {
+            let subscriptions = std::mem::take(&mut data.subscription_data_set);
+            GroupHeartbeat { data, fingerprint, subscriptions: has_subscriptions.then(|| by_topic(subscriptions)) }
+        };
+        Ok(Heartbeat {
+            client_id: data.client_id.into(),
+            fingerprint,
+            consumer_groups: data.consumer_data_set.into_iter().map(to_group_heartbeat).collect(),
+            producer_groups: data.producer_data_set,
+        })
+    }
+}
+
+/// Indexes subscriptions by topic. Of several subscriptions to one topic, the one with the highest version is kept.
+fn by_topic(listed: Vec<SubscriptionData>) -> Subscriptions {
+    let mut subscriptions: Subscriptions = BTreeMap::new();
+    for subscription in listed {
+        if subscriptions.get(&subscription.topic).is_none_or(|other| other.sub_version < subscription.sub_version) {
+            subscriptions.insert(subscription.topic.clone(), subscription);
+        }
+    }
+    subscriptions
+}
+
+/// A heartbeat request that is too large to be decoded on a thread of the async runtime.
+#[derive(Clone, Debug)]
+pub(super) struct LargeHeartbeat {
+    pub(super) request_id: RequestId,
+    pub(super) client: Client,
+    pub(super) command: Command,
+}
+
+/// A large heartbeat request together with its content, or the reason why it could not be decoded.
+#[derive(Debug)]
+pub struct DecodedHeartbeat {
+    pub(super) request: LargeHeartbeat,
+    pub(super) content: Result<Heartbeat, Error>,
+}
+
+impl LargeHeartbeat {
+    fn to_event(&self, content: Result<Heartbeat, Error>) -> Event {
+        Event::HeartbeatDecoded(Box::new(DecodedHeartbeat { request: self.clone(), content }))
+    }
+}
+
+impl Scan for LargeHeartbeat {
+    fn read(&self, _: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        match read_mode {
+            // This error moves the work to the I/O pool.
+            ReadMode::CacheOnly => Err(ReadError::WouldBlock),
+            ReadMode::Blocking => Ok(self.to_event(Heartbeat::decode(&self.command))),
+        }
+    }
+
+    fn failure_event(&self, reason: String) -> Event {
+        self.to_event(Err(Error::Busy { reason }))
+    }
+}

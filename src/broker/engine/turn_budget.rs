@@ -1,0 +1,51 @@
+//! Limits the JSON that one turn (one batch of events in the broker's actor) decodes or encodes for clients.
+//!
+//! A client chooses the size of its heartbeats, lock requests and subscription lists, so a limit on the number of
+//! requests does not bound their cost. Once the budget is spent, the remaining requests wait until other tasks have
+//! run.
+
+use super::event::Event;
+use crate::protocol::codes::request;
+
+/// The amount of JSON that takes about half a millisecond to decode.
+pub const TURN_JSON_BYTES_MAX: usize = 64 << 10;
+
+/// The amount of JSON that the current turn has handled.
+#[derive(Debug, Default)]
+pub struct TurnBudget {
+    json_bytes: usize,
+}
+
+impl TurnBudget {
+    /// Charges the body of a request that carries a list of any length. Other events cost nothing.
+    pub fn charge_event(&mut self, event: &Event) {
+        match event {
+            Event::Request { command, .. } if carries_list(command.code) => self.charge_bytes(command.body.len()),
+            // Only heartbeats that exceed the budget are decoded outside the turn.
+            Event::HeartbeatDecoded(_) => self.charge_bytes(TURN_JSON_BYTES_MAX),
+            _ => {}
+        }
+    }
+
+    /// Charges this many bytes of JSON.
+    pub fn charge_bytes(&mut self, bytes: usize) {
+        self.json_bytes += bytes;
+    }
+
+    /// Returns whether further requests must wait for the next turn.
+    #[must_use]
+    pub fn is_spent(&self) -> bool {
+        self.json_bytes >= TURN_JSON_BYTES_MAX
+    }
+}
+
+fn carries_list(code: i32) -> bool {
+    matches!(
+        code,
+        request::HEART_BEAT
+            | request::LOCK_BATCH_MQ
+            | request::UNLOCK_BATCH_MQ
+            | request::LITE_SUBSCRIPTION_CTL
+            | request::BATCH_ACK_MESSAGE
+    )
+}
