@@ -1,5 +1,5 @@
-//! Command-line options of `mqcontainer bench` and their validation. A worker is a task that has one request in flight
-//! at a time.
+//! Command-line options of `mqcontainer bench` and their validation. A slot is the right to have one request in
+//! flight.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::tools::connection::{AccessOptions, Connection};
 
 /// Maximum size of a message. Java clients do not send larger ones, and brokers reject them.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum number of workers over all connections. Each worker is a task.
-const WORKERS_MAX: usize = 65_536;
+/// Maximum number of requests in flight over all connections.
+const SLOTS_MAX: usize = 65_536;
 /// The NameServer address of `mqcontainer` when it runs without a configuration.
 const DEFAULT_NAMESRV: &str = "127.0.0.1:9876";
 
@@ -26,7 +26,7 @@ const DEFAULT_NAMESRV: &str = "127.0.0.1:9876";
 /// second and the result table to stdout. With --json the result is also written to a file, with the machine, revision
 /// and settings.
 ///
-/// Without --rate the load is a closed loop: each worker sends its next request when it receives the previous response,
+/// Without --rate the load is a closed loop: the next request is sent as soon as a response has arrived,
 /// which finds the maximum throughput. With --rate it is an open loop: requests are due at fixed times and latency is
 /// measured from the due time, so a stall shows in the latency of every request that it delayed.
 #[derive(Args, Clone, Debug)]
@@ -257,28 +257,25 @@ pub(super) struct SizeRange {
 }
 
 impl SendArguments {
-    /// Returns the number of workers, and thus of requests in flight, per connection.
-    pub(super) fn workers_per_connection(&self) -> Result<u32, Error> {
-        let workers = match (self.mode, self.inflight) {
-            (Mode::Sync | Mode::Oneway, None | Some(1)) => 1,
-            (Mode::Sync | Mode::Oneway, Some(_)) => {
-                return Err(Error::Arguments(
-                    "--inflight is for --mode async: the other modes have one request in flight per connection".into(),
-                ));
-            }
-            (Mode::Async, inflight) => inflight.unwrap_or(64),
-        };
-        Ok(workers)
+    /// Returns the number of requests in flight per connection.
+    pub(super) fn slots_per_connection(&self) -> Result<u32, Error> {
+        match (self.mode, self.inflight) {
+            (Mode::Sync | Mode::Oneway, None | Some(1)) => Ok(1),
+            (Mode::Sync | Mode::Oneway, Some(_)) => Err(Error::Arguments(
+                "--inflight is for --mode async: the other modes have one request in flight per connection".into(),
+            )),
+            (Mode::Async, inflight) => Ok(inflight.unwrap_or(64)),
+        }
     }
 
-    /// Returns the total number of workers for all brokers.
-    pub(super) fn total_workers(&self, brokers: usize) -> Result<usize, Error> {
-        let workers = self.workers_per_connection()? as usize * self.shared.connections as usize * brokers;
-        if workers > WORKERS_MAX {
+    /// Checks that the number of requests in flight at all brokers is within the limit.
+    pub(super) fn check_total_slots(&self, brokers: usize) -> Result<(), Error> {
+        let slots = self.slots_per_connection()? as usize * self.shared.connections as usize * brokers;
+        if slots > SLOTS_MAX {
             let formula = "--connections times --inflight times the brokers";
-            return Err(Error::Arguments(format!("{formula} is {workers}, more than {WORKERS_MAX}")));
+            return Err(Error::Arguments(format!("{formula} is {slots}, more than {SLOTS_MAX}")));
         }
-        Ok(workers)
+        Ok(())
     }
 
     /// Returns the rate in requests per second, or `None` if no `--rate` is given, in which case each request follows

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use super::Error;
 use super::arguments::CommonArguments;
-use crate::env::{Env, TaskKind, Tasks};
+use super::pipeline::{Endpoint, Pipeline};
+use crate::auth::Credentials;
+use crate::env::{Env, TaskKind, Tasks, TlsClient};
 use crate::protocol::body::heartbeat::{ConsumeFromWhere, ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use crate::protocol::body::route::{BrokerData, ClusterInfo, TopicRouteData};
 use crate::protocol::codes::{request, response};
@@ -27,13 +29,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// serves it within a second.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum concurrent control requests, such as topic lookups and creations. A connection must allow this many calls in
-/// addition to those of the workers.
-pub(super) const CONTROL_CALLS_MAX: usize = 256;
-/// Time limit for unregistering. A broker that misses the request detects by itself that the clients are gone.
-const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval between heartbeats (Java: `heartbeatBrokerInterval`).
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum concurrent control requests, such as topic lookups and creations.
+const CONTROL_CALLS_MAX: usize = 256;
 
 /// One queue of a topic on a master.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,31 +50,32 @@ pub(super) enum Access {
     Read,
 }
 
-/// The clients of one cluster, one for each of `--connections`.
+/// The cluster under test, and the tasks that put load on it.
 pub(super) struct Cluster {
     env: Env,
     /// The name under which the benchmark's tasks and clients appear in logs.
-    pub(super) owner: Arc<str>,
-    pub(super) clients: Vec<Client>,
-    /// Worker and heartbeat tasks. They are stopped before the connections are closed.
+    owner: Arc<str>,
+    /// The client for control requests. The load has connections of its own.
+    client: Client,
+    credentials: Option<Credentials>,
+    tls: Option<TlsClient>,
+    /// The tasks that produce the load. They are stopped before the connections are closed.
     pub(super) worker_tasks: Tasks,
     namesrvs: Vec<String>,
 }
 
 impl Cluster {
-    /// Creates the clients without connecting them.
-    pub(super) fn new(common: &CommonArguments, calls_per_connection: usize, env: &Env) -> Cluster {
+    /// Creates the client for control requests without connecting it.
+    pub(super) fn new(common: &CommonArguments, env: &Env) -> Cluster {
         let owner: Arc<str> = "bench".into();
         let (credentials, tls) =
             common.resolved.clone().map(|connection| (connection.credentials, connection.tls)).unwrap_or_default();
-        let transport = Transport::with_tls(Limits { calls_per_connection, ..Limits::default() }, tls);
-        let client = |_| {
-            Client::new(&owner, &transport, Arc::clone(&env.clock), &env.tasks, None)
-                .with_credentials(credentials.clone())
-        };
-        let clients = (0..common.connections).map(client).collect();
+        let limits = Limits { calls_per_connection: CONTROL_CALLS_MAX, ..Limits::default() };
+        let transport = Transport::with_tls(limits, tls.clone());
+        let client = Client::new(&owner, &transport, Arc::clone(&env.clock), &env.tasks, None)
+            .with_credentials(credentials.clone());
         let namesrvs = common.namesrv().split(';').map(|address| address.trim().to_owned()).collect();
-        Cluster { env: env.clone(), owner, clients, worker_tasks: env.tasks.child(), namesrvs }
+        Cluster { env: env.clone(), owner, client, credentials, tls, worker_tasks: env.tasks.child(), namesrvs }
     }
 
     /// Returns the queues of the topics, sorted by queue ID. Topics that do not exist are created on every master.
@@ -253,7 +251,7 @@ impl Cluster {
     async fn request_namesrv(&self, operation: &'static str, command: Command) -> Result<(&str, Command), Error> {
         let mut failure = None;
         for address in &self.namesrvs {
-            match self.clients[0].call(address, command.clone(), CALL_TIMEOUT).await {
+            match self.client.call(address, command.clone(), CALL_TIMEOUT).await {
                 Ok(response) => return Ok((address, response)),
                 Err(source) => failure = Some(Error::Call { what: operation, address: address.clone(), source }),
             }
@@ -261,81 +259,58 @@ impl Cluster {
         Err(failure.unwrap_or_else(|| Error::Arguments("--namesrv is empty".into())))
     }
 
-    /// Sends a request to a broker over the first connection. Any response other than `SUCCESS` is an error.
+    /// Sends a request to a broker. Any response other than `SUCCESS` is an error.
     pub(super) async fn request_broker(
         &self,
         operation: &'static str,
         address: &str,
         command: Command,
     ) -> Result<Command, Error> {
-        let response = self.clients[0].call(address, command, CALL_TIMEOUT).await;
+        let response = self.client.call(address, command, CALL_TIMEOUT).await;
         let response =
             response.map_err(|source| Error::Call { what: operation, address: address.to_owned(), source })?;
         ensure_success(operation, address, response)
     }
 
-    /// Sends a heartbeat from every client to every broker, and repeats it every 30 s until the tasks are cancelled.
-    pub(super) async fn start_heartbeats(&self, targets: &[TargetQueue], role: &Role) -> Result<(), Error> {
-        let addresses = addresses(targets);
-        for (index, client) in self.clients.iter().enumerate() {
-            let heartbeat = heartbeat(role, index);
-            for address in &addresses {
-                let response = client.call(address, heartbeat.clone(), CALL_TIMEOUT).await;
-                let operation = "heartbeat";
-                let response =
-                    response.map_err(|source| Error::Call { what: operation, address: address.to_string(), source })?;
-                ensure_success(operation, address, response)?;
-            }
-            let (client, addresses, tasks) = (client.clone(), addresses.clone(), self.worker_tasks.clone());
-            let heartbeats = async move {
-                loop {
-                    tokio::time::sleep(HEARTBEAT_INTERVAL).await;
-                    for address in &addresses {
-                        if let Err(error) = client.call(address, heartbeat.clone(), CALL_TIMEOUT).await {
-                            tracing::warn!(%address, %error, "heartbeat failed; retrying at the next interval");
-                        }
-                    }
-                }
-            };
-            let until_cancelled = async move {
-                tokio::select! {
-                    () = tasks.cancelled() => {}
-                    () = heartbeats => {}
-                }
-            };
-            drop(self.worker_tasks.spawn(TaskKind::Load, &self.owner, until_cancelled));
-        }
-        Ok(())
+    /// Connects the client with index `client` to the broker at `address`, and registers it there.
+    pub(super) async fn open_pipeline<T>(
+        &self,
+        address: &Arc<str>,
+        role: &Role,
+        client: usize,
+        request_timeout: Duration,
+    ) -> Result<Pipeline<T>, Error> {
+        let endpoint = Endpoint {
+            address: Arc::clone(address),
+            credentials: self.credentials.clone(),
+            tls: self.tls.clone(),
+            heartbeat: heartbeat(role, client),
+            unregister: unregister_request(role, client),
+        };
+        let mut pipeline = Pipeline::new(endpoint, request_timeout, &self.env.clock);
+        let operation = "heartbeat";
+        let response = pipeline.register(CALL_TIMEOUT).await;
+        let response =
+            response.map_err(|source| Error::Call { what: operation, address: address.to_string(), source })?;
+        ensure_success(operation, address, response)?;
+        Ok(pipeline)
     }
 
-    /// Unregisters the clients. The wait is limited so that a dead or stalled broker does not hold up the results.
-    pub(super) async fn unregister_with_timeout(&self, targets: &[TargetQueue], role: &Role) {
-        if tokio::time::timeout(UNREGISTER_TIMEOUT, self.unregister(targets, role)).await.is_err() {
-            tracing::debug!("timed out unregistering the clients from the brokers");
-        }
+    /// Runs `worker` as one of `worker_tasks`. The pipeline that it returns stays open until [`Cluster::close`].
+    pub(super) fn spawn_worker<T: Send + 'static>(&self, worker: impl Future<Output = Pipeline<T>> + Send + 'static) {
+        let (tasks, owner) = (self.env.tasks.clone(), Arc::clone(&self.owner));
+        drop(self.worker_tasks.spawn(TaskKind::Load, &self.owner, async move {
+            let closing = worker.await.close_when_cancelled(tasks.clone());
+            drop(tasks.spawn(TaskKind::Load, &owner, closing));
+        }));
     }
 
-    /// Closes the connections.
+    /// Stops the workers, unregisters the clients from the brokers and closes the connections.
     pub(super) async fn close(&self) {
+        self.worker_tasks.cancel();
+        self.worker_tasks.ended().await;
         self.env.tasks.cancel();
         self.env.tasks.ended().await;
-    }
-
-    async fn unregister(&self, targets: &[TargetQueue], role: &Role) {
-        for (index, client) in self.clients.iter().enumerate() {
-            let mut command = Command { code: request::UNREGISTER_CLIENT, ..Command::default() };
-            let client_id = client_id(role, index);
-            let (producer_group, consumer_group) = match role {
-                Role::Producer { group, .. } => (Some(group.as_str()), None),
-                Role::Consumer { group, .. } => (None, Some(group.as_str())),
-            };
-            UnregisterClientRequest { client_id: &client_id, producer_group, consumer_group }.encode(&mut command.ext);
-            for address in addresses(targets) {
-                if let Err(error) = client.call(&address, command.clone(), CALL_TIMEOUT).await {
-                    tracing::debug!(%address, %error, "cannot unregister the client");
-                }
-            }
-        }
     }
 }
 
@@ -368,6 +343,17 @@ fn heartbeat(role: &Role, index: usize) -> Command {
         }),
     }
     Command { code: request::HEART_BEAT, body: json::to_java(&data).into(), ..Command::default() }
+}
+
+fn unregister_request(role: &Role, index: usize) -> Command {
+    let mut command = Command { code: request::UNREGISTER_CLIENT, ..Command::default() };
+    let client_id = client_id(role, index);
+    let (producer_group, consumer_group) = match role {
+        Role::Producer { group, .. } => (Some(group.as_str()), None),
+        Role::Consumer { group, .. } => (None, Some(group.as_str())),
+    };
+    UnregisterClientRequest { client_id: &client_id, producer_group, consumer_group }.encode(&mut command.ext);
+    command
 }
 
 fn master_address(broker: &BrokerData) -> Option<&str> {

@@ -1,6 +1,7 @@
-//! Consumer workers: one per queue, using long polls. Each worker records its results in `Recorders`, the shared
-//! statistics of the current one-second interval.
+//! Consumer workers: each owns one connection to a broker, and keeps one long poll open for each of its queues. It
+//! records its results in `Recorders`, the shared statistics of the current one-second interval.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,18 +11,19 @@ use super::cluster::{self, Access, Cluster, Role, TargetQueue};
 use super::completion::Completion;
 use super::interval::Recorders;
 use super::message::SENT_TIME_PROPERTY;
+use super::pipeline::Pipeline;
 use super::run::{RunningLoad, failure_reason};
-use crate::env::{Env, TaskKind, Tasks};
+use crate::env::{Env, Tasks};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::{
     MaxOffsetRequest, OffsetResponse, QueryConsumerOffsetRequest, UpdateConsumerOffsetRequest,
 };
 use crate::protocol::headers::pull::{PullRequest, PullResponse};
-use crate::protocol::ids::QueueOffset;
+use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::record::{self, BodyCrc};
 use crate::protocol::sys_flag::pull;
-use crate::remoting::{CallError, Client};
+use crate::remoting::CallError;
 
 /// How long the broker may hold a pull that finds no message (Java: `brokerSuspendMaxTimeMillis`).
 const SUSPEND_TIME: Duration = Duration::from_secs(15);
@@ -30,65 +32,81 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause after a failed pull. A response with no new messages is not a failure.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
-/// Reads one queue.
+/// A task that reads some queues of a broker over one connection.
 struct Worker {
     env: Env,
     /// The task group of all workers, which is cancelled when the run ends.
     workers: Tasks,
-    client: Client,
+    /// The connection. A pull's data is the index of its queue in `queues`.
+    pipeline: Pipeline<usize>,
     /// The broker index and the connection index, which select this worker's statistics in `recorders`.
     recorder_key: (usize, usize),
-    target: TargetQueue,
+    queues: Vec<QueueProgress>,
     topic: String,
     group: String,
     messages_per_pull: i32,
-    next_offset: QueueOffset,
     recorders: Arc<Recorders>,
-    /// The queue's max offset at the start of the run, or `None` once the worker has reached it. It is set only with
-    /// `--drain`, which stops the run when the existing messages have been read.
-    drain_until: Option<QueueOffset>,
     completion: Arc<Completion>,
 }
 
-/// Starts one worker per queue. The workers run until their tasks are cancelled.
+/// How far a queue has been read.
+struct QueueProgress {
+    id: QueueId,
+    next_offset: QueueOffset,
+    /// With `--drain`, which stops the run once the existing messages are read, the queue's max offset at the start.
+    /// Cleared once the worker reaches it.
+    drain_until: Option<QueueOffset>,
+}
+
+/// Starts the workers, and divides each broker's queues among its connections. The workers run until their tasks are
+/// cancelled.
 pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<RunningLoad, Error> {
-    let common = &arguments.shared;
-    let calls_per_connection = 1024;
-    let cluster = Cluster::new(common, calls_per_connection, env);
+    let (common, connections) = (&arguments.shared, arguments.shared.connections as usize);
+    let cluster = Cluster::new(common, env);
     let targets = cluster.find_or_create_targets(common, &[common.topic.as_str().into()], Access::Read).await?;
     let role =
         Role::Consumer { run_id: env.entropy.next_u64(), group: arguments.group.clone(), topic: common.topic.clone() };
-    cluster.start_heartbeats(&targets, &role).await?;
     let brokers = cluster::by_broker(&targets);
-    let recorders = Arc::new(Recorders::new(brokers.len(), cluster.clients.len()));
+    let recorders = Arc::new(Recorders::new(brokers.len(), connections));
     let completion = Arc::new(Completion::new(targets.len()));
-    let indexed_targets = brokers
-        .iter()
-        .enumerate()
-        .flat_map(|(broker, targets)| targets.iter().enumerate().map(move |(index, target)| ((broker, index), target)));
-    for ((broker, index), target) in indexed_targets {
-        let connection = index % cluster.clients.len();
-        let worker = Worker {
-            env: env.clone(),
-            workers: cluster.worker_tasks.clone(),
-            client: cluster.clients[connection].clone(),
-            recorder_key: (broker, connection),
-            target: target.clone(),
-            topic: common.topic.clone(),
-            group: arguments.group.clone(),
-            messages_per_pull: arguments.batch,
-            next_offset: fetch_start_offset(&cluster, arguments, target).await?,
-            recorders: Arc::clone(&recorders),
-            drain_until: if arguments.drain {
-                Some(fetch_min_or_max_offset(&cluster, arguments, target, StartPosition::Last).await?)
-            } else {
-                None
-            },
-            completion: Arc::clone(&completion),
-        };
-        drop(cluster.worker_tasks.spawn(TaskKind::Load, &cluster.owner, worker.run()));
+    let mut workers = Vec::new();
+    for (broker, targets) in brokers.iter().enumerate() {
+        for connection in 0..connections {
+            let pipeline = cluster.open_pipeline(&targets[0].address, &role, connection, PULL_TIMEOUT).await?;
+            let mut queues = Vec::new();
+            for target in targets.iter().skip(connection).step_by(connections) {
+                queues.push(fetch_progress(&cluster, arguments, target).await?);
+            }
+            workers.push(Worker {
+                env: env.clone(),
+                workers: cluster.worker_tasks.clone(),
+                pipeline,
+                recorder_key: (broker, connection),
+                queues,
+                topic: common.topic.clone(),
+                group: arguments.group.clone(),
+                messages_per_pull: arguments.batch,
+                recorders: Arc::clone(&recorders),
+                completion: Arc::clone(&completion),
+            });
+        }
     }
-    Ok(RunningLoad { cluster, targets, role, recorders, completion, send_state: None })
+    workers.into_iter().for_each(|worker| cluster.spawn_worker(worker.run()));
+    Ok(RunningLoad { cluster, targets, recorders, completion, send_state: None })
+}
+
+async fn fetch_progress(
+    cluster: &Cluster,
+    arguments: &ConsumeArguments,
+    target: &TargetQueue,
+) -> Result<QueueProgress, Error> {
+    let next_offset = fetch_start_offset(cluster, arguments, target).await?;
+    let drain_until = if arguments.drain {
+        Some(fetch_min_or_max_offset(cluster, arguments, target, StartPosition::Last).await?)
+    } else {
+        None
+    };
+    Ok(QueueProgress { id: target.queue, next_offset, drain_until })
 }
 
 /// Returns the group's consumer offset for a queue, or the `--from` position if it has none.
@@ -138,47 +156,69 @@ fn decode_offset(operation: &'static str, target: &TargetQueue, response: &Comma
 }
 
 impl Worker {
-    async fn run(mut self) {
+    /// Pulls until the run ends, then commits the consumer offsets and returns the connection.
+    async fn run(mut self) -> Pipeline<usize> {
         let workers = self.workers.clone();
         tokio::select! {
             () = workers.cancelled() => {}
             () = self.pull_loop() => {}
         }
-        let committed = self.client.oneway(&self.target.address, self.commit_request()).await;
-        if let Err(error) = committed {
-            tracing::debug!(%error, "cannot commit the consumer offset");
+        for queue in &self.queues {
+            self.pipeline.queue_oneway(&mut self.commit_request(queue));
         }
+        self.pipeline
     }
 
     async fn pull_loop(&mut self) {
+        // The indexes of the queues without an open pull: those that can be pulled now, and those that pause after a
+        // failure, with the end of the pause.
+        let mut ready: VecDeque<usize> = (0..self.queues.len()).collect();
+        let mut paused: VecDeque<(usize, Duration)> = VecDeque::new();
+        // All pulls reuse the buffers of one command.
+        let mut command = Command { code: request::PULL_MESSAGE, ..Command::default() };
         loop {
-            if self.drain_until.is_some_and(|drain_until| self.next_offset >= drain_until) {
-                self.drain_until = None;
-                self.completion.worker_done();
+            let now = self.env.clock.monotonic();
+            while let Some((index, _)) = paused.pop_front_if(|(_, until)| *until <= now) {
+                ready.push_back(index);
             }
-            let response = self.client.call(&self.target.address, self.pull_request(), PULL_TIMEOUT).await;
-            if !self.handle_response(&response) {
-                tokio::time::sleep(ERROR_PAUSE).await;
+            while self.pipeline.has_capacity()
+                && let Some(index) = ready.pop_front()
+            {
+                let queue = &mut self.queues[index];
+                if queue.drain_until.take_if(|drain_until| queue.next_offset >= *drain_until).is_some() {
+                    self.completion.part_done();
+                }
+                command.ext.clear();
+                self.pull_header(&self.queues[index]).encode(&mut command.ext);
+                self.pipeline.queue(&mut command, index, now);
+            }
+            self.pipeline.exchange(paused.front().map(|(_, until)| until.saturating_sub(now))).await;
+            while let Some((index, response)) = self.pipeline.next_outcome() {
+                if self.handle_response(index, &response) {
+                    ready.push_back(index);
+                } else {
+                    paused.push_back((index, self.env.clock.monotonic() + ERROR_PAUSE));
+                }
             }
         }
     }
 
-    /// Records a pull result and advances the offset. Returns false if the pull failed.
-    fn handle_response(&mut self, response: &Result<Command, CallError>) -> bool {
+    /// Records a pull result and advances the offset of the queue at `index`. Returns false if the pull failed.
+    fn handle_response(&mut self, index: usize, response: &Result<Command, CallError>) -> bool {
         let Ok(command) = response else { return self.record_error(failure_reason(response)) };
         let next = match PullResponse::decode(&command.ext) {
             Ok(header) => header.next_begin_offset,
             Err(error) if command.code == response::SUCCESS => return self.record_error(error.to_string()),
-            Err(_) => self.next_offset,
+            Err(_) => self.queues[index].next_offset,
         };
         match command.code {
             response::SUCCESS => {
-                self.next_offset = next;
+                self.queues[index].next_offset = next;
                 self.record_messages(&command.body.to_bytes())
             }
             response::PULL_NOT_FOUND => true,
             response::PULL_RETRY_IMMEDIATELY | response::PULL_OFFSET_MOVED => {
-                self.next_offset = next;
+                self.queues[index].next_offset = next;
                 true
             }
             _ => self.record_error(failure_reason(response)),
@@ -215,32 +255,29 @@ impl Worker {
         false
     }
 
-    fn pull_request(&self) -> Command {
-        let mut command = Command { code: request::PULL_MESSAGE, ..Command::default() };
-        let header = PullRequest {
+    fn pull_header(&self, queue: &QueueProgress) -> PullRequest<'_> {
+        PullRequest {
             consumer_group: &self.group,
             topic: &self.topic,
-            queue_id: self.target.queue,
-            queue_offset: self.next_offset,
+            queue_id: queue.id,
+            queue_offset: queue.next_offset,
             max_msg_nums: self.messages_per_pull,
             sys_flag: pull::COMMIT_OFFSET | pull::SUSPEND | pull::SUBSCRIPTION,
-            commit_offset: self.next_offset,
+            commit_offset: queue.next_offset,
             suspend_timeout_millis: i64::try_from(SUSPEND_TIME.as_millis()).unwrap_or(i64::MAX),
             subscription: Some("*"),
             expression_type: Some("TAG"),
             ..PullRequest::default()
-        };
-        header.encode(&mut command.ext);
-        command
+        }
     }
 
-    fn commit_request(&self) -> Command {
+    fn commit_request(&self, queue: &QueueProgress) -> Command {
         let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
         let header = UpdateConsumerOffsetRequest {
             consumer_group: &self.group,
             topic: &self.topic,
-            queue_id: self.target.queue,
-            commit_offset: self.next_offset,
+            queue_id: queue.id,
+            commit_offset: queue.next_offset,
         };
         header.encode(&mut command.ext);
         command

@@ -94,11 +94,6 @@ impl IntervalStats {
         self.latency.saturating_record(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// Counts a request that was sent late.
-    pub(super) fn late(&mut self) {
-        self.late += 1;
-    }
-
     pub(super) fn record_error(&mut self, reason: &str) {
         self.add_errors(reason, 1);
     }
@@ -308,7 +303,7 @@ mod tests {
         recorders.record((0, 0), |interval| interval.record_success(1, 10));
         recorders.record((0, 3), |interval| interval.latency(Duration::from_secs(1)));
         recorders.record((1, 1), |interval| interval.record_success(2, 20));
-        recorders.record((1, 1), IntervalStats::late);
+        recorders.record((1, 1), |interval| interval.late += 1);
         let taken = recorders.take();
         assert_eq!(taken.iter().map(|broker| broker.messages).collect::<Vec<_>>(), [1, 2]);
         let taken = sum(&taken);

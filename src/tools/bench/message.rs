@@ -2,13 +2,15 @@
 //! header. At a fixed rate, a request is "due" at its scheduled time, which may be earlier than the time when it is
 //! sent.
 
+use std::fmt::Write as _;
+
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::SizeRange;
 use super::cluster::TargetQueue;
 use crate::protocol::batch::{self, BatchMessage};
 use crate::protocol::codes::request;
-use crate::protocol::command::Command;
+use crate::protocol::command::{Body, Command};
 use crate::protocol::headers::send::SendRequest;
 use crate::protocol::ids::Millis;
 use crate::protocol::properties::{self, key};
@@ -16,15 +18,22 @@ use crate::protocol::properties::{self, key};
 /// The template for automatically created topics (Java: `TopicValidator#AUTO_CREATE_TOPIC_KEY_TOPIC`).
 const DEFAULT_TOPIC: &str = "TBW102";
 
+/// The length of a `u64` in hexadecimal.
+const HEX_DIGITS: usize = 16;
+
 /// Builds send requests. Bodies are slices of one block of random bytes, so they are incompressible and need no
-/// copying.
-#[derive(Debug)]
+/// copying. Each request reuses the buffers of the previous one.
+#[derive(Clone, Debug)]
 pub(super) struct RequestBuilder {
     group: String,
     shape: RequestShape,
     random_bytes: Bytes,
-    /// Distinguishes the message IDs of this run from those of other runs.
-    run_id: u64,
+    /// The ID of the last message: the run's ID, which distinguishes it from those of other runs, then its number.
+    message_id: String,
+    /// The properties of the last message.
+    properties: String,
+    batch_body: BytesMut,
+    command: Command,
 }
 
 /// The parameters shared by all send requests of a run.
@@ -58,7 +67,15 @@ impl RequestBuilder {
         let sizes = shape.sizes;
         let random_bytes: Vec<u8> =
             (0..sizes.max.div_ceil(8) as u64).flat_map(|word| split_mix64(run_id ^ word).to_le_bytes()).collect();
-        RequestBuilder { group: group.to_owned(), shape, random_bytes: random_bytes.into(), run_id }
+        RequestBuilder {
+            group: group.to_owned(),
+            shape,
+            random_bytes: random_bytes.into(),
+            message_id: format!("{run_id:0HEX_DIGITS$X}"),
+            properties: String::new(),
+            batch_body: BytesMut::new(),
+            command: Command::default(),
+        }
     }
 
     /// Returns the number of messages per request.
@@ -67,33 +84,41 @@ impl RequestBuilder {
     }
 
     /// Builds the request with the given sequence number. Also returns the total size of its message bodies.
-    pub(super) fn request(&self, number: u64, target: &TargetQueue, times: SendTimes) -> (Command, u64) {
-        if self.shape.messages_per_request > 1 {
-            return self.batch_request(number, target, times);
-        }
-        let body = self.body(number);
-        let bytes = body.len() as u64;
-        let properties = self.properties(number, times);
-        (self.command(request::SEND_MESSAGE_V2, &properties, target, times, body), bytes)
+    pub(super) fn request(&mut self, number: u64, target: &TargetQueue, times: SendTimes) -> (&mut Command, u64) {
+        let bytes = if self.shape.messages_per_request > 1 {
+            self.set_batch(number, times)
+        } else {
+            self.set_properties(number, times);
+            self.command.code = request::SEND_MESSAGE_V2;
+            self.command.body = self.random_bytes.slice(..self.body_length(number)).into();
+            self.command.body.len() as u64
+        };
+        self.set_header(target, times);
+        (&mut self.command, bytes)
     }
 
-    fn batch_request(&self, number: u64, target: &TargetQueue, times: SendTimes) -> (Command, u64) {
-        let mut encoded = BytesMut::new();
+    /// Makes the command a batch, and returns the total size of its message bodies.
+    fn set_batch(&mut self, number: u64, times: SendTimes) -> u64 {
+        // Drop the previous body first, so that `batch_body` gets its memory back.
+        self.command.body = Body::Empty;
         let mut bytes = 0;
         for index in 0..self.messages_per_request() {
             let number = number * self.messages_per_request() + index;
-            let body = self.body(number);
+            self.set_properties(number, times);
+            let body = &self.random_bytes[..self.body_length(number)];
             bytes += body.len() as u64;
-            let properties = self.properties(number, times);
-            let message = BatchMessage { flag: 0, body: &body, properties: properties.as_bytes() };
-            let result = batch::encode(&message, &mut encoded);
+            let message = BatchMessage { flag: 0, body, properties: self.properties.as_bytes() };
+            let result = batch::encode(&message, &mut self.batch_body);
             debug_assert!(result.is_ok(), "the few short properties are within the length limit");
         }
-        (self.command(request::SEND_BATCH_MESSAGE, "", target, times, encoded.freeze()), bytes)
+        // A batch has properties only in its messages, not in its header.
+        self.properties.clear();
+        self.command.code = request::SEND_BATCH_MESSAGE;
+        self.command.body = self.batch_body.split().freeze().into();
+        bytes
     }
 
-    fn command(&self, code: i32, properties: &str, target: &TargetQueue, times: SendTimes, body: Bytes) -> Command {
-        let mut command = Command { code, body: body.into(), ..Command::default() };
+    fn set_header(&mut self, target: &TargetQueue, times: SendTimes) {
         let header = SendRequest {
             producer_group: &self.group,
             topic: &target.topic,
@@ -101,31 +126,33 @@ impl RequestBuilder {
             default_topic_queue_nums: self.shape.queue_count,
             queue_id: target.queue,
             born_timestamp: times.born,
-            properties: Some(properties),
+            properties: Some(&self.properties),
             reconsume_times: Some(0),
             batch: self.shape.messages_per_request > 1,
             broker_name: Some(&target.broker),
             ..SendRequest::default()
         };
-        header.encode_v2(&mut command.ext);
-        command
+        self.command.ext.clear();
+        header.encode_v2(&mut self.command.ext);
     }
 
-    /// Returns the body of message `number`. Sizes are uniformly distributed over the range and are the same in every
-    /// run.
-    fn body(&self, number: u64) -> Bytes {
+    /// Returns the body size of message `number`. Sizes are uniformly distributed over the range and are the same in
+    /// every run.
+    fn body_length(&self, number: u64) -> usize {
         let size_count = (self.shape.sizes.max - self.shape.sizes.min + 1) as u64;
-        let length = self.shape.sizes.min + usize::try_from(split_mix64(number) % size_count).unwrap_or(0);
-        self.random_bytes.slice(..length)
+        self.shape.sizes.min + usize::try_from(split_mix64(number) % size_count).unwrap_or(0)
     }
 
-    fn properties(&self, number: u64, times: SendTimes) -> String {
-        let id = format!("{:016X}{number:016X}", self.run_id);
-        let client_properties = [(key::UNIQ_KEY, id.as_str()), (key::WAIT_STORE_MSG_OK, "true")];
-        let sent = self.shape.has_send_time_property.then(|| times.due_us.to_string());
-        properties::from_pairs(
-            client_properties.into_iter().chain(sent.as_deref().map(|sent| (SENT_TIME_PROPERTY, sent))),
-        )
+    fn set_properties(&mut self, number: u64, times: SendTimes) {
+        self.message_id.truncate(HEX_DIGITS);
+        let result = write!(self.message_id, "{number:0HEX_DIGITS$X}");
+        debug_assert!(result.is_ok(), "writing into a String does not fail");
+        self.properties.clear();
+        properties::append(&mut self.properties, key::UNIQ_KEY, &self.message_id);
+        properties::append(&mut self.properties, key::WAIT_STORE_MSG_OK, "true");
+        if self.shape.has_send_time_property {
+            properties::append(&mut self.properties, SENT_TIME_PROPERTY, itoa::Buffer::new().format(times.due_us));
+        }
     }
 }
 
@@ -161,7 +188,11 @@ mod tests {
 
     #[test]
     fn a_single_send_matches_the_java_client_request() {
-        let (command, bytes) = builder(1, 100, 100).request(5, &target(), TIMES);
+        let mut builder = builder(1, 100, 100);
+        // Nothing of an earlier request may remain.
+        builder.request(0xABC, &target(), TIMES).0.ext.set_text("Signature", "stale");
+        let (command, bytes) = builder.request(5, &target(), TIMES);
+        assert_eq!(command.ext.get("Signature"), None);
         let header = SendRequest::decode(&command.ext).unwrap();
         let expected = SendRequest {
             producer_group: "G",
@@ -189,7 +220,9 @@ mod tests {
 
     #[test]
     fn a_batch_holds_its_messages() {
-        let (command, bytes) = builder(3, 10, 20).request(5, &target(), TIMES);
+        let mut builder = builder(3, 10, 20);
+        builder.request(4, &target(), TIMES);
+        let (command, bytes) = builder.request(5, &target(), TIMES);
         let body = command.body.to_bytes();
         let messages: Vec<_> = batch::messages(&body).collect::<Result<_, _>>().unwrap();
         let ids: Vec<_> =
@@ -202,7 +235,7 @@ mod tests {
     #[test]
     fn sizes_fill_the_range() {
         let builder = builder(1, 100, 103);
-        let sizes: std::collections::BTreeSet<usize> = (0..100).map(|number| builder.body(number).len()).collect();
+        let sizes: std::collections::BTreeSet<usize> = (0..100).map(|number| builder.body_length(number)).collect();
         assert_eq!(sizes, (100..=103).collect());
     }
 }

@@ -3,20 +3,21 @@
 //! ```text
 //! arguments --validated--> Workload    cluster (routes, topic creation, heartbeats) --> targets: a topic's queues
 //!                          |
-//!      workers (one per connection and request in flight): send | consume ---call---> brokers
+//!      workers (one per connection to a broker): send | consume ---pipeline---> brokers
 //!                          |      schedule: when the next request is due
 //!                          v
 //!        recorders, one per connection --every second--> progress --> report: table, JSON
 //!                                        env::Usage of the server processes
 //! ```
 //!
-//! A worker is a task that has one request in flight at a time. A recorder collects the counts and latencies of its
-//! workers.
+//! A worker is a task that owns one connection, its pipeline, and handles all requests on it. A recorder collects the
+//! counts and latencies of its workers.
 //!
 //! Invariants:
 //! - In an open loop (a fixed request rate), latency is measured from the time a request was due, however long it
-//!   waited for a free worker. Otherwise the requests that a stalled server delayed would be missing from the latencies
-//!   (coordinated omission). Delay caused by the generator itself while workers were free is not counted.
+//!   waited for a free slot, which is the right to have one request in flight. Otherwise the requests that a stalled
+//!   server delayed would be missing from the latencies (coordinated omission). Delay caused by the generator itself
+//!   while slots were free is not counted.
 //! - The warm-up appears only in the progress output. Server CPU is read at the start and end of the measurement.
 //! - Memory does not grow with the number of messages: only histograms, counts by code and one sample per second are
 //!   kept.
@@ -39,6 +40,7 @@ pub mod deployment;
 mod interval;
 mod machine;
 mod message;
+mod pipeline;
 mod progress;
 mod report;
 mod run;

@@ -309,7 +309,7 @@ mod tests {
             total.latency(Duration::from_micros(micros * 10));
         }
         total.record_error("code 2 SYSTEM_BUSY");
-        total.late();
+        total.late += 1;
         let usage = |millis, resident_bytes| Usage { cpu: Duration::from_millis(millis), resident_bytes, threads: 9 };
         let resources = ResourceUsage { usage: usage(110, 3 << 20), pss_bytes: Some(2 << 20), exited_pids: vec![77] };
         let in_flight = InFlightAtEnd { requests: 8, oldest_us: 2_700_000, is_unusual: true };

@@ -1,5 +1,5 @@
 //! Execution of one benchmark run, from its options to its report. The targets are the queues under load, and a worker
-//! is a task that has one request in flight at a time.
+//! is a task that sends the requests of one connection.
 
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::arguments::{Arguments, Command, CommonArguments, Mode, Warmup, Workload};
-use super::cluster::{self, Cluster, Role, TargetQueue};
+use super::cluster::{self, Cluster, TargetQueue};
 use super::completion::Completion;
 use super::interval::{InFlightAtEnd, IntervalStats, Recorders};
 use super::machine::{self, Machine};
@@ -30,8 +30,6 @@ const TARGETS_LISTED_MAX: usize = 64;
 pub(super) struct RunningLoad {
     pub(super) cluster: Cluster,
     pub(super) targets: Vec<TargetQueue>,
-    /// Whether the clients are registered as producers or consumers.
-    pub(super) role: Role,
     /// The statistics into which the workers record their results.
     pub(super) recorders: Arc<Recorders>,
     /// Ends the run early when a load limited by message count is complete.
@@ -186,9 +184,6 @@ fn build_report(
 impl RunningLoad {
     /// Stops the workers, unregisters from the brokers and closes all connections. Returns the target queues.
     async fn stop(self) -> Vec<TargetQueue> {
-        self.cluster.worker_tasks.cancel();
-        self.cluster.worker_tasks.ended().await;
-        self.cluster.unregister_with_timeout(&self.targets, &self.role).await;
         self.cluster.close().await;
         self.targets
     }
@@ -216,7 +211,7 @@ fn send_settings(arguments: &super::arguments::SendArguments) -> Result<Settings
     };
     Ok(Settings {
         mode,
-        requests_in_flight: arguments.workers_per_connection()?,
+        requests_in_flight: arguments.slots_per_connection()?,
         messages_per_request: arguments.batch,
         size_min: Some(arguments.size.min),
         size_max: Some(arguments.size.max),

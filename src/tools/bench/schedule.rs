@@ -1,19 +1,20 @@
 //! Request scheduling: when the next request is due, and from when its latency is measured.
 //!
-//! In a closed loop, a worker sends its next request as soon as it has the previous response. In an open loop, the rate
-//! is fixed: request `n` is due `n / rate` seconds after the start, whichever worker sends it. Workers take request
-//! numbers in order. When all workers are waiting for responses, further requests become due without being sent, and
-//! that delay counts as latency. Measuring only from the time of sending would omit exactly the requests that a stalled
-//! server delayed.
+//! A connection has a fixed number of slots, each for one request in flight. In a closed loop, a slot sends its next
+//! request as soon as it has the previous response. In an open loop, the rate is fixed: request `n` is due `n / rate`
+//! seconds after the start, whichever slot sends it. Slots take request numbers in order. When all slots are waiting
+//! for responses, further requests become due without being sent, and that delay counts as latency. Measuring only from
+//! the time of sending would omit exactly the requests that a stalled server delayed.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The runtime's timers have millisecond resolution and fire up to 3 ms late. A worker that wakes later than this
+/// The runtime's timers have millisecond resolution and fire up to 3 ms late. A task that wakes later than this
 /// tolerance was starved of CPU.
 const TIMER_TOLERANCE: Duration = Duration::from_millis(5);
 
-/// The schedule of the requests to one broker, shared by that broker's workers.
+/// The schedule of the requests to one broker, shared by that broker's slots.
 ///
 /// Requests are numbered across all brokers and assigned to them round-robin, so a slow broker neither receives fewer
 /// requests nor delays those of other brokers.
@@ -23,11 +24,11 @@ pub(super) struct Schedule {
     rate: Option<f64>,
     broker_index: u64,
     broker_count: u64,
-    /// The number of requests that this broker's workers have taken.
+    /// The number of requests that this broker's slots have taken.
     next_local_index: AtomicU64,
 }
 
-/// Requests that were due but not sent, because all workers were waiting for responses.
+/// Requests that were due but not sent, because all slots were waiting for responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Overdue {
     pub(super) requests: u64,
@@ -48,12 +49,12 @@ impl Schedule {
 
     /// Takes the next request from the schedule, and returns its number and its due time since the start. In a closed
     /// loop the time is `None`, and the request is sent immediately.
-    pub(super) fn take(&self) -> (u64, Option<Duration>) {
+    fn take(&self) -> (u64, Option<Duration>) {
         let request_number = self.request_number(self.next_local_index.fetch_add(1, Ordering::Relaxed));
         (request_number, self.rate.map(|rate| due_time(request_number, rate)))
     }
 
-    /// Returns the requests that are due at `now` but that no worker has taken. Always `None` in a closed loop.
+    /// Returns the requests that are due at `now` but that no slot has taken. Always `None` in a closed loop.
     pub(super) fn overdue(&self, now: Duration) -> Option<Overdue> {
         let first = self.request_number(self.next_local_index.load(Ordering::Relaxed));
         let oldest_age = now.checked_sub(due_time(first, self.rate?)).filter(|age| !age.is_zero())?;
@@ -76,24 +77,94 @@ fn due_time(request_number: u64, rate: f64) -> Duration {
 
 /// The timing of a send relative to its due time. All times are measured from the start of the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SendTiming {
+struct SendTiming {
     /// The time from which the request's latency is measured.
-    pub(super) latency_start: Duration,
+    latency_start: Duration,
     /// Whether the load generator itself was so late that it did not produce the requested load.
-    pub(super) is_late: bool,
+    is_late: bool,
 }
 
 impl SendTiming {
     /// Computes the timing of a request that was due at `due` and is sent at `now`.
     ///
-    /// If `slept` is true, the worker was idle and slept until `due`. The server cannot have caused any delay then, so
-    /// latency is measured from `now`. Otherwise the worker was waiting for a response, and latency is measured from
+    /// If `slept` is true, the slot was idle and waited for `due`. The server cannot have caused any delay then, so
+    /// latency is measured from `now`. Otherwise the slot was waiting for a response, and latency is measured from
     /// `due`.
-    pub(super) fn new(due: Duration, slept: bool, now: Duration) -> SendTiming {
+    fn new(due: Duration, slept: bool, now: Duration) -> SendTiming {
         SendTiming {
             latency_start: if slept { now.max(due) } else { due },
             is_late: slept && now.saturating_sub(due) > TIMER_TOLERANCE,
         }
+    }
+}
+
+/// A request that is to be sent now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct DueRequest {
+    pub(super) number: u64,
+    /// The time from which the request's latency is measured.
+    pub(super) latency_start: Duration,
+}
+
+/// The slots of one connection. A slot is free, then holds a request until that is due, and is then in use until the
+/// caller releases it. All times are measured from the start of the load.
+#[derive(Debug)]
+pub(super) struct Slots {
+    /// Request numbers end here if `--messages` is given.
+    requests_max: Option<u64>,
+    /// The number of slots that have not yet reached `requests_max`.
+    active: u32,
+    free: u32,
+    /// The number and due time of the requests that are not due yet, earliest first.
+    scheduled: VecDeque<(u64, Duration)>,
+    due: VecDeque<DueRequest>,
+}
+
+impl Slots {
+    pub(super) fn new(count: u32, requests_max: Option<u64>) -> Slots {
+        Slots { requests_max, active: count, free: count, scheduled: VecDeque::new(), due: VecDeque::new() }
+    }
+
+    /// Gives each free slot a request from `schedule`, and marks the requests whose time has come as due. Returns how
+    /// many of them are late because the load generator was short of CPU.
+    pub(super) fn advance(&mut self, schedule: &Schedule, now: Duration) -> u64 {
+        let mut late = 0;
+        while let Some((number, due)) = self.scheduled.pop_front_if(|(_, due)| *due <= now) {
+            let timing = SendTiming::new(due, true, now);
+            late += u64::from(timing.is_late);
+            self.due.push_back(DueRequest { number, latency_start: timing.latency_start });
+        }
+        for _ in 0..std::mem::take(&mut self.free) {
+            match schedule.take() {
+                (number, _) if self.requests_max.is_some_and(|max| number >= max) => self.active -= 1,
+                (number, Some(due)) if due > now => self.scheduled.push_back((number, due)),
+                (number, due) => {
+                    let latency_start = SendTiming::new(due.unwrap_or(now), false, now).latency_start;
+                    self.due.push_back(DueRequest { number, latency_start });
+                }
+            }
+        }
+        late
+    }
+
+    /// Takes the next request to send. Its slot stays in use until [`Slots::release`].
+    pub(super) fn take_due(&mut self) -> Option<DueRequest> {
+        self.due.pop_front()
+    }
+
+    /// Frees the slot of a request that has ended.
+    pub(super) fn release(&mut self) {
+        self.free += 1;
+    }
+
+    /// Returns the time until the next scheduled request is due.
+    pub(super) fn time_until_due(&self, now: Duration) -> Option<Duration> {
+        self.scheduled.front().map(|(_, due)| due.saturating_sub(now))
+    }
+
+    /// Returns whether the request limit is reached and all requests have ended.
+    pub(super) fn is_complete(&self) -> bool {
+        self.active == 0
     }
 }
 
@@ -131,7 +202,7 @@ mod tests {
         let check = |slept, now, latency_start, is_late| {
             assert_eq!(SendTiming::new(ms(100), slept, now), SendTiming { latency_start, is_late });
         };
-        // The request is due at 100 ms. The arguments are whether the worker slept until then, the time of sending, and
+        // The request is due at 100 ms. The arguments are whether the slot slept until then, the time of sending, and
         // the expected `latency_start` and `is_late`.
         check(false, ms(100), ms(100), false);
         check(false, ms(900), ms(100), false);
@@ -139,19 +210,50 @@ mod tests {
         check(true, ms(106), ms(106), true);
     }
 
-    /// One worker sends 100 requests per second to a server that responds in 1 ms but stalls once for a second.
+    /// Advances `slots` to `now`, and returns the number and latency start of each due request.
+    fn due_at(slots: &mut Slots, schedule: &Schedule, now: Duration) -> Vec<(u64, Duration)> {
+        slots.advance(schedule, now);
+        std::iter::from_fn(|| slots.take_due()).map(|request| (request.number, request.latency_start)).collect()
+    }
+
+    #[test]
+    fn only_a_request_that_waited_for_a_slot_is_measured_from_its_due_time() {
+        let (schedule, mut slots) = (Schedule::new(Some(100.0), 0, 1), Slots::new(2, None));
+        assert_eq!(due_at(&mut slots, &schedule, ms(0)), [(0, ms(0))]);
+        assert_eq!(slots.time_until_due(ms(4)), Some(ms(6)));
+        assert_eq!(slots.advance(&schedule, ms(17)), 1, "the generator woke 7 ms late");
+        assert_eq!(due_at(&mut slots, &schedule, ms(17)), [(1, ms(17))]);
+        assert_eq!(due_at(&mut slots, &schedule, ms(400)), [], "both slots are in use");
+        slots.release();
+        assert_eq!(due_at(&mut slots, &schedule, ms(500)), [(2, ms(20))]);
+    }
+
+    #[test]
+    fn slots_are_complete_when_the_last_request_has_ended() {
+        let (schedule, mut slots) = (Schedule::new(None, 0, 1), Slots::new(2, Some(3)));
+        assert_eq!(due_at(&mut slots, &schedule, ms(1)), [(0, ms(1)), (1, ms(1))]);
+        slots.release();
+        slots.release();
+        assert_eq!(due_at(&mut slots, &schedule, ms(2)), [(2, ms(2))]);
+        assert!(!slots.is_complete());
+        slots.release();
+        assert_eq!(due_at(&mut slots, &schedule, ms(3)), []);
+        assert!(slots.is_complete());
+    }
+
+    /// One slot sends 100 requests per second to a server that responds in 1 ms but stalls once for a second.
     /// Measured from sending, only one request of 200 would be slow. Measured from the due time, every request that was
     /// due during the stall is slow.
     #[test]
     fn a_stall_shows_in_all_requests_that_were_due_in_it() {
         let schedule = Schedule::new(Some(100.0), 0, 1);
-        let (mut worker_free_at, mut slow_count) = (ms(0), 0);
+        let (mut slot_free_at, mut slow_count) = (ms(0), 0);
         for _ in 0..200 {
             let (request_number, due) = schedule.take();
             let due = due.unwrap();
-            let (slept, sent) = (worker_free_at < due, worker_free_at.max(due));
-            worker_free_at = sent + if request_number == 50 { ms(1_000) } else { ms(1) };
-            if worker_free_at - SendTiming::new(due, slept, sent).latency_start > ms(100) {
+            let (slept, sent) = (slot_free_at < due, slot_free_at.max(due));
+            slot_free_at = sent + if request_number == 50 { ms(1_000) } else { ms(1) };
+            if slot_free_at - SendTiming::new(due, slept, sent).latency_start > ms(100) {
                 slow_count += 1;
             }
         }

@@ -1,10 +1,9 @@
-//! Producer workers: each sends to one broker and has one request in flight.
+//! Producer workers: each owns one connection to a broker, and has a number of slots for requests in flight.
 //!
 //! With `--rate`, the load is an open loop: each request is due at a fixed time, and its latency is measured from then.
-//! A request is overdue if it is due but all workers are still waiting for responses.
+//! A request is overdue if it is due but all slots are still waiting for responses.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::Error;
@@ -13,30 +12,47 @@ use super::cluster::{self, Access, Cluster, Role, TargetQueue};
 use super::completion::Completion;
 use super::interval::{IntervalStats, Recorders};
 use super::message::{RequestBuilder, SendTimes};
+use super::pipeline::Pipeline;
 use super::run::{RunningLoad, failure_reason};
-use super::schedule::{Overdue, Schedule, SendTiming};
+use super::schedule::{DueRequest, Overdue, Schedule, Slots};
 use super::stored_count::StoredCount;
-use crate::env::{Env, TaskKind, Tasks};
+use crate::env::{Env, Tasks};
 use crate::protocol::codes::response;
+use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
-use crate::remoting::{CallError, Client, PushError};
+use crate::remoting::CallError;
 
 /// The timeout of a send (Java: a producer's `sendMsgTimeout`).
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause after a request could not be sent, which prevents a busy loop against a dead server.
 const ERROR_PAUSE: Duration = Duration::from_millis(10);
-/// Pause before retrying a one-way request while the send buffer is full.
-const BUFFER_FULL_PAUSE: Duration = Duration::from_millis(1);
 
-/// A task that sends one request at a time.
+/// A task that sends the requests of one connection.
 struct Worker {
     context: Arc<SendContext>,
-    client: Client,
+    pipeline: Pipeline<SentRequest>,
+    builder: RequestBuilder,
+    slots: Slots,
     /// The broker index and the connection index, which select this worker's statistics in `recorders`.
     recorder_key: (usize, usize),
-    /// The time from which the latency of the request in flight is measured, in microseconds since the start of the
-    /// load. The stored value is that time plus 1, so that 0 can mean that no request is in flight.
-    in_flight_since: AtomicU64,
+}
+
+/// A request in flight.
+struct SentRequest {
+    /// The time since the start of the load from which the latency is measured.
+    latency_start: Duration,
+    /// The total size of the message bodies.
+    bytes: u64,
+}
+
+/// One reading of the clocks, shared by all requests that are queued together.
+#[derive(Clone, Copy)]
+struct Now {
+    monotonic: Duration,
+    /// The time since the start of the load.
+    elapsed: Duration,
+    /// Microseconds since the Unix epoch.
+    unix_us: i64,
 }
 
 /// State shared by all workers.
@@ -44,7 +60,6 @@ struct SendContext {
     env: Env,
     /// The task group of all workers, which is cancelled when the run ends.
     workers: Tasks,
-    builder: RequestBuilder,
     brokers: Vec<BrokerSchedule>,
     recorders: Arc<Recorders>,
     oneway: bool,
@@ -64,23 +79,30 @@ struct BrokerSchedule {
 pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<RunningLoad, Error> {
     let common = &arguments.shared;
     arguments.check_size()?;
-    let workers_per_connection = arguments.workers_per_connection()?;
+    let slots_per_connection = arguments.slots_per_connection()?;
     let rate = arguments.request_rate()?;
-    let cluster = Cluster::new(common, workers_per_connection as usize + cluster::CONTROL_CALLS_MAX, env);
+    let cluster = Cluster::new(common, env);
     let targets = cluster.find_or_create_targets(common, &arguments.topics(), Access::Write).await?;
     let brokers = cluster::by_broker(&targets);
-    let completion = Arc::new(Completion::new(arguments.total_workers(brokers.len())?));
+    arguments.check_total_slots(brokers.len())?;
     let run_id = env.entropy.next_u64();
     let role = Role::Producer { run_id, group: "bench-producer".into() };
-    cluster.start_heartbeats(&targets, &role).await?;
-    let recorders = Arc::new(Recorders::new(brokers.len(), cluster.clients.len()));
+    let mut pipelines = Vec::new();
+    for connection in 0..common.connections as usize {
+        for (broker, targets) in brokers.iter().enumerate() {
+            let pipeline = cluster.open_pipeline(&targets[0].address, &role, connection, SEND_TIMEOUT).await?;
+            pipelines.push(((broker, connection), pipeline));
+        }
+    }
+    let completion = Arc::new(Completion::new(pipelines.len()));
+    let recorders = Arc::new(Recorders::new(brokers.len(), common.connections as usize));
     let (oneway, broker_count) = (arguments.mode == Mode::Oneway, brokers.len());
     let stored_count = if oneway { Some(StoredCount::before(&cluster, &brokers).await?) } else { None };
+    let builder = RequestBuilder::new("bench-producer", arguments.request_shape(), run_id);
     let broker = |(index, targets)| BrokerSchedule { targets, schedule: Schedule::new(rate, index, broker_count) };
     let context = Arc::new(SendContext {
         env: env.clone(),
         workers: cluster.worker_tasks.clone(),
-        builder: RequestBuilder::new("bench-producer", arguments.request_shape(), run_id),
         brokers: brokers.into_iter().enumerate().map(broker).collect(),
         recorders: Arc::clone(&recorders),
         oneway,
@@ -88,22 +110,14 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
         requests_max: arguments.requests_max(),
         completion: Arc::clone(&completion),
     });
-    for (connection, client) in cluster.clients.iter().enumerate() {
-        for broker in (0..broker_count).flat_map(|broker| std::iter::repeat_n(broker, workers_per_connection as usize))
-        {
-            let recorder_key = (broker, connection);
-            let worker = Worker {
-                context: Arc::clone(&context),
-                client: client.clone(),
-                recorder_key,
-                in_flight_since: AtomicU64::new(0),
-            };
-            drop(cluster.worker_tasks.spawn(TaskKind::Load, &cluster.owner, worker.run()));
-        }
+    for (recorder_key, pipeline) in pipelines {
+        let slots = Slots::new(slots_per_connection, context.requests_max);
+        let worker = Worker { context: Arc::clone(&context), pipeline, builder: builder.clone(), slots, recorder_key };
+        cluster.spawn_worker(worker.run());
     }
     let overdue = move || context.overdue();
     let send_state = SendState { is_open_loop: rate.is_some(), overdue: Box::new(overdue), stored_count };
-    Ok(RunningLoad { cluster, targets, role, recorders, completion, send_state: Some(send_state) })
+    Ok(RunningLoad { cluster, targets, recorders, completion, send_state: Some(send_state) })
 }
 
 /// State of a send load that is needed, besides the recorded statistics, to compute the final results.
@@ -120,6 +134,26 @@ impl SendContext {
         self.env.clock.monotonic().saturating_sub(self.started_at)
     }
 
+    fn now(&self) -> Now {
+        let monotonic = self.env.clock.monotonic();
+        Now { monotonic, elapsed: monotonic.saturating_sub(self.started_at), unix_us: self.env.clock.now_micros() }
+    }
+
+    /// Builds a request to `broker`, whose queues are used round-robin. Also returns the size of its message bodies.
+    fn build<'b>(
+        &self,
+        builder: &'b mut RequestBuilder,
+        broker: usize,
+        request: DueRequest,
+        now: Now,
+    ) -> (&'b mut Command, u64) {
+        let targets = &self.brokers[broker].targets;
+        let index = request.number / self.brokers.len() as u64 % targets.len() as u64;
+        let delay_us = i64::try_from(now.elapsed.saturating_sub(request.latency_start).as_micros()).unwrap_or(0);
+        let times = SendTimes { born: Millis(now.unix_us / 1_000), due_us: now.unix_us - delay_us };
+        builder.request(request.number, &targets[usize::try_from(index).unwrap_or(0)], times)
+    }
+
     fn overdue(&self) -> Vec<Option<Overdue>> {
         let now = self.elapsed();
         // Overdue requests are not reported for one-way loads. They are not reported for loads limited by message count
@@ -131,126 +165,119 @@ impl SendContext {
 }
 
 impl Worker {
-    async fn run(self) {
+    /// Sends until the request limit is reached or the run ends, and returns the connection.
+    async fn run(mut self) -> Pipeline<SentRequest> {
+        let context = Arc::clone(&self.context);
+        let send_all = async { if context.oneway { self.send_oneway().await } else { self.send().await } };
         tokio::select! {
-            () = self.context.workers.cancelled() => self.record_in_flight(),
-            () = self.send_all() => self.context.completion.worker_done(),
+            () = context.workers.cancelled() => self.record_in_flight(),
+            () = send_all => context.completion.part_done(),
         }
+        self.pipeline
     }
 
-    /// Records the age of the request, if any, that is in flight when the run ends.
-    fn record_in_flight(&self) {
-        if let Some(since) = self.in_flight_since.load(Ordering::Relaxed).checked_sub(1) {
-            let age = self.elapsed().saturating_sub(Duration::from_micros(since));
-            self.record(|interval| interval.in_flight(age));
+    /// Records the age of each request that waits for its response, or to be written, when the run ends.
+    fn record_in_flight(&mut self) {
+        if self.context.oneway {
+            return;
         }
+        let now = self.context.elapsed();
+        let sent = self.pipeline.pending().map(|request| request.latency_start);
+        let unwritten = std::iter::from_fn(|| self.slots.take_due()).map(|request| request.latency_start);
+        self.context.recorders.record(self.recorder_key, |interval| {
+            sent.chain(unwritten).for_each(|latency_start| interval.in_flight(now.saturating_sub(latency_start)));
+        });
     }
 
     fn record(&self, update: impl FnOnce(&mut IntervalStats)) {
         self.context.recorders.record(self.recorder_key, update);
     }
 
-    /// Sends until the request limit is reached. Never returns if the load is limited only by time.
-    async fn send_all(&self) {
+    fn advance_slots(&mut self, now: Now) {
+        let late = self.slots.advance(&self.context.brokers[self.recorder_key.0].schedule, now.elapsed);
+        if late > 0 {
+            self.record(|interval| interval.late += late);
+        }
+    }
+
+    /// Sends requests and records their outcomes. Never returns if the load is limited only by time.
+    async fn send(&mut self) {
         loop {
-            let (request_number, due) = self.broker_schedule().schedule.take();
-            if self.context.requests_max.is_some_and(|max| request_number >= max) {
+            let now = self.context.now();
+            self.advance_slots(now);
+            if self.slots.is_complete() {
                 return;
             }
-            let latency_start = match due {
-                Some(due) => self.wait_until(due).await,
-                None => self.elapsed(),
-            };
-            if self.context.oneway {
-                self.send_oneway(request_number, latency_start).await;
-            } else {
-                self.send(request_number, latency_start).await;
+            while self.pipeline.has_capacity()
+                && let Some(request) = self.slots.take_due()
+            {
+                let (command, bytes) = self.context.build(&mut self.builder, self.recorder_key.0, request, now);
+                let sent = SentRequest { latency_start: request.latency_start, bytes };
+                self.pipeline.queue(command, sent, now.monotonic);
+            }
+            self.pipeline.exchange(self.slots.time_until_due(now.elapsed)).await;
+            if self.record_outcomes() {
+                tokio::time::sleep(ERROR_PAUSE).await;
             }
         }
     }
 
-    /// Sleeps until `due`. Returns the time from which the request's latency is measured.
-    async fn wait_until(&self, due: Duration) -> Duration {
-        let pause = due.saturating_sub(self.elapsed());
-        let slept = !pause.is_zero();
-        if slept {
-            tokio::time::sleep(pause).await;
-        }
-        let timing = SendTiming::new(due, slept, self.elapsed());
-        if timing.is_late {
-            self.record(IntervalStats::late);
-        }
-        timing.latency_start
-    }
-
-    async fn send(&self, request_number: u64, latency_start: Duration) {
-        let target = self.target(request_number);
-        let (command, bytes) = self.context.builder.request(request_number, target, self.send_times(latency_start));
-        self.in_flight_since.store(u64::try_from(latency_start.as_micros()).unwrap_or(0) + 1, Ordering::Relaxed);
-        let response = self.client.call(&target.address, command, SEND_TIMEOUT).await;
-        self.in_flight_since.store(0, Ordering::Relaxed);
-        let elapsed = self.elapsed().saturating_sub(latency_start);
-        // A timeout has already delayed the worker, so it needs no further pause.
-        let must_pause = matches!(&response, Err(error) if !matches!(error, CallError::Timeout { .. }));
-        self.record(|interval| match response {
-            Ok(response) if response.code == response::SUCCESS => {
-                interval.record_success(self.context.builder.messages_per_request(), bytes);
-                interval.latency(elapsed);
-            }
-            response => {
-                // Record a timeout as a latency too, since the real latency is at least this long.
-                if matches!(response, Err(CallError::Timeout { .. })) {
-                    interval.latency(elapsed);
+    /// Records the requests that have ended and frees their slots. Returns whether the connection has failed.
+    fn record_outcomes(&mut self) -> bool {
+        let (now, mut has_connection_failed) = (self.context.elapsed(), false);
+        self.context.recorders.record(self.recorder_key, |interval| {
+            while let Some((request, outcome)) = self.pipeline.next_outcome() {
+                self.slots.release();
+                let latency = now.saturating_sub(request.latency_start);
+                match &outcome {
+                    Ok(response) if response.code == response::SUCCESS => {
+                        interval.record_success(self.builder.messages_per_request(), request.bytes);
+                        interval.latency(latency);
+                        continue;
+                    }
+                    Ok(_) => {}
+                    // Record a timeout as a latency too, since the real latency is at least this long.
+                    Err(CallError::Timeout { .. }) => interval.latency(latency),
+                    Err(_) => has_connection_failed = true,
                 }
-                interval.record_error(&failure_reason(&response));
+                interval.record_error(&failure_reason(&outcome));
             }
         });
-        if must_pause {
-            tokio::time::sleep(ERROR_PAUSE).await;
-        }
+        has_connection_failed
     }
 
-    /// Queues a one-way request on the connection, retrying while the send buffer is full. After any other error, it
-    /// pauses once and drops the request.
-    async fn send_oneway(&self, request_number: u64, latency_start: Duration) {
-        let target = self.target(request_number);
+    /// Sends one-way requests, each of which frees its slot as soon as it is queued. Never returns if the load is
+    /// limited only by time.
+    async fn send_oneway(&mut self) {
         loop {
-            let (command, bytes) = self.context.builder.request(request_number, target, self.send_times(latency_start));
-            match self.client.oneway(&target.address, command).await {
-                Err(CallError::Push(PushError::Full { .. })) => tokio::time::sleep(BUFFER_FULL_PAUSE).await,
-                Err(error) => {
-                    self.record(|interval| interval.record_error(&failure_reason(&Err(error))));
-                    return tokio::time::sleep(ERROR_PAUSE).await;
+            let mut now = self.context.now();
+            self.advance_slots(now);
+            while self.pipeline.has_capacity()
+                && let Some(request) = self.slots.take_due()
+            {
+                match self.pipeline.connect().await {
+                    Ok(()) => {
+                        let (command, bytes) = self.context.build(&mut self.builder, self.recorder_key.0, request, now);
+                        self.pipeline.queue_oneway(command);
+                        self.record(|interval| interval.record_success(self.builder.messages_per_request(), bytes));
+                    }
+                    Err(error) => {
+                        self.record(|interval| interval.record_error(&failure_reason(&Err(error))));
+                        tokio::time::sleep(ERROR_PAUSE).await;
+                        now = self.context.now();
+                    }
                 }
-                Ok(()) => {
-                    let messages = self.context.builder.messages_per_request();
-                    self.record(|interval| interval.record_success(messages, bytes));
-                    // Yield, because a worker that never waits would starve the socket tasks on its thread.
-                    return tokio::task::yield_now().await;
-                }
+                self.slots.release();
+                self.advance_slots(now);
             }
+            if self.slots.is_complete() {
+                return;
+            }
+            self.pipeline.exchange(self.slots.time_until_due(now.elapsed)).await;
+            // There are no outcomes, but this consumes whatever the broker has sent.
+            while self.pipeline.next_outcome().is_some() {}
+            // Yield, because a socket that always accepts more would starve the other workers on this thread.
+            tokio::task::yield_now().await;
         }
-    }
-
-    fn broker_schedule(&self) -> &BrokerSchedule {
-        &self.context.brokers[self.recorder_key.0]
-    }
-
-    /// Picks the broker's queues round-robin.
-    fn target(&self, request_number: u64) -> &TargetQueue {
-        let targets = &self.broker_schedule().targets;
-        let index = request_number / self.context.brokers.len() as u64 % targets.len() as u64;
-        &targets[usize::try_from(index).unwrap_or(0)]
-    }
-
-    fn elapsed(&self) -> Duration {
-        self.context.elapsed()
-    }
-
-    /// Returns the wall-clock timestamps for a request whose latency is measured from `latency_start`.
-    fn send_times(&self, latency_start: Duration) -> SendTimes {
-        let now_us = self.context.env.clock.now_micros();
-        let delay_us = i64::try_from(self.elapsed().saturating_sub(latency_start).as_micros()).unwrap_or(0);
-        SendTimes { born: Millis(now_us / 1_000), due_us: now_us - delay_us }
     }
 }

@@ -253,9 +253,9 @@ impl Trial<'_> {
     async fn accepts_sends(&self, target: &TargetQueue) -> bool {
         let shape =
             RequestShape { queue_count: 4, messages_per_request: 1, sizes: BODY_SIZE, has_send_time_property: false };
-        let builder = RequestBuilder::new("bench-producer", shape, self.env.entropy.next_u64());
+        let mut builder = RequestBuilder::new("bench-producer", shape, self.env.entropy.next_u64());
         let now = SendTimes { born: Millis(self.env.clock.now_millis()), due_us: 0 };
-        let (command, _) = builder.request(0, target, now);
+        let command = builder.request(0, target, now).0.clone();
         call_once(self.env, &target.address, command).await.is_some_and(|response| response.code == response::SUCCESS)
     }
 }
