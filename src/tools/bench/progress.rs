@@ -38,15 +38,27 @@ pub(super) struct Measurement {
     pub(super) generator: Option<(Usage, Usage)>,
 }
 
-/// Watches one run.
+/// Ctrl-C, for all loads of a run: once it has arrived, every later phase ends at once.
+pub(super) struct Interrupt {
+    signal: Signal,
+    has_arrived: bool,
+}
+
+impl Interrupt {
+    /// Installs the signal handler, after which Ctrl-C no longer terminates the process.
+    pub(super) fn install() -> Result<Interrupt, Error> {
+        Ok(Interrupt { signal: signal(SignalKind::interrupt()).map_err(Error::Start)?, has_arrived: false })
+    }
+}
+
+/// Watches one load.
 pub(super) struct Monitor<'r> {
     env: &'r Env,
     load: &'r RunningLoad,
     /// Whether a load that is limited by a message count has finished.
     is_load_complete: bool,
     servers: Servers,
-    interrupt_signal: Signal,
-    interrupted: bool,
+    interrupt: &'r mut Interrupt,
     /// Whether to print a progress line to stderr every second.
     show_progress: bool,
 }
@@ -56,19 +68,11 @@ impl<'r> Monitor<'r> {
         env: &'r Env,
         load: &'r RunningLoad,
         servers: &[u32],
+        interrupt: &'r mut Interrupt,
         show_progress: bool,
     ) -> Result<Monitor<'r>, Error> {
-        let interrupt = signal(SignalKind::interrupt()).map_err(Error::Start)?;
         let servers = Servers::find(servers)?;
-        Ok(Monitor {
-            env,
-            load,
-            is_load_complete: false,
-            servers,
-            interrupt_signal: interrupt,
-            interrupted: false,
-            show_progress,
-        })
+        Ok(Monitor { env, load, is_load_complete: false, servers, interrupt, show_progress })
     }
 
     /// Waits for the warm-up to finish and returns its duration.
@@ -158,12 +162,12 @@ impl<'r> Monitor<'r> {
     ) -> Vec<IntervalStats> {
         let started_at = self.env.clock.monotonic();
         let (mut broker_stats, mut last_sample_at, mut continues) = (Vec::new(), Duration::ZERO, true);
-        while last_sample_at < length && continues && !self.interrupted && !self.is_load_complete {
+        while last_sample_at < length && continues && !self.interrupt.has_arrived && !self.is_load_complete {
             let next_sample_at = length.min(last_sample_at + SECOND);
             let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
             tokio::select! {
                 () = tokio::time::sleep(next_sample_at.saturating_sub(elapsed)) => {}
-                _ = self.interrupt_signal.recv() => self.interrupted = true,
+                _ = self.interrupt.signal.recv() => self.interrupt.has_arrived = true,
                 () = self.load.completion.wait() => self.is_load_complete = true,
             }
             let intervals = self.load.recorders.take();

@@ -12,7 +12,7 @@ use super::cluster::{self, Cluster, TargetQueue};
 use super::completion::Completion;
 use super::interval::{InFlightAtEnd, IntervalStats, Recorders};
 use super::machine::{self, Machine};
-use super::progress::{Measurement, Monitor};
+use super::progress::{Interrupt, Measurement, Monitor};
 use super::report::{self, BrokerTotals, GeneratorUsage, Report, ServerUsage, Settings, Totals};
 use super::send::{self, SendState};
 use super::servers::{self, Servers};
@@ -114,28 +114,30 @@ pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool)
     let pids = common.server_pids();
     // Check the process IDs before the load starts, so that a wrong ID does not waste a whole run.
     Servers::find(&pids)?;
-    let mut warmup = common.warmup;
+    let mut load = start(workload, env).await?;
+    let mut interrupt = Interrupt::install()?;
+    let (mut warmup, mut separate_warmup_time) = (common.warmup, Duration::ZERO);
     if matches!(workload, Workload::Send(send) if send.mode == Mode::Oneway) && warmup != Warmup::Time(Duration::ZERO) {
         // One-way messages are verified by comparing queue offsets before and after the measurement. The warm-up
         // therefore runs as a separate load, whose messages must be stored before the measurement starts.
-        let load = start(workload, env).await?;
-        let warmup_result = Monitor::new(env, &load, &pids, show_progress)?.warm_up(warmup).await;
+        let warmup_result = Monitor::new(env, &load, &pids, &mut interrupt, show_progress)?.warm_up(warmup).await;
         load.cluster.worker_tasks.cancel();
         load.cluster.worker_tasks.ended().await;
         if let Some(stored_count) = load.send_state.as_ref().and_then(|send_state| send_state.stored_count.as_ref()) {
             stored_count.wait_for_pending_messages(&load.cluster).await;
         }
         load.stop().await;
-        warmup_result?;
-        warmup = Warmup::Time(Duration::ZERO);
+        (warmup, separate_warmup_time) = (Warmup::Time(Duration::ZERO), warmup_result?);
+        load = start(workload, env).await?;
     }
-    let load = start(workload, env).await?;
-    let measurement = match Monitor::new(env, &load, &pids, show_progress) {
+    let measurement = match Monitor::new(env, &load, &pids, &mut interrupt, show_progress) {
         Ok(monitor) => monitor.measure(warmup, common.duration).await,
         Err(error) => Err(error),
     };
     let targets = load.stop().await;
-    Ok(build_report(workload, env, settings, &targets, measurement?))
+    let mut measurement = measurement?;
+    measurement.warmup += separate_warmup_time;
+    Ok(build_report(workload, env, settings, &targets, measurement))
 }
 
 async fn start(workload: &Workload, env: &Env) -> Result<RunningLoad, Error> {

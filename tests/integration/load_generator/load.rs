@@ -33,11 +33,12 @@ struct BackgroundLoad {
 }
 
 impl BackgroundLoad {
-    fn start(server: &Child, extra_args: &[&str]) -> TestResult<BackgroundLoad> {
+    fn start(server: &Child, warmup: &str, extra_args: &[&str]) -> TestResult<BackgroundLoad> {
         // `--server-pid` accepts one process id per line, as pgrep prints them. The test adds its own id to exercise a
         // list with two lines.
         let pids = format!("{}\n{}\n", server.id(), std::process::id());
-        let base_args = ["send", "--warmup", "0s", "--duration", "1h", "--json", "result.json", "--server-pid", &pids];
+        let base_args =
+            ["send", "--warmup", warmup, "--duration", "1h", "--json", "result.json", "--server-pid", &pids];
         let mut command = bench(server.dir(), &[&base_args, extra_args].concat());
         let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let progress = BufReader::new(process.stderr.take().ok_or("no stderr")?);
@@ -80,7 +81,7 @@ fn u64_at(json: &Value, pointer: &str) -> u64 {
 fn a_stalled_server_is_reported_with_open_requests_on_every_connection() -> TestResult<()> {
     let mut server = Child::start(2)?;
     server.wait_until_ready()?;
-    let load = BackgroundLoad::start(&server, &["--connections", "3"]);
+    let load = BackgroundLoad::start(&server, "0s", &["--connections", "3"]);
     let server_pid = Pid::from_raw(server.id().cast_signed()).ok_or("no such process")?;
     let (exit_code, table, json) = load.and_then(|mut load| {
         kill_process(server_pid, Signal::STOP)?;
@@ -104,7 +105,7 @@ fn a_stalled_server_is_reported_with_open_requests_on_every_connection() -> Test
 fn results_are_printed_when_the_server_dies_during_a_run() -> TestResult<()> {
     let mut server = Child::start(1)?;
     server.wait_until_ready()?;
-    let mut load = BackgroundLoad::start(&server, &[])?;
+    let mut load = BackgroundLoad::start(&server, "0s", &[])?;
     kill_process(Pid::from_raw(server.id().cast_signed()).ok_or("no such process")?, Signal::KILL)?;
     load.wait_for(1, |rate| rate == 0.0)?;
     let (exit_code, table, json) = load.interrupt(server.dir())?;
@@ -133,6 +134,18 @@ fn rejected_oneway_messages_are_not_counted_as_sent() -> TestResult<()> {
     assert_eq!(sent, Some("0"), "{table}{stderr}");
     assert!(stderr.contains("1000 x not stored by the broker"), "{table}{stderr}");
     assert_eq!(refused.status.code(), Some(2));
+    Ok(())
+}
+
+#[test]
+fn an_interrupt_during_a_oneway_warmup_ends_the_run_and_the_warmup_is_reported() -> TestResult<()> {
+    let mut server = Child::start(1)?;
+    server.wait_until_ready()?;
+    let load = BackgroundLoad::start(&server, "1h", &["--mode", "oneway", "--rate", "100"])?;
+    let (_, table, json) = load.interrupt(server.dir())?;
+    assert_eq!(json["seconds"].as_array().map(Vec::len), Some(0), "{table}");
+    // The interrupt follows the first progress line, which is printed after a second.
+    assert!(json["settings"]["warmup_s"].as_f64().is_some_and(|seconds| seconds >= 1.0), "{json:#}");
     Ok(())
 }
 
