@@ -150,6 +150,32 @@ fn an_interrupt_during_a_oneway_warmup_ends_the_run_and_the_warmup_is_reported()
 }
 
 #[test]
+fn a_drain_reads_every_sent_message_once_and_commits_its_offsets() -> TestResult<()> {
+    let mut server = Child::start_with(&(broker_table("b", free_port()) + NO_FAST_FAILURE))?;
+    server.wait_until_ready()?;
+    let message_count = |arguments: &str| -> TestResult<u64> {
+        let arguments = format!("{arguments} --connections 3 --warmup 0s --duration 1h --json result.json");
+        let output = bench(server.dir(), &arguments.split(' ').collect::<Vec<_>>()).output()?;
+        assert!(output.status.success(), "{arguments}: {:?}", output_text(&output));
+        let json = serde_json::from_slice(&std::fs::read(server.dir().join("result.json"))?)?;
+        Ok(u64_at(&json, "/result/messages"))
+    };
+    // The requests in flight on a connection exceed its write buffer.
+    assert_eq!(message_count("send --mode async --size 8KiB --messages 500")?, 500);
+    assert_eq!(message_count("send --batch 10 --size 10-100 --rate 5000 --messages 200")?, 200);
+    // A broker acknowledges messages just before it adds them to their queues, so a drain may miss the last ones.
+    let mut drained = 0;
+    for _ in 0..100 {
+        drained += message_count("consume --drain")?;
+        if drained >= 700 {
+            break;
+        }
+    }
+    assert_eq!((drained, message_count("consume --drain")?), (700, 0));
+    Ok(())
+}
+
+#[test]
 fn invalid_arguments_produce_helpful_errors() -> TestResult<()> {
     let mut server = Child::start(2)?;
     server.wait_until_ready()?;
