@@ -8,8 +8,9 @@ use mqcontainer::bench::chart::{self, BarPanel, Chart, LegendEntry};
 use mqcontainer::bench::stats::{self, median};
 
 use crate::Result;
-use crate::parts::{PARTS, Part};
+use crate::parts::{HEADLINE, PARTS, Part};
 use crate::results::{FAILED, Results, Row, Run, THROUGHPUT};
+use crate::suite::PREVIOUS;
 
 const COLOURS: [&str; 6] =
     [chart::BLUE, chart::LIGHT_BLUE, chart::ORANGE, chart::GREEN, chart::GREY, chart::LIGHT_GREEN];
@@ -51,31 +52,55 @@ fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
     found
 }
 
-/// Rewrites the charts in `dir`, and the tables of its README.md if it has one.
+/// Rewrites the tables and charts in `dir`. If that is the project's results page, also rewrites the README's table.
 pub fn publish(results: &Results, dir: &Path) -> Result {
-    let path = dir.join("README.md");
-    let mut page = path.exists().then(|| fs::read_to_string(&path)).transpose()?;
     for part in PARTS {
         let mut section = table(results, part.name);
         if let Some(run) = results.runs.get(part.name).filter(|_| !part.charted.is_empty()) {
             fs::write(dir.join(format!("{}.svg", part.name)), draw_chart(results, part, run))?;
             section = format!("![{}]({}.svg)\n\n{section}", part.title, part.name);
         }
-        let (open, close) = (format!("<!-- {} -->\n", part.name), format!("<!-- /{} -->", part.name));
-        if let Some(page) = &mut page
-            && let Some((start, end)) = page.find(&open).zip(page.find(&close)).filter(|(start, end)| start < end)
-        {
-            page.replace_range(start + open.len()..end, &section);
-        }
+        replace_section(&dir.join("README.md"), part.name, &section)?;
     }
-    Ok(page.map_or(Ok(()), |page| fs::write(path, page))?)
+    if dir.ends_with("docs/benchmarks") {
+        replace_section(&dir.join("../../README.md"), "headline", &headline(results))?;
+    }
+    Ok(())
+}
+
+/// Replaces the text between two markers. Does nothing if the page or the markers do not exist.
+fn replace_section(path: &Path, name: &str, text: &str) -> Result {
+    let mut page = if path.exists() { fs::read_to_string(path)? } else { String::new() };
+    let (open, close) = (format!("<!-- {name} -->\n"), format!("<!-- /{name} -->"));
+    if let Some((start, end)) = page.find(&open).zip(page.find(&close)).filter(|(start, end)| start < end) {
+        page.replace_range(start + open.len()..end, text);
+        fs::write(path, page)?;
+    }
+    Ok(())
+}
+
+fn table_header(servers: &[&str]) -> String {
+    format!("| | {} |\n|---|{}\n", servers.join(" | "), "---|".repeat(servers.len()))
+}
+
+/// Returns the README's table, which has only medians.
+fn headline(results: &Results) -> String {
+    let mut servers = Grid::new(results, "send").servers;
+    servers.retain(|server| *server != PREVIOUS);
+    let mut text = table_header(&servers);
+    for (label, question, line) in HEADLINE {
+        let grid = Grid { servers: servers.clone(), ..Grid::new(results, question) };
+        let medians = grid.cells(*line).map(|samples| median(samples.to_vec()).map_or("-".to_owned(), format_number));
+        text += &format!("| {label} | {} |\n", medians.collect::<Vec<_>>().join(" | "));
+    }
+    text
 }
 
 /// Returns the Markdown table of a question, followed by the conditions of its measurement.
 pub fn table(results: &Results, question: &str) -> String {
     let Some(run) = results.runs.get(question) else { return "Not measured.\n".to_owned() };
     let grid = Grid::new(results, question);
-    let mut text = format!("| | {} |\n|---|{}\n", grid.servers.join(" | "), "---|".repeat(grid.servers.len()));
+    let mut text = table_header(&grid.servers);
     for &(workload, metric) in &grid.lines {
         let cells: Vec<String> = grid.cells((workload, metric)).map(format_cell).collect();
         text += &format!("| {workload}: {metric} | {} |\n", cells.join(" | "));

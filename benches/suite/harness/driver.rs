@@ -9,7 +9,6 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use super::process::Processes;
 use super::{LEAD_IN_SECONDS, Measurement, TIMEOUT, wait_for};
@@ -52,8 +51,7 @@ impl Driver {
         let numbers: Vec<f64> = line.split_whitespace().flat_map(str::parse).collect();
         let [messages, failed, nanos, p50, p99] = numbers[..] else {
             // The driver is about to exit, and its output explains why.
-            std::thread::sleep(Duration::from_secs(1));
-            self.process.ensure_running()?;
+            wait_for("the driver to exit", || self.process.ensure_running().map(|()| false))?;
             return Err(format!("the driver responded {line:?}").into());
         };
         let (seconds, p50_millis, p99_millis) = (nanos / 1e9, p50 / 1e6, p99 / 1e6);

@@ -75,14 +75,15 @@ impl Processes {
         })
     }
 
-    /// Waits until the processes use less than a tenth of a core, so that earlier work does not affect a measurement.
+    /// Waits until the processes use less than 15% of a core, so that earlier work does not affect a measurement. An
+    /// idle Java broker uses up to 10%.
     pub fn await_idle(&self) -> Result {
         const INTERVAL: Duration = Duration::from_millis(250);
         let deadline = Instant::now() + IDLE_TIMEOUT;
         while Instant::now() < deadline {
             let before = self.cpu_seconds()?;
             std::thread::sleep(INTERVAL);
-            if self.cpu_seconds()? - before < INTERVAL.as_secs_f64() / 10.0 {
+            if self.cpu_seconds()? - before < 0.15 * INTERVAL.as_secs_f64() {
                 return Ok(());
             }
         }

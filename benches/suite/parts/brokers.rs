@@ -21,6 +21,7 @@ pub fn run(suite: &Suite) -> Result {
         // The first message of a broker creates its files.
         let send = "send --connections 1 --mode async --inflight 8 --queues 1";
         cluster.generate(&format!("{send} --messages {} {}", 10 * plan.brokers, generator::UNTIL_DONE))?;
+        cluster.brokers.await_idle()?;
         let measured =
             cluster.generate(&format!("{send} --rate {RATE} {}", generator::timing(suite.options.seconds)))?;
         column.record_load("4,000 messages/s in total", &[CPU, P99], &measured);

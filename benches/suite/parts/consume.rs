@@ -6,7 +6,7 @@ use crate::results::{CPU, THROUGHPUT};
 use crate::suite::{Column, Suite};
 
 const BACKLOG_MESSAGES: u32 = 1_000_000;
-const CACHED: &str = "Cached";
+pub const CACHED: &str = "Cached";
 const COLD: &str = "From disk";
 
 pub const CHARTED: &[(&str, &str)] = &[(CACHED, CPU), (CACHED, THROUGHPUT), (COLD, THROUGHPUT)];
@@ -21,7 +21,7 @@ pub fn run(suite: &Suite) -> Result {
         };
         suite.alternate(servers.iter().copied().filter(fill), |server, column| {
             column.record_load(CACHED, &[CPU, THROUGHPUT], &drain_repeatedly(server, suite.options.seconds)?);
-            drain_from_disk(server, column)?;
+            drain_from_disk(server, messages, column)?;
             column.record(COLD, "the disk's sequential rate, MiB/s", files::sequential_read_rate(suite.scaled(512))?);
             Ok(())
         });
@@ -43,10 +43,13 @@ fn drain_repeatedly(server: &dyn Server, seconds: f64) -> Result<Measurement> {
 }
 
 /// Also records the server's disk reads, which show whether the backlog really came from disk.
-fn drain_from_disk(server: &dyn Server, column: &Column) -> Result {
+fn drain_from_disk(server: &dyn Server, backlog: u32, column: &Column) -> Result {
     server.evict()?;
     let bytes_before = server.disk_read_bytes()?;
     let drained = server.drain()?;
+    if drained.messages < 0.99 * f64::from(backlog) {
+        return Err(format!("only {} of {backlog} messages were read; is the disk full?", drained.messages).into());
+    }
     let mib = (server.disk_read_bytes()? - bytes_before) / f64::from(1 << 20);
     column.record_load(COLD, &[CPU, THROUGHPUT], &drained);
     column.record(COLD, "disk reads, MiB/s", mib / drained.seconds);

@@ -14,6 +14,7 @@ mod timers;
 mod topics;
 
 use crate::Result;
+use crate::results::{CPU, THROUGHPUT};
 use crate::suite::Suite;
 
 pub struct Part {
@@ -44,4 +45,12 @@ pub const PARTS: &[Part] = &[
     without_chart("timers", timers::run),
     without_chart("pop", pop_and_transactions::pop),
     without_chart("transactions", pop_and_transactions::transactions),
+];
+
+/// The lines of the table in the project's README: a label, the part, and the workload and metric.
+pub const HEADLINE: &[(&str, &str, (&str, &str))] = &[
+    ("Synchronous sends on 16 connections: CPU per message, µs", "send", (send::SYNCHRONOUS, CPU)),
+    ("1,024 sends in flight: CPU per message, µs", "send", (send::SATURATED, CPU)),
+    ("1,024 sends in flight: messages/s", "send", (send::SATURATED, THROUGHPUT)),
+    ("One consumer drains a cached backlog: messages/s", "consume", (consume::CACHED, THROUGHPUT)),
 ];

@@ -5,8 +5,8 @@ use crate::harness::Load;
 use crate::results::{CPU, P50, P99, THROUGHPUT};
 use crate::suite::Suite;
 
-const SYNCHRONOUS: &str = "Synchronous";
-const SATURATED: &str = "Saturated";
+pub const SYNCHRONOUS: &str = "Synchronous";
+pub const SATURATED: &str = "Saturated";
 const FIXED_RATE: &str = "2,000 messages/s";
 
 pub const CHARTED: &[(&str, &str)] = &[

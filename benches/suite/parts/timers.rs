@@ -47,7 +47,7 @@ pub fn run(suite: &Suite) -> Result {
         let lateness = lateness_millis(&mut broker, "probe", 1, 100)?;
         column.record("A restart with them", MEMORY, cluster.brokers.memory_mib()?);
         column.record("One further timer", "lateness, ms", lateness);
-        let lateness = lateness_millis(&mut broker, "burst", due_at_once, 2_000)?;
+        let lateness = lateness_millis(&mut broker, "burst", due_at_once, 4_000)?;
         column.record(&burst, "lateness of the last, ms", lateness);
         Ok(())
     });

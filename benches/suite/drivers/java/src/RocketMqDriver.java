@@ -35,6 +35,7 @@ public final class RocketMqDriver extends Driver implements TransactionListener 
         producer = new TransactionMQProducer(topic);
         producer.setNamesrvAddr(namesrv);
         producer.setSendMsgTimeout(30_000);
+        producer.setMqClientApiTimeout(30_000);
         producer.setTransactionListener(this);
         producer.start();
     }
