@@ -72,6 +72,7 @@ fn run(options: &Options) -> Result {
         }
     }
     print!("{summary}");
+    eprintln!("The results are complete. Removing the temporary stores, which can take minutes.");
     if has_failures { Err("some measurements failed; the others are complete".into()) } else { Ok(()) }
 }
 

@@ -2,6 +2,8 @@
 
 use std::cell::{OnceCell, RefCell};
 
+use tempfile::TempDir;
+
 use crate::Result;
 use crate::harness::cluster::{Cluster, Plan, Program};
 use crate::harness::peer::Peer;
@@ -29,6 +31,8 @@ pub struct Suite {
     kafka: OnceCell<Option<Peer>>,
     rows: RefCell<Vec<Row>>,
     failures: RefCell<Vec<String>>,
+    /// Directories that are removed when the suite is dropped.
+    retired_dirs: RefCell<Vec<TempDir>>,
 }
 
 /// Records samples in one server's column.
@@ -72,8 +76,8 @@ impl Column<'_> {
 
 impl Suite {
     pub fn new(options: Options) -> Suite {
-        let (rows, failures) = Default::default();
-        Suite { options, java: OnceCell::new(), kafka: OnceCell::new(), rows, failures }
+        let (rows, failures, retired_dirs) = Default::default();
+        Suite { options, java: OnceCell::new(), kafka: OnceCell::new(), rows, failures, retired_dirs }
     }
 
     /// Returns the value of `result`. An error is reported as a failure of `subject`, and the part goes on without it.
@@ -111,6 +115,15 @@ impl Suite {
                 self.attempt(contender.name(), result).is_some()
             });
         }
+    }
+
+    /// Kills a broker and removes its commit log. Its queue files stay until all parts have run, because removing
+    /// 100,000 of them can take minutes.
+    pub fn retire(&self, cluster: Cluster) -> Result {
+        cluster.brokers.kill();
+        std::fs::remove_dir_all(cluster.store(0).join("commitlog"))?;
+        self.retired_dirs.borrow_mut().push(cluster.dir);
+        Ok(())
     }
 
     /// Returns `size`, or a small fraction of it with `--smoke`.

@@ -20,7 +20,14 @@ pub fn description() -> Result<String> {
 /// therefore does not change the revision.
 pub fn revision() -> Result<String> {
     let git = |arguments: &[&str]| {
-        output(Command::new("git").current_dir(env!("CARGO_MANIFEST_DIR")).args(arguments).arg("--").args(SOURCES))
+        output(
+            Command::new("git")
+                .arg("--no-optional-locks")
+                .current_dir(env!("CARGO_MANIFEST_DIR"))
+                .args(arguments)
+                .arg("--")
+                .args(SOURCES),
+        )
     };
     let suffix = if git(&["status", "--porcelain"])?.is_empty() { "" } else { "-dirty" };
     Ok(git(&["log", "-1", "--format=%h"])?.trim().to_owned() + suffix)

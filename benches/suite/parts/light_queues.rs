@@ -50,7 +50,8 @@ pub fn run(suite: &Suite) -> Result {
     let saved = [(fs::read(&checkpoint)?, checkpoint), (fs::read(&abort)?, abort)];
     cluster.brokers.stop()?;
     saved.iter().try_for_each(|(content, path)| fs::write(path, content))?;
-    restart("After `kill -9` during a checkpoint", messages)
+    restart("After `kill -9` during a checkpoint", messages)?;
+    suite.retire(cluster)
 }
 
 /// Adds a message to each queue, and returns the number of messages that a queue then has.

@@ -48,7 +48,7 @@ pub fn run(suite: &Suite) -> Result {
         column.record("After these loads", MEMORY, cluster.brokers.memory_mib()?);
         Ok(())
     });
-    Ok(())
+    brokers.into_iter().try_for_each(|Broker(cluster, _)| suite.retire(cluster))
 }
 
 /// Starts a broker, creates its topics and sends a message to each.
