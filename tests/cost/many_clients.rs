@@ -111,6 +111,11 @@ fn bytes_for_wildcard_message(members: u64) -> u64 {
     let responses_before = broker.host.responses;
     let bytes = broker.bytes_in_turns(0, send("second"));
     assert_eq!(broker.host.responses - responses_before, 2, "the send and one poll get a response");
+    // Each poll takes one message, so three messages in one turn must reach three members.
+    let responses_before = broker.host.responses;
+    ["a", "b", "c"].into_iter().for_each(|lite_topic| broker.enqueue(0, send(lite_topic)));
+    broker.run_until_idle();
+    assert_eq!(broker.host.responses - responses_before, 6, "three sends and three polls get a response");
     bytes
 }
 
@@ -160,9 +165,14 @@ impl Broker {
     }
 
     fn call(&mut self, connection: u64, command: Command) {
+        self.enqueue(connection, command);
+        self.run_until_idle();
+    }
+
+    fn enqueue(&mut self, connection: u64, command: Command) {
         let client = Client { connection: ConnectionId(connection), remote: ([127, 0, 0, 1], 40_000).into() };
         self.next_request_id += 1;
-        self.handle(Event::Request { id: RequestId(self.next_request_id), client, command });
+        self.inputs.push(Input::Event(Event::Request { id: RequestId(self.next_request_id), client, command }));
     }
 
     fn bytes_in_turns(&mut self, connection: u64, command: Command) -> u64 {
