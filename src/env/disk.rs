@@ -175,6 +175,11 @@ pub trait Disk: Send + Sync {
     /// POSIX locks do not exclude the same process, so the guard also excludes a second lock of this process.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>>;
 
+    /// Like [`Disk::lock`], which may also lock the file's directory, but leaves that directory free for other locks.
+    fn lock_file(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
+        self.lock(path)
+    }
+
     /// Locks a directory exclusively, regardless of the link or mount it is reached through. Fails with `WouldBlock` if
     /// it is locked.
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {

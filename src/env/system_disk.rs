@@ -242,19 +242,13 @@ impl Disk for SystemDisk {
         Some(id.trim().to_owned()).filter(|id| !id.is_empty())
     }
 
-    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
         let dir = DirLock::acquire(parent_dir(path)?, FlockOperation::NonBlockingLockExclusive)?;
-        if !path.exists() {
-            fs::File::create(path)?;
-        }
-        let in_process_lock = InProcessLock::acquire(path)?;
-        let mut file = fs::OpenOptions::new().read(true).write(true).open(path)?;
-        rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).map_err(lock_error)?;
-        if file.metadata()?.len() == 0 {
-            file.write_all(b"lock")?;
-        }
-        Ok(Box::new(SystemLock { _file: file.into(), _in_process_lock: in_process_lock, _dir_lock: dir }))
+        Ok(Box::new(SystemLock::exclusive(path, Some(dir))?))
+    }
+
+    fn lock_file(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
+        Ok(Box::new(SystemLock::exclusive(path, None)?))
     }
 
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
@@ -266,7 +260,7 @@ impl Disk for SystemDisk {
         let in_process_lock = InProcessLock::acquire(path)?;
         let file = fs::File::open(path)?;
         rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockShared).map_err(lock_error)?;
-        Ok(Some(Box::new(SystemLock { _file: file.into(), _in_process_lock: in_process_lock, _dir_lock: dir })))
+        Ok(Some(Box::new(SystemLock { _file: file.into(), _in_process_lock: in_process_lock, _dir_lock: Some(dir) })))
     }
 
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
@@ -425,7 +419,24 @@ struct SystemLock {
     /// could lock the file in between, and closing this descriptor would release that thread's lock.
     _file: OwnedFd,
     _in_process_lock: InProcessLock,
-    _dir_lock: DirLock,
+    _dir_lock: Option<DirLock>,
+}
+
+impl SystemLock {
+    /// Locks the file at `path`, which is created if needed. `dir_lock` is released together with it.
+    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
+    fn exclusive(path: &Path, dir_lock: Option<DirLock>) -> io::Result<SystemLock> {
+        if !path.exists() {
+            fs::File::create(path)?;
+        }
+        let in_process_lock = InProcessLock::acquire(path)?;
+        let mut file = fs::OpenOptions::new().read(true).write(true).open(path)?;
+        rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).map_err(lock_error)?;
+        if file.metadata()?.len() == 0 {
+            file.write_all(b"lock")?;
+        }
+        Ok(SystemLock { _file: file.into(), _in_process_lock: in_process_lock, _dir_lock: dir_lock })
+    }
 }
 
 impl LockGuard for SystemLock {}

@@ -1,7 +1,7 @@
 //! Test harness: a NameServer on a free port, and a client for it.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +43,12 @@ impl Harness {
 
     /// Starts a NameServer with its files in `home`. Port 0 selects a free port.
     pub async fn start_name_server(&self, home: &Path, port: u16, settings: Settings) -> NameServer {
-        let options = Options { kv_config: home.join("kvConfig.json"), settings, limits: namesrv::Limits::default() };
+        self.start_name_server_with_file(home.join("kvConfig.json"), port, settings).await
+    }
+
+    /// Starts a NameServer whose `kvConfigPath` is `kv_config`.
+    pub async fn start_name_server_with_file(&self, kv_config: PathBuf, port: u16, settings: Settings) -> NameServer {
+        let options = Options { kv_config, settings, limits: namesrv::Limits::default() };
         let handle = namesrv::start(options, &self.env, &self.transport).await.unwrap();
         let listener = remoting::bind(([127, 0, 0, 1], port).into(), remoting::BACKLOG).unwrap();
         let address = listener.local_addr();

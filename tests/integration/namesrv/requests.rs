@@ -249,6 +249,23 @@ async fn name_servers_sharing_a_file_do_not_overwrite_each_other() {
 }
 
 #[tokio::test]
+async fn name_servers_with_different_files_in_one_directory_both_save() {
+    let (home, harness) = (tempfile::tempdir().unwrap(), Harness::new());
+    let mut servers = Vec::new();
+    for name in ["one", "two"] {
+        let file = home.path().join(name);
+        let server = harness.start_name_server_with_file(file.clone(), 0, Settings::default()).await;
+        let put = request(code::PUT_KV_CONFIG, &[("namespace", "n"), ("key", name), ("value", "v")]);
+        assert_eq!(harness.call_formatted(&server, put).await, "0");
+        assert!(std::fs::read_to_string(file).unwrap().contains(name));
+        servers.push(server);
+    }
+    for server in servers {
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn wiped_write_permission_survives_restart() {
     let (home, harness) = (tempfile::tempdir().unwrap(), Harness::new());
     let wipe = || request(code::WIPE_WRITE_PERM_OF_BROKER, &[("brokerName", "a")]);
