@@ -39,7 +39,11 @@ pub(super) fn split_from_namesrv(mut document: Document) -> Document {
     let is_controller_entry =
         |entry: &&RawEntry| is_controller_only(entry) || Section::Controller.key(&entry.key).is_some();
     let entries: Vec<RawEntry> = namesrv.entries.iter().filter(is_controller_entry).cloned().collect();
-    namesrv.entries.retain(|entry| !is_controller_only(entry));
+    // Java's NameServer also has keys, such as `configStorePath`, that only the Controller implements here. In the
+    // NameServer's table they would be reported as not implemented.
+    let is_implemented_only_by_controller =
+        |entry: &RawEntry| Section::Controller.key(&entry.key).is_some() && Section::Namesrv.key(&entry.key).is_none();
+    namesrv.entries.retain(|entry| !is_controller_only(entry) && !is_implemented_only_by_controller(entry));
     let table = document.controller.get_or_insert(RawTable { location: namesrv.location.clone(), entries: Vec::new() });
     table.entries.splice(..0, entries);
     document

@@ -70,6 +70,16 @@ fn the_file_kind_is_detected_from_its_keys() {
 }
 
 #[test]
+fn a_key_of_the_controller_in_a_name_server_is_not_reported_as_unimplemented() {
+    let warnings = |is_enabled: bool| {
+        let text = format!("kvConfigPath=/kv.json\nconfigStorePath=x.conf\nenableControllerInNamesrv={is_enabled}\n");
+        diagnostic_lines(Config::load(Path::new("x.conf"), text.as_bytes(), &fake_host(&[], &[])))
+    };
+    assert_eq!(warnings(true), [""; 0]);
+    assert_eq!(warnings(false), ["warning: x.conf:2: configStorePath: known to Java, not implemented here"]);
+}
+
+#[test]
 fn encoding_and_line_endings_do_not_matter() {
     let utf16: Vec<u8> = format!("\u{feff}{BROKER}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in [
