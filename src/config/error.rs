@@ -364,7 +364,7 @@ impl Warnings {
         message: &'static str,
         nearest: Option<&'static str>,
     ) {
-        match self.0.iter_mut().find(|warning| warning.key == key) {
+        match self.0.iter_mut().find(|warning| warning.key == key && warning.message == message) {
             Some(existing) if existing.place == *place => {}
             Some(existing) => existing.more += 1,
             None => self.0.push(Warning { place: place.clone(), key: key.to_owned(), message, nearest, more: 0 }),

@@ -40,8 +40,13 @@ pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
             _ => {}
         }
     }
+    let has_key = |key: &str| key_names().any(|name| name == key);
     match CANDIDATE_SECTIONS.into_iter().filter(has_exclusive_key).collect::<Vec<_>>().as_slice() {
         [section] => Ok(*section),
+        // A container's file into which a broker's setting was put by mistake.
+        [Section::Container, Section::Broker] if has_key("brokerConfigPaths") && !has_key("brokerName") => {
+            Ok(Section::Container)
+        }
         matching => {
             let candidates = if matching.is_empty() { CANDIDATE_SECTIONS.as_slice() } else { matching };
             let mut kinds =

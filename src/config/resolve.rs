@@ -108,6 +108,9 @@ fn select_implemented_entries<'a>(
         } else if entry.properties.is_some() && name.starts_with("tls") && section != Section::Proxy {
             const WARNING: &str = "Java ignores this key too; TLS applies to the whole process, see [tls]";
             diagnostics.warnings.push(&entry.location, name, WARNING);
+        } else if entry.properties.is_some() && section == Section::Container && Section::Broker.key(name).is_some() {
+            const WARNING: &str = "has no effect in a container's file, as in Java; set it in the file of each broker";
+            diagnostics.warnings.push(&entry.location, name, WARNING);
         } else if entry.properties.is_some() {
             const WARNING: &str = "Java ignores this key too";
             diagnostics.warnings.push_with_suggestion(&entry.location, name, WARNING, section.nearest(name));

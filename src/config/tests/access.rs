@@ -173,6 +173,17 @@ fn a_quota_has_a_default_and_exceptions() {
 }
 
 #[test]
+fn authentication_in_a_container_file_does_not_hide_the_warning_about_an_open_broker() {
+    let host_env = fake_host(&[("a.conf", "brokerName=a\n")], &[]);
+    let text = b"brokerConfigPaths=a.conf\nauthenticationEnabled=true\n";
+    let (config, mut warnings) = Config::load(Path::new("x.conf"), text, &host_env).unwrap();
+    config.warn_open_ports(&mut warnings);
+    let lines = diagnostic_lines(Ok((config, warnings))).join("\n");
+    assert!(lines.contains("x.conf:2: authenticationEnabled: has no effect in a container's file"), "{lines}");
+    assert!(lines.contains("a.conf:1: authenticationEnabled: not set although the port listens"), "{lines}");
+}
+
+#[test]
 fn open_ports_beyond_loopback_cause_warnings() {
     let warned_keys = |text: &str| {
         let (config, mut warnings) = load(text, &host()).unwrap();
