@@ -44,8 +44,8 @@ pub enum Error {
     },
     /// The limit on light message queues is reached.
     #[error(
-        "[LMQ_CONSUME_QUEUE_NUM_EXCEEDED]this broker has {limit} light message queues; delete unused ones, or raise \
-         maxLmqConsumeQueueNum"
+        "[LMQ_CONSUME_QUEUE_NUM_EXCEEDED]this broker may have {limit} light message queues; delete unused ones, or \
+         raise maxLmqConsumeQueueNum"
     )]
     LightQueuesFull {
         /// The maximum number of light message queues, including those of lite topics.

@@ -35,8 +35,8 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
             );
             return Err(Error::MessageIllegal { reason });
         }
-        check_capacity(turn, name)?;
     }
+    check_capacity(turn, lmq::elements(list))?;
     let has_light_queue = lmq::elements(list).any(lmq::is_light_queue);
     let size = properties.len() + lmq::offsets_bytes_max(list) + BROKER_PROPERTIES_BYTES;
     if has_light_queue && size > properties::LENGTH_MAX {
@@ -50,11 +50,11 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
     Ok(())
 }
 
-/// Checks that the LMQ `name` exists or may be created.
+/// Checks that the LMQs in `names` exist or may all be created.
 ///
 /// # Errors
 /// The limit on LMQs is reached.
-pub(super) fn check_capacity(turn: &Turn, name: &str) -> Result<(), Error> {
+pub(super) fn check_capacity<'n>(turn: &Turn, names: impl Iterator<Item = &'n str> + Clone) -> Result<(), Error> {
     let limit = turn.config.lite.topics_max;
-    if turn.view.has_capacity_for_lmq(name, limit) { Ok(()) } else { Err(Error::LightQueuesFull { limit }) }
+    if turn.view.has_capacity_for_lmqs(names, limit) { Ok(()) } else { Err(Error::LightQueuesFull { limit }) }
 }

@@ -130,10 +130,13 @@ impl View {
         self.shared.queues.lite_queue_names(parent)
     }
 
-    /// Returns whether `queue` already exists or there are fewer than `limit` LMQs.
+    /// Returns whether all LMQs in `names` exist, or the missing ones can be created without exceeding `limit` LMQs.
     #[must_use]
-    pub fn has_capacity_for_lmq(&self, queue: &str, limit: usize) -> bool {
-        lmq_count(&self.shared) < limit || self.shared.queues.get(queue, LITE_QUEUE).is_some()
+    pub fn has_capacity_for_lmqs<'n>(&self, names: impl Iterator<Item = &'n str> + Clone, limit: usize) -> bool {
+        let free = limit.saturating_sub(lmq_count(&self.shared));
+        let is_missing = |name: &&str| self.shared.queues.get(name, LITE_QUEUE).is_none();
+        // Far from the limit, no lookup is needed.
+        names.clone().count() <= free || names.filter(is_missing).collect::<BTreeSet<_>>().len() <= free
     }
 
     /// Returns a number that distinguishes a lite queue from earlier or later ones of the same name while the store is

@@ -93,7 +93,9 @@ async fn a_send_that_cannot_reach_all_its_queues_is_rejected() -> TestResult<()>
     for list in ["%LMQ%a,home", "%LMQ%../a", "%LMQ%a,,%LMQ%b", "%LMQ%$other$lite", &too_long, &too_many] {
         assert_eq!(broker.code(lmq::send("home", list, "", "m")).await?, response::MESSAGE_ILLEGAL, "{list}");
     }
-    for (list, code) in [(QUEUE, 0), ("%LMQ%second", response::LMQ_QUOTA_EXCEEDED), (QUEUE, 0)] {
+    assert_eq!(broker.code(lmq::send("home", "%LMQ%a,%LMQ%b", "", "m")).await?, response::LMQ_QUOTA_EXCEEDED);
+    let listed_twice = format!("{QUEUE},{QUEUE}");
+    for (list, code) in [(&*listed_twice, 0), ("%LMQ%second", response::LMQ_QUOTA_EXCEEDED), (QUEUE, 0)] {
         assert_eq!(broker.code(lmq::send("home", list, "", "m")).await?, code, "{list}");
     }
     let direct = send_command("%LMQ%second", None, "m".into());

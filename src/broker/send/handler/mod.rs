@@ -329,7 +329,7 @@ fn find_or_create_topic(
         return Ok((Arc::clone(name), Arc::clone(config)));
     }
     if turn.serves_light_queue(header.topic) {
-        light_queues::check_capacity(turn, header.topic)?;
+        light_queues::check_capacity(turn, std::iter::once(header.topic))?;
         return catalogue.topic_or_light_queue(turn, header.topic);
     }
     let is_retry = topic_name::is_retry(header.topic);
