@@ -83,7 +83,7 @@ impl Lite {
         json!({
             "storeType": "default",
             "maxLmqNum": context.turn.config.lite.topics_max,
-            "currentLmqNum": context.turn.view.lite_queues(None).len(),
+            "currentLmqNum": context.turn.view.lmq_count(),
             "liteSubscriptionCount": self.subscriptions.len(),
             "orderInfoCount": self.leases.pairs().count(),
             "cqTableSize": context.turn.view.topics().len(),
@@ -128,8 +128,8 @@ impl Lite {
 
 fn parent_topic_info(context: &LiteContext<'_>, topic: &str) -> Result<Value, Error> {
     let ttl = attributes::expiration_minutes(attributes::parent_topic(context.catalogue, topic)?.1);
-    let [count_in_broker, count_in_topic] =
-        [None, Some(topic)].map(|parent| context.turn.view.lite_queues(parent).len());
+    let (count_in_broker, count_in_topic) =
+        (context.turn.view.lmq_count(), context.turn.view.lite_queues(Some(topic)).len());
     Ok(
         json!({ "topic": topic, "ttl": ttl, "groups": groups_bound_to(context, topic), "lmqNum": count_in_broker, "liteTopicCount": count_in_topic }),
     )

@@ -130,6 +130,12 @@ impl View {
         self.shared.queues.lite_queue_names(parent)
     }
 
+    /// Returns the number of LMQs, including those that store lite topics.
+    #[must_use]
+    pub fn lmq_count(&self) -> usize {
+        lmq_count(&self.shared)
+    }
+
     /// Returns whether all LMQs in `names` exist, or the missing ones can be created without exceeding `limit` LMQs.
     #[must_use]
     pub fn has_capacity_for_lmqs<'n>(&self, names: impl Iterator<Item = &'n str> + Clone, limit: usize) -> bool {

@@ -101,6 +101,8 @@ async fn a_send_that_cannot_reach_all_its_queues_is_rejected() -> TestResult<()>
     let direct = send_command("%LMQ%second", None, "m".into());
     assert_eq!(broker.code(direct).await?, response::LMQ_QUOTA_EXCEEDED);
     assert_eq!(broker.bodies("home", 2).await?.len(), 2);
+    let info = broker.call(command(request::GET_BROKER_LITE_INFO, &[])).await?;
+    assert_eq!(serde_json::from_slice::<serde_json::Value>(&info.body.to_bytes())?["currentLmqNum"], 1);
     broker.call(command(request::DELETE_TOPIC_IN_BROKER, &[("topic", QUEUE)])).await?;
     broker.call(lmq::send("home", "%LMQ%second", "", "m")).await?;
     broker.running.stop().await;
