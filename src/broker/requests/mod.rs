@@ -41,7 +41,9 @@ use crate::broker::clients::handler::lock::{lock_queues, unlock_queues};
 use crate::broker::clients::handler::{check_client_config, consumer_list, heartbeat, unregister_client};
 use crate::broker::engine::request::{Client, RequestId, ok_json};
 use crate::broker::ha::dledger::deferred_queries::defer_query;
-use crate::broker::offsets::handler::{max_offset, min_offset, query_consumer_offset, update_consumer_offset};
+use crate::broker::offsets::handler::{
+    max_offset, min_offset, query_consumer_offset, queue_ends, update_consumer_offset,
+};
 use crate::broker::scheduled::timer::handler::recall::recall;
 use crate::broker::{lite, pop, transactions};
 
@@ -161,7 +163,7 @@ impl Core {
             request::GET_MAX_OFFSET => max_offset(&self.turn, command),
             request::GET_MIN_OFFSET => min_offset(&self.turn, command),
             // A query for the max offsets of all queues.
-            own::QUEUE_ENDS => Ok(ok_json(&self.turn.view.queue_ends())),
+            own::QUEUE_ENDS => Ok(queue_ends(&self.turn, command)),
             own::STEP_DOWN => self.handle_step_down_request(actions),
             request::HEART_BEAT => return heartbeat::handle(self, to, client, command, actions),
             request::UNREGISTER_CLIENT => unregister_client(&mut self.clients, &self.turn, client, command),

@@ -5,6 +5,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+/// Request field: the size limit of the response's body. Without it, the response has all queue ends.
+pub const PAGE_BYTES_FIELD: &str = "pageBytes";
+
+/// Response field of every page except the last: the last topic that the page covers. A request with this field gets
+/// the topics that follow it in byte order.
+pub const AFTER_TOPIC_FIELD: &str = "afterTopic";
+
+/// The largest page, which is well within the maximum frame size.
+pub const PAGE_BYTES_MAX: usize = 8 << 20;
+
 /// The max offsets of all queues that ever had a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -11,6 +11,7 @@
 //! offset, and queue files determine the max offset. A reported end therefore applies only once this store is the
 //! leader (master) and assigns offsets, and only to queues without local data. Java ignores the file.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,6 +25,7 @@ use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::store::error::Error;
 use crate::store::files::layout;
 use crate::store::job::Work;
+use crate::store::read::view::View;
 use crate::store::retention::reserve;
 use crate::store::store::Store;
 
@@ -141,6 +143,36 @@ impl QueueTable {
         if self.ends_file.is_used.load(Ordering::Acquire) {
             self.all().iter().for_each(|queue| queue.adopt_reported_end(is_leader));
         }
+    }
+}
+
+impl View {
+    /// Returns the part of [`View::queue_ends`] that follows the topic `after` and takes at most `bytes_max` as JSON,
+    /// except that a topic is never split. If more topics may follow, it also returns `after` for the next page.
+    #[must_use]
+    pub fn queue_ends_page(&self, after: &str, bytes_max: usize) -> (QueueEnds, Option<Arc<str>>) {
+        /// Upper bound on the JSON of one queue's id and max offset, or of a topic's punctuation.
+        const ENTRY_BYTES: usize = 40;
+        // Read the position first, so that the offsets cover at least all records before it.
+        let mut page = QueueEnds { position: self.shared.dispatched().0, ends: BTreeMap::new() };
+        let topics_max = bytes_max / ENTRY_BYTES + 2;
+        let (mut bytes, mut previous_topic) = (0, None);
+        // Each topic counts at least `ENTRY_BYTES`, so the loop returns early unless these are the last topics.
+        for topic in self.shared.queues.topics_after(after, topics_max) {
+            let queues = self.shared.queues.queues_for_topic(&topic);
+            // Escaping at most doubles a name, because names have no control characters.
+            bytes += 2 * topic.len() + (1 + queues.len()) * ENTRY_BYTES;
+            if bytes > bytes_max && previous_topic.is_some() {
+                return (page, previous_topic);
+            }
+            let ends = queues.iter().map(|queue| (queue.id.0, queue.known_max_offset()));
+            let ends: BTreeMap<i32, i64> = ends.filter(|(_, end)| *end > 0).collect();
+            if !ends.is_empty() {
+                page.ends.insert(topic.to_string(), ends);
+            }
+            previous_topic = Some(topic);
+        }
+        (page, None)
     }
 }
 

@@ -228,6 +228,19 @@ impl QueueTable {
         names
     }
 
+    /// Returns, in order, the first `count` topic names that are greater than `after`.
+    pub(super) fn topics_after(&self, after: &str, count: usize) -> Vec<Arc<str>> {
+        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let mut names: Vec<&Arc<str>> = table.keys().filter(|name| &***name > after).collect();
+        // There may be a million names, so only those that are returned are sorted.
+        if names.len() > count {
+            names.select_nth_unstable(count);
+            names.truncate(count);
+        }
+        names.sort_unstable();
+        names.into_iter().cloned().collect()
+    }
+
     /// Deletes the files of a topic that was removed.
     pub(crate) fn delete_files(&self, disk: &dyn Disk, topic: &str) -> Result<(), Error> {
         let dir = self.dir.join(topic);

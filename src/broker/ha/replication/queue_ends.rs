@@ -7,7 +7,7 @@
 //! 3. The replication link reconnects, and the data is accepted.
 //!
 //! Without the queue ends, an idle queue would restart at offset 0 once this broker leads, and consumer groups with
-//! higher offsets would miss its messages. An mqcontainer broker returns all queue ends in one response. A Java master
+//! higher offsets would miss its messages. An mqcontainer broker returns all queue ends in a few pages. A Java master
 //! is queried for its topics and then for the max offset of each queue. Offsets found in the log itself take
 //! precedence.
 //!
@@ -15,7 +15,7 @@
 //! slave waits only [`WAIT_TIMEOUT_MILLIS`] for a master that cannot be queried, because a replica with wrong queue
 //! offsets is better than none. It keeps querying afterwards, even after a restart.
 
-use crate::protocol::body::queue_ends::QueueEnds;
+use crate::protocol::body::queue_ends::{AFTER_TOPIC_FIELD, PAGE_BYTES_FIELD, PAGE_BYTES_MAX, QueueEnds};
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::body::topic::TopicConfigTable;
 use crate::protocol::codes::{own, request, response};
@@ -51,9 +51,11 @@ pub(crate) struct QueueEndsFetcher {
 /// The next request of a fetch.
 #[derive(Debug, Default)]
 enum FetchStage {
-    /// All queue ends at once, which only an mqcontainer broker supports.
+    /// The first page of all queue ends. Only an mqcontainer broker supports this request.
     #[default]
-    All,
+    FirstPage,
+    /// The page that follows the topic `after`. `ends` holds the earlier pages.
+    NextPage { after: String, ends: QueueEnds },
     /// The dispatched commit log offset of a Java master, which is recorded as the `position` of the queue ends.
     DispatchedOffset,
     /// The topics of a Java master.
@@ -66,13 +68,19 @@ enum FetchStage {
 impl FetchStage {
     fn request(&self) -> Command {
         let code = match self {
-            FetchStage::All => own::QUEUE_ENDS,
+            FetchStage::FirstPage | FetchStage::NextPage { .. } => own::QUEUE_ENDS,
             FetchStage::DispatchedOffset => request::GET_BROKER_RUNTIME_INFO,
             // Without paging fields, the request returns all topics.
             FetchStage::Topics { .. } => request::GET_ALL_TOPIC_CONFIG,
             FetchStage::Queue { .. } => request::GET_MAX_OFFSET,
         };
         let mut command = Command { code, ..Command::default() };
+        if code == own::QUEUE_ENDS {
+            command.ext.set_number(PAGE_BYTES_FIELD, PAGE_BYTES_MAX);
+        }
+        if let FetchStage::NextPage { after, .. } = self {
+            command.ext.set_text(AFTER_TOPIC_FIELD, after);
+        }
         if let FetchStage::Queue { topics, .. } = self
             && let Some((topic, queues)) = topics.last()
         {
@@ -83,15 +91,22 @@ impl FetchStage {
 
     /// Advances to the next stage with this response. Returns the queue ends if it was the last response.
     fn on_response(&mut self, response: &Command) -> Result<Option<QueueEnds>, String> {
-        let is_java = matches!(self, FetchStage::All) && response.code == response::REQUEST_CODE_NOT_SUPPORTED;
+        let is_java = matches!(self, FetchStage::FirstPage) && response.code == response::REQUEST_CODE_NOT_SUPPORTED;
         if response.code != response::SUCCESS && !is_java {
             return Err(format!("code {}: {}", response.code, response.remark.as_deref().unwrap_or("no remark")));
         }
         let body = response.body.to_bytes();
         let to_message = |error: json::JsonError| error.to_string();
         *self = match std::mem::take(self) {
-            FetchStage::All if is_java => FetchStage::DispatchedOffset,
-            FetchStage::All => return json::from_java(&body).map(Some).map_err(to_message),
+            FetchStage::FirstPage if is_java => FetchStage::DispatchedOffset,
+            FetchStage::FirstPage => return Ok(self.on_page(json::from_java(&body).map_err(to_message)?, response)),
+            FetchStage::NextPage { mut ends, .. } => {
+                let page: QueueEnds = json::from_java(&body).map_err(to_message)?;
+                ends.ends.extend(page.ends);
+                // The pages were read at different times. All of them cover the log up to the lowest position.
+                ends.position = ends.position.min(page.position);
+                return Ok(self.on_page(ends, response));
+            }
             FetchStage::DispatchedOffset => {
                 let KvTable { table } = json::from_java(&body).map_err(to_message)?;
                 let number = |name| table.get(name).and_then(|value: &String| value.parse::<i64>().ok());
@@ -120,9 +135,16 @@ impl FetchStage {
         let FetchStage::Queue { topics, ends } = self else { return Ok(None) };
         let ends = topics.is_empty().then(|| std::mem::take(ends));
         if ends.is_some() {
-            *self = FetchStage::All;
+            *self = FetchStage::FirstPage;
         }
         Ok(ends)
+    }
+
+    /// Returns `ends`, the pages so far, if `response` was the last page. Otherwise advances to the next page.
+    fn on_page(&mut self, ends: QueueEnds, response: &Command) -> Option<QueueEnds> {
+        let Some(after) = response.ext.get(AFTER_TOPIC_FIELD) else { return Some(ends) };
+        *self = FetchStage::NextPage { after: after.to_owned(), ends };
+        None
     }
 }
 
@@ -181,6 +203,7 @@ impl QueueEndsFetcher {
     ) {
         if turn.view.log_range().1.0 == 0 && current != epochs {
             self.is_outdated = self.is_query_in_flight;
+            self.stage = FetchStage::FirstPage;
             effects.push(QueueEndsEffect::Clear);
         }
     }
@@ -220,7 +243,7 @@ impl QueueEndsFetcher {
             }
             Err(reason) => {
                 tracing::debug!(broker = %turn.identity, reason, "cannot fetch the max offsets of queues; retrying");
-                self.stage = FetchStage::All;
+                self.stage = FetchStage::FirstPage;
                 self.next_query_at = turn.time.steady.plus(RETRY_MILLIS);
             }
         }
@@ -299,6 +322,30 @@ mod tests {
             )),
             [false, true]
         );
+    }
+
+    #[test]
+    fn queue_ends_that_exceed_one_response_are_fetched_in_pages() {
+        let mut master = TestBroker::new();
+        let topics = ["t1", "t2", "t3", "t4", "t5"];
+        for topic in topics {
+            master.create_topic(topic);
+            master.produce(topic, 1, "m", "");
+        }
+        let expected = master.machine.store.view().queue_ends();
+        assert_eq!(expected.ends.len(), topics.len());
+        for (page_bytes, expected_pages) in [(0, 5), (200, 3), (PAGE_BYTES_MAX, 1)] {
+            let mut broker = slave();
+            broker.machine.core.ha.queue_ends.mark_missing();
+            let mut results = Vec::new();
+            while let Some(mut request) = take_request(&mut broker) {
+                assert!(request.ext.get(PAGE_BYTES_FIELD).is_some());
+                request.ext.set_number(PAGE_BYTES_FIELD, page_bytes);
+                let id = master.send(request);
+                results.push(complete_query(&mut broker, Ok(master.take_response(id).unwrap())));
+            }
+            assert_eq!((results.len(), results.pop().flatten().as_ref()), (expected_pages, Some(&expected)));
+        }
     }
 
     #[test]

@@ -7,9 +7,10 @@ mod reset;
 
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
-use crate::broker::engine::request::ok;
+use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
+use crate::protocol::body::queue_ends::{AFTER_TOPIC_FIELD, PAGE_BYTES_FIELD, PAGE_BYTES_MAX};
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::{
     MaxOffsetRequest, OffsetResponse, QueryConsumerOffsetRequest, QueueRequest, UpdateConsumerOffsetRequest,
@@ -74,6 +75,18 @@ pub(crate) fn max_offset(turn: &Turn, command: &Command) -> Result<Command, Erro
 pub(crate) fn min_offset(turn: &Turn, command: &Command) -> Result<Command, Error> {
     let header = QueueRequest::decode(&command.ext)?;
     Ok(offset_response(turn.view.queue_range(header.topic, header.queue_id).min))
+}
+
+/// Handles QUEUE_ENDS: returns the max offsets of all queues, or one page of them if the request sets a page size.
+pub(crate) fn queue_ends(turn: &Turn, command: &Command) -> Command {
+    let Some(page_bytes) = command.ext.get(PAGE_BYTES_FIELD).and_then(|text| text.parse::<usize>().ok()) else {
+        return ok_json(&turn.view.queue_ends());
+    };
+    let after = command.ext.get(AFTER_TOPIC_FIELD).unwrap_or_default();
+    let (page, next_after) = turn.view.queue_ends_page(after, page_bytes.min(PAGE_BYTES_MAX));
+    let mut response = ok_json(&page);
+    response.ext.set_some(AFTER_TOPIC_FIELD, next_after);
+    response
 }
 
 fn offset_response(offset: QueueOffset) -> Command {
