@@ -45,6 +45,7 @@ mod rules;
 mod secrets;
 mod security;
 mod summary;
+mod system_properties;
 mod time_zone;
 mod tls;
 pub mod units;

@@ -75,10 +75,7 @@ impl Tls {
 
 /// Moves the `tls.*` keys of a Java file, and of the environment that Java's scripts read, into the `[tls]` table.
 pub(super) fn gather_java_keys(mut document: Document, file_start: &SourceLocation, host_env: &HostEnv) -> Document {
-    let mut entries: Vec<RawEntry> = ["JAVA_OPT", "JAVA_OPT_EXT"]
-        .into_iter()
-        .flat_map(|name| system_properties(name, &(host_env.var)(name).unwrap_or_default()))
-        .collect();
+    let mut entries = system_property_entries(host_env);
     let Document { container, namesrv, controller, standalone_broker, proxy, .. } = &mut document;
     for table in [container, namesrv, controller, standalone_broker, proxy].into_iter().flatten() {
         let is_tls_key =
@@ -92,11 +89,13 @@ pub(super) fn gather_java_keys(mut document: Document, file_start: &SourceLocati
     Document { tls: Some(RawTable { location: file_start.clone(), entries }), ..document }
 }
 
-/// Returns the `-Dtls.*` options in the value of the environment variable `name`.
-fn system_properties(name: &str, options: &str) -> Vec<RawEntry> {
-    let location = SourceLocation { file: Path::new(name).into(), line: 1 };
-    let pairs = options.split_whitespace().filter_map(|option| option.strip_prefix("-Dtls.")?.split_once('='));
-    pairs.map(|(key, value)| java_entry(key, value, location.clone())).collect()
+/// Returns the `-Dtls.*` options, without the prefix.
+fn system_property_entries(host_env: &HostEnv) -> Vec<RawEntry> {
+    let entries = host_env.system_properties().into_iter().filter_map(|property| {
+        let location = SourceLocation { file: Path::new(property.variable).into(), line: 1 };
+        Some(java_entry(property.name.strip_prefix(PREFIX)?, &property.value, location))
+    });
+    entries.collect()
 }
 
 /// Builds an entry as if it had been read from a properties file.

@@ -26,9 +26,9 @@ pub(super) struct SystemProperties(BTreeMap<String, String>);
 impl SystemProperties {
     /// Reads the properties from the environment. The last occurrence counts, and JAVA_OPT_EXT comes last.
     pub(super) fn from_environment(host_env: &HostEnv) -> SystemProperties {
-        let options = ["JAVA_OPT", "JAVA_OPT_EXT"].map(|name| (host_env.var)(name).unwrap_or_default()).join(" ");
-        let pairs = options.split_whitespace().filter_map(|option| option.strip_prefix("-D")?.split_once('='));
-        SystemProperties(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+        SystemProperties(
+            host_env.system_properties().into_iter().map(|property| (property.name, property.value)).collect(),
+        )
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {

@@ -22,10 +22,10 @@ pub(super) fn connection(
     connection.timeout = timeout;
     connection.credentials.take_if(|credentials| credentials.access_key.trim().is_empty());
     connection.namesrv = namesrv
-        .or_else(|| system_property(host, "rocketmq.namesrv.addr"))
+        .or_else(|| host.system_property("rocketmq.namesrv.addr"))
         .or_else(|| env_var(host, "NAMESRV_ADDR"))
         .or(connection.namesrv);
-    if system_property(host, "tls.enable").is_none_or(|value| value.eq_ignore_ascii_case("false")) {
+    if host.system_property("tls.enable").is_none_or(|value| value.eq_ignore_ascii_case("false")) {
         return Ok((connection, Vec::new()));
     }
     let (tls, mut warnings) = Tls::from_java_options(host).map_err(|errors| Error::Failed(errors.to_string()))?;
@@ -44,16 +44,8 @@ pub(super) fn connection(
 
 /// Returns the path of `conf/tools.yml`, unless there is no such file.
 fn tools_file(host: &HostEnv) -> Option<PathBuf> {
-    let home = system_property(host, "rocketmq.home.dir").or_else(|| env_var(host, "ROCKETMQ_HOME"))?;
+    let home = host.system_property("rocketmq.home.dir").or_else(|| env_var(host, "ROCKETMQ_HOME"))?;
     let path = PathBuf::from(home).join("conf/tools.yml");
     let is_missing = (host.read)(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
     (!is_missing).then_some(path)
-}
-
-/// Returns the value of the last `-Dname=value` in JAVA_OPT and JAVA_OPT_EXT.
-fn system_property(host: &HostEnv, name: &str) -> Option<String> {
-    let options = ["JAVA_OPT", "JAVA_OPT_EXT"].map(|options| env_var(host, options).unwrap_or_default()).join(" ");
-    let prefix = format!("-D{name}=");
-    let value = options.split_whitespace().rev().find_map(|option| option.strip_prefix(&prefix))?;
-    (!value.is_empty()).then(|| value.to_owned())
 }
