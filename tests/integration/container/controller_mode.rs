@@ -409,6 +409,37 @@ async fn a_slave_promoted_with_an_undispatched_backlog_continues_its_queue_offse
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_planned_handover_is_not_logged_as_a_warning() -> TestResult<()> {
+    let (dir, port, peer) = (tempfile::tempdir()?, free_port(), TestClient::new());
+    let (log, controller) = (dir.path().join("log"), format!("127.0.0.1:{port}"));
+    let tables = controller_table(dir.path(), port) + &replica_tables(dir.path(), port, 2, LONG_HEARTBEAT_TIMEOUT);
+    let child = Child::start_with(&format!("{tables}[container.log]\nfile = {log:?}\n"))?;
+    let ports = tables.lines().filter_map(|line| line.strip_prefix("listenPort = "));
+    let replicas: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
+    let master = std::cell::Cell::new(0);
+    until("a master accepts messages", || async {
+        master.set(1 - master.get());
+        peer.send(&replicas[master.get()], "T", "m").await.is_ok()
+    })
+    .await;
+    // Either id may be the slave's. An election is refused for the master, and until the slave is in the SyncStateSet.
+    let id = std::cell::Cell::new(1);
+    until("the Controller elects the slave", || async {
+        let id = id.replace(3 - id.get()).to_string();
+        let fields =
+            [("clusterName", "DefaultCluster"), ("brokerName", "g"), ("brokerId", &id), ("designateElect", "true")];
+        peer.call(&controller, command(request::CONTROLLER_ELECT_MASTER, &fields)).await.is_ok()
+    })
+    .await;
+    until("the slave has taken over", || async { peer.send(&replicas[1 - master.get()], "T", "m").await.is_ok() })
+        .await;
+    assert!(child.stop()?.success());
+    let warnings = std::fs::read_to_string(log)?;
+    assert!(!warnings.contains("stepped down as leader"), "{warnings}");
+    Ok(())
+}
+
 #[test]
 fn the_startup_banner_shows_role_epoch_sync_state_set_and_controller() -> TestResult<()> {
     // The banner waits only briefly for an election. On a busy machine it may report that the replica is still waiting

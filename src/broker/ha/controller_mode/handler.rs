@@ -84,7 +84,7 @@ impl Core {
                 let text = format!("epoch {term} of {}: replica {id} is master", self.turn.identity.name);
                 actions.push(append_marker_action(&self.turn, term, text));
             }
-            Effect::StepDown { term, has_led } => {
+            Effect::StepDown { term, has_led, is_handover } => {
                 self.metadata.topics.become_slave();
                 self.ha.links.disconnected.clear();
                 // Fail the requests that wait for metadata to reach the slaves, because the next master may not know
@@ -93,7 +93,7 @@ impl Core {
                 for (to, ..) in self.responses.slave_sync.take_waiters_on_step_down() {
                     actions.push(Action::Reply { to, response: refusal.to_response() });
                 }
-                self.step_down_as_leader(now, (term, has_led), actions);
+                self.step_down_as_leader(now, (term, has_led), is_handover, actions);
             }
         }
     }

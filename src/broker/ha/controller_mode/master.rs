@@ -89,6 +89,10 @@ impl Master {
         self.resigns_at.get_or_insert(now.plus(HANDOVER_TIMEOUT_MILLIS));
     }
 
+    pub fn is_handing_over(&self) -> bool {
+        self.resigns_at.is_some()
+    }
+
     /// Returns whether a handover can end: it has timed out, the slaves have everything, or there is no slave to take
     /// over and no producer is waiting.
     pub fn is_ready_to_resign(&self, now: Moment, broker_state: &BrokerState<'_>) -> bool {

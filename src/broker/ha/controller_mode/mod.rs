@@ -101,8 +101,9 @@ enum Effect {
     FinalMetadataSync,
     /// Append the first record of the epoch.
     AppendMarker(Term),
-    /// Stop being the master of this epoch, or abandon the promotion if `has_led` is false.
-    StepDown { term: Term, has_led: bool },
+    /// Stop being the master of this epoch, or abandon the promotion if `has_led` is false. `is_handover` is false
+    /// if the replica loses the role without having been asked to hand it over.
+    StepDown { term: Term, has_led: bool, is_handover: bool },
 }
 
 fn request(code: i32) -> Command {

@@ -357,8 +357,9 @@ impl Replica {
     }
 
     fn enter_role(&mut self, role_state: RoleState, effects: &mut Vec<Effect>) {
-        if self.as_master().is_some() {
-            effects.push(Effect::StepDown { term: self.term(), has_led: self.is_leading() });
+        if let Some(master) = self.as_master() {
+            let is_handover = master.is_handing_over();
+            effects.push(Effect::StepDown { term: self.term(), has_led: self.is_leading(), is_handover });
         }
         self.has_had_role |= matches!(role_state, RoleState::Slave(_));
         (self.role_state, self.confirm_offset) = (role_state, PhysicalOffset(0));

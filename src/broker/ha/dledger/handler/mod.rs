@@ -90,7 +90,7 @@ impl Core {
                 Effect::Save { hard_state: hard } => actions.push(Action::SaveRaftState { hard_state: hard }),
                 Effect::Send { to, message } => actions.push(Action::SendRaftMessage { to, message }),
                 Effect::Commit { end } => self.on_committed(end, actions),
-                Effect::StepsDown { term, has_led } => self.step_down_as_leader(now, (term, has_led), actions),
+                Effect::StepsDown { term, has_led } => self.step_down_as_leader(now, (term, has_led), false, actions),
                 Effect::Elected { term } => {
                     tracing::info!(broker = %self.turn.identity, %term, "elected as leader");
                     actions.push(Action::FollowMember { term, leader: None, request_address: None });
@@ -117,6 +117,7 @@ impl Core {
         &mut self,
         now: Millis,
         (term, has_led): (Term, bool),
+        is_handover: bool,
         actions: &mut Vec<Action>,
     ) {
         actions.push(Action::BecomeFollower);
@@ -128,6 +129,9 @@ impl Core {
         match self.ha.links.shutdown_deadline {
             Some(_) => {
                 tracing::info!(broker = %self.turn.identity, %term, "stepped down as leader because the broker is shutting down")
+            }
+            None if is_handover => {
+                tracing::info!(broker = %self.turn.identity, %term, "stepped down as leader to hand over to another replica")
             }
             None => tracing::warn!(broker = %self.turn.identity, %term, "stepped down as leader"),
         }
