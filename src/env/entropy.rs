@@ -14,7 +14,7 @@ impl SystemEntropy {
     /// Returns random bytes for a secret.
     ///
     /// # Errors
-    /// Unlike [`Entropy::next_u64`], this fails if the kernel supplies none.
+    /// The kernel supplies none.
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn secret_bytes<const N: usize>() -> std::io::Result<[u8; N]> {
         let mut bytes = [0; N];
@@ -24,13 +24,28 @@ impl SystemEntropy {
 }
 
 impl Entropy for SystemEntropy {
-    #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
+    /// # Panics
+    /// Panics if the kernel supplies no random bytes, which only a sandbox can cause: early in boot, the call waits.
     fn next_u64(&self) -> u64 {
-        let mut bytes = [0u8; 8];
-        // The kernel fails only early in boot, before its entropy pool is ready. Return 0 in that case.
-        if getrandom::fill(&mut bytes).is_err() {
-            return 0;
-        }
-        u64::from_le_bytes(bytes)
+        number_or_panic(SystemEntropy::secret_bytes())
+    }
+}
+
+/// There is no fallback value, because nonces are made of these numbers and must never be predictable.
+fn number_or_panic(random_bytes: std::io::Result<[u8; 8]>) -> u64 {
+    match random_bytes {
+        Ok(bytes) => u64::from_le_bytes(bytes),
+        Err(error) => panic!("the kernel supplies no random numbers ({error}); allow the getrandom system call"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "allow the getrandom system call")]
+    fn a_failure_never_yields_a_predictable_number() {
+        number_or_panic(Err(std::io::ErrorKind::PermissionDenied.into()));
     }
 }
