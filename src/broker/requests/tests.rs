@@ -104,9 +104,10 @@ fn a_copy_saved_from_retention_is_sent_back_only_by_the_group_that_holds_it() {
     let mut broker = broker_with_topic("");
     broker.create_group("g");
     send(&mut broker, "t", "a", &[]);
+    send(&mut broker, "t", "b", &[]);
     broker.advance_millis(1_000);
     let mut pop = command(POP_MESSAGE, &[], "");
-    let base = PopRequest { consumer_group: "g", topic: "t", max_msg_nums: 1, ..PopRequest::default() };
+    let base = PopRequest { consumer_group: "g", topic: "t", max_msg_nums: 2, ..PopRequest::default() };
     PopRequest { invisible_time: 600_000, born_time: broker.now.wall.0, ..base }.encode(&mut pop.ext);
     assert_eq!(call_bound(&mut broker, pop).code, 0);
     // Before retention deletes the file of an in-flight message, the broker appends a copy. The message's lease (its
@@ -114,11 +115,14 @@ fn a_copy_saved_from_retention_is_sent_back_only_by_the_group_that_holds_it() {
     expire_first_file(&mut broker);
 
     let checkpoints = broker.machine.core.pop.leases().unwrap().checkpoints();
-    let offset = checkpoints.values().next().unwrap().leases[0].physical_offset.to_string();
+    let offset = checkpoints.values().next().unwrap().leases[1].physical_offset.to_string();
+    // A restart keeps only the lowest commit log offset of the two leases.
+    let mut broker = broker.crash_and_reopen();
+    broker.advance_millis(1_000);
     let accepted = [("h", "t"), ("g", "other"), ("g", "t")].map(|(group, topic)| {
         let fields = [("offset", &*offset), ("group", group), ("delayLevel", "-1"), ("originTopic", topic)];
         call_bound(&mut broker, command(CONSUMER_SEND_MSG_BACK, &fields, "")).code == 0
     });
     assert_eq!(accepted, [false, false, true]);
-    assert_eq!(bodies(&broker, "%DLQ%g"), "a");
+    assert_eq!(bodies(&broker, "%DLQ%g"), "b");
 }

@@ -72,17 +72,19 @@ impl SendBack {
     /// `POP_KEPT`. That copy does not name its original topic, so it is allowed only while the group has it in flight
     /// from the topic that the request names. `leases` holds the in-flight POP messages.
     pub(in crate::broker) fn may_reach(&self, record: &[u8], leases: Option<&LeaseTable>) -> bool {
-        let is_kept_copy =
-            || RecordView::parse(record, BodyCrc::Trust).is_ok_and(|record| record.topic == topic_name::POP_KEPT);
-        let is_in_flight = |leases: &LeaseTable| {
-            leases.checkpoints().values().any(|checkpoint| {
+        if self.scope.contains_record(record) {
+            return true;
+        }
+        let (Ok(record), Some(leases)) = (RecordView::parse(record, BodyCrc::Trust), leases) else { return false };
+        // The copy is identified by its queue offset, because a lease's commit log offset is only a lower bound after a
+        // restart.
+        record.topic == topic_name::POP_KEPT
+            && leases.checkpoints().values().any(|checkpoint| {
                 let topic_group = &checkpoint.key.queue.topic_group;
                 topic_group.group == self.group
                     && self.scope.contains_topic(&topic_group.topic)
-                    && checkpoint.leases.iter().any(|lease| lease.physical_offset == self.physical_offset)
+                    && checkpoint.leases.iter().any(|lease| lease.kept_offset == Some(record.queue_offset))
             })
-        };
-        self.scope.contains_record(record) || (is_kept_copy() && leases.is_some_and(is_in_flight))
     }
 
     /// Returns the delay level that the client requested or, if it left the choice to the broker, one that rises with
