@@ -108,7 +108,7 @@ impl<'t> Parser<'t> {
         parse_operand: fn(&mut Self) -> ParseResult,
         join: fn(Vec<Expression>) -> Expression,
     ) -> ParseResult {
-        let mut position = self.position;
+        let (mut position, nesting_before) = (self.position, self.nesting);
         let first = parse_operand(self)?;
         if self.token != operator {
             return Ok(first);
@@ -116,7 +116,10 @@ impl<'t> Parser<'t> {
         let mut conditions = vec![self.require_condition(position, first)?];
         while self.accept(operator)? {
             position = self.position;
+            // The operands are siblings, so only the deepest one adds to the depth of the expression.
+            let deepest = std::mem::replace(&mut self.nesting, nesting_before);
             let next = parse_operand(self)?;
+            self.nesting = self.nesting.max(deepest);
             conditions.push(self.require_condition(position, next)?);
         }
         Ok(join(conditions))

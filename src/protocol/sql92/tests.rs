@@ -109,12 +109,15 @@ fn no_expression_is_too_deep_or_too_long_for_the_stack() {
         nested(NESTING_MAX),
         chain(" = a", 10_000),
         chain(" IS NULL", 5_000),
+        // Each chain is short enough, but the inner one is the first operand of the outer one.
+        format!("({} OR a){}", chain(" = a", 60), " = a".repeat(60)),
         "NOT ".repeat(10_000),
         "-".repeat(LENGTH_MAX),
     ] {
         assert!(Filter::parse(&deep).is_err(), "{} bytes", deep.len());
     }
     assert!(Filter::parse(&chain(" = 5 OR a", 5_000)).is_ok_and(|filter| filter.matches(PROPERTIES)));
+    assert!(Filter::parse(&chain(" = a = a OR a", 1_000)).is_ok());
     assert!(Filter::parse(&" ".repeat(LENGTH_MAX + 1)).is_err());
 }
 
