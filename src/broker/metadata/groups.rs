@@ -21,8 +21,8 @@ use crate::protocol::topic_name;
 /// Maximum number of groups per broker. A limit is needed because clients choose the names.
 pub const GROUPS_MAX: usize = 200_000;
 
-/// The built-in groups of every broker. Java's `SubscriptionGroupManager.init` creates these, and also
-/// `CID_ONSAPI_OWNER` and `CID_RMQ_SYS_TRANS`.
+/// The built-in groups of every broker, together with [`UNVERSIONED_SYSTEM_GROUPS`] (Java:
+/// `SubscriptionGroupManager.init`).
 const SYSTEM_GROUPS: [&str; 6] = [
     "TOOLS_CONSUMER",
     "FILTERSRV_CONSUMER",
@@ -31,6 +31,10 @@ const SYSTEM_GROUPS: [&str; 6] = [
     "CID_ONSAPI_PULL",
     "CID_ONSAPI_PERMISSION",
 ];
+
+/// Built-in groups that the tables of earlier releases lack. Adding them leaves the table's version unchanged, so that
+/// an upgraded replica does not appear to be ahead of its master.
+const UNVERSIONED_SYSTEM_GROUPS: [&str; 2] = ["CID_ONSAPI_OWNER", "CID_RMQ_SYS_TRANS"];
 
 /// All groups of a broker.
 #[derive(Debug, Default)]
@@ -96,6 +100,9 @@ impl Groups {
                     },
                 );
             }
+        }
+        for name in UNVERSIONED_SYSTEM_GROUPS {
+            groups.table.entry(name.into()).or_insert_with(|| Arc::new(default_config(name)));
         }
         Ok(groups)
     }
@@ -202,7 +209,7 @@ impl Groups {
     /// Returns whether any group other than the system groups exists.
     #[must_use]
     pub fn has_user_groups(&self) -> bool {
-        self.table.keys().any(|name| !SYSTEM_GROUPS.contains(&&**name))
+        self.table.keys().any(|name| !SYSTEM_GROUPS.contains(&&**name) && !UNVERSIONED_SYSTEM_GROUPS.contains(&&**name))
     }
 
     /// Creates or replaces a group.
@@ -332,4 +339,19 @@ impl Table for Groups {
 
 fn default_config(name: &str) -> SubscriptionGroupConfig {
     SubscriptionGroupConfig { group_name: name.to_owned(), ..SubscriptionGroupConfig::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_of_an_earlier_release_gains_all_system_groups_and_keeps_its_version() {
+        let entries = SYSTEM_GROUPS.map(|name| format!(r#""{name}":{{}}"#)).join(",");
+        let file = format!(r#"{{"dataVersion":{{"counter":7}},"subscriptionGroupTable":{{{entries}}}}}"#);
+        let groups = Groups::load(Some(file.as_bytes()), Millis(1)).unwrap();
+        assert!(groups.get("CID_ONSAPI_OWNER").is_some() && groups.get("CID_RMQ_SYS_TRANS").is_some());
+        assert!(!groups.has_user_groups());
+        assert_eq!(groups.to_table().data_version.counter, 7);
+    }
 }

@@ -73,7 +73,7 @@ fn table_sizes(fetched: &[Fetched]) -> Vec<(Table, usize)> {
 }
 
 const SYSTEM_TOPICS: usize = 13;
-const SYSTEM_GROUPS: usize = 6;
+const SYSTEM_GROUPS: usize = 8;
 
 #[test]
 fn all_tables_are_fetched_at_first_then_changes_every_second() {
@@ -259,7 +259,7 @@ fn responses_have_the_format_that_a_java_slave_parses() {
     let detail = r#""topicQueueMappingDetailMap":{}"#;
     check(21, &page("topicSeq", "maxTopicNum"), Some("14"), &[topic, empty, detail].map(str::to_owned));
     let group = r#""SELF_TEST_C_GROUP":{"#;
-    check(201, &page("groupSeq", "maxGroupNum"), Some("7"), &[group, r#""forbiddenTable":{}"#].map(str::to_owned));
+    check(201, &page("groupSeq", "maxGroupNum"), Some("9"), &[group, r#""forbiddenTable":{}"#].map(str::to_owned));
     let offsets = r#"{"dataVersion":{"counter":0,"stateVersion":0,"timestamp":0},"offsetTable":{"T0000@g":{"1":5}}"#;
     check(43, &[], None, &[offsets.to_owned()]);
     let delays = r#"{"dataVersion":{"counter":0,"stateVersion":0,"timestamp":0},"offsetTable":{}}"#;
