@@ -90,8 +90,8 @@ pub mod perm {
         perm & INHERIT != 0
     }
 
-    /// Returns whether `perm` is a valid permission, from 0 to 15. Java's `PermName.isValid` accepts only 0 to 7, that
-    /// is, it rejects the `PRIORITY` bit.
+    /// Returns whether a broker accepts `perm` for a topic: 0 to 15, which includes the unused priority bit (8). Java's
+    /// client allows only 0 to 7, but its broker does not check, so exported topics may have that bit.
     #[must_use]
     pub fn is_valid(perm: i32) -> bool {
         (0..16).contains(&perm)
