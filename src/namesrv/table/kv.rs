@@ -38,7 +38,12 @@ impl KvConfig {
         if namespace.is_empty() || key.is_empty() {
             return Err(KvRefused::Unnamed);
         }
-        if self.total_bytes() + namespace.len() + key.len() + value.len() > BYTES_MAX {
+        let added_bytes = match self.get(namespace, key) {
+            Some(replaced) => value.len().saturating_sub(replaced.len()),
+            None if self.tables.contains_key(namespace) => key.len() + value.len(),
+            None => namespace.len() + key.len() + value.len(),
+        };
+        if added_bytes > 0 && self.total_bytes() + added_bytes > BYTES_MAX {
             return Err(KvRefused::Full);
         }
         self.tables.entry(namespace.to_owned()).or_default().insert(key.to_owned(), value.to_owned());
@@ -69,5 +74,19 @@ impl KvConfig {
             name.len() + table.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>()
         };
         self.tables.iter().map(namespace_bytes).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_value_does_not_count_against_the_limit() {
+        let mut config = KvConfig::default();
+        // The namespace and the key take one byte each.
+        let results =
+            [BYTES_MAX - 2, BYTES_MAX - 2, BYTES_MAX - 1, 1].map(|len| config.put("n", "k", &"v".repeat(len)));
+        assert_eq!(results, [Ok(()), Ok(()), Err(KvRefused::Full), Ok(())]);
     }
 }
