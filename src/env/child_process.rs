@@ -15,6 +15,8 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, se
 pub struct ChildProcess {
     child: Child,
     log_path: PathBuf,
+    /// Whether the exit status was collected, after which another process may get the same pid.
+    is_reaped: bool,
 }
 
 impl ChildProcess {
@@ -26,7 +28,7 @@ impl ChildProcess {
     pub fn start(command: &mut Command, log: &Path) -> io::Result<ChildProcess> {
         let output = File::create(log)?;
         let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?;
-        Ok(ChildProcess { child, log_path: log.to_owned() })
+        Ok(ChildProcess { child, log_path: log.to_owned(), is_reaped: false })
     }
 
     /// Returns the process id.
@@ -37,14 +39,18 @@ impl ChildProcess {
 
     /// Returns whether the process has exited.
     pub fn has_exited(&mut self) -> bool {
-        !matches!(self.child.try_wait(), Ok(None))
+        self.is_reaped = !matches!(self.child.try_wait(), Ok(None));
+        self.is_reaped
     }
 
-    /// Sends a signal. A failure is only logged.
+    /// Returns the pid for as long as it cannot belong to another process.
+    fn own_pid(&self) -> Option<Pid> {
+        (!self.is_reaped).then(|| Pid::from_child(&self.child))
+    }
+
+    /// Sends a signal. Has no effect if the process has exited.
     fn signal(&self, signal: Signal) {
-        // The pid identifies the child, even one that has exited, until `has_exited` or `kill` reaps it. After that,
-        // another process may reuse the pid.
-        if let Err(error) = kill_process(Pid::from_child(&self.child), signal) {
+        if let Some(Err(error)) = self.own_pid().map(|pid| kill_process(pid, signal)) {
             tracing::debug!(%error, "cannot signal the child process");
         }
     }
@@ -68,6 +74,7 @@ impl ChildProcess {
     pub fn kill(&mut self) {
         if !self.has_exited() {
             let killed = self.child.kill().and_then(|()| self.child.wait());
+            self.is_reaped = killed.is_ok();
             if let Err(error) = killed {
                 tracing::debug!(%error, "cannot kill the child process");
             }
@@ -196,6 +203,7 @@ mod tests {
         while !child.has_exited() {
             std::thread::yield_now();
         }
+        assert_eq!(child.own_pid(), None, "a reaped child gets no signals");
         let other = ChildProcess::start(Command::new("sleep").arg("60"), &log).unwrap();
         let pid = Pid::from_child(&other.child);
         drop(other);
