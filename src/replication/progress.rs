@@ -144,6 +144,14 @@ impl Progress {
         }
     }
 
+    /// Like [`Progress::in_sync_count`], but without learners, whose acknowledgements protect no message.
+    #[must_use]
+    pub fn in_sync_count_without_learners(&self, end: PhysicalOffset, gap_max: i64) -> usize {
+        let mut others = self.clone();
+        others.sessions.retain(|_, session| !matches!(session.replica, Replica::Learner(_)));
+        others.in_sync_count(end, gap_max)
+    }
+
     /// Returns the number of followers that are less than `gap_max` bytes behind `end` (Java: `inSyncSlaveNums`).
     #[must_use]
     pub fn in_sync_count(&self, end: PhysicalOffset, gap_max: i64) -> usize {
@@ -198,6 +206,13 @@ mod tests {
         assert_eq!(progress.in_sync_count(PhysicalOffset(970), 20), 1);
         progress.on_closed(SessionId(8));
         check(&progress, &[950]);
+    }
+
+    #[test]
+    fn a_learner_is_not_an_in_sync_slave() {
+        let progress = progress(&[(1, Replica::Broker(BrokerId(1)), 900), (2, Replica::Learner(BrokerId(2)), 900)]);
+        assert_eq!(progress.in_sync_count(PhysicalOffset(900), 20), 2);
+        assert_eq!(progress.in_sync_count_without_learners(PhysicalOffset(900), 20), 1);
     }
 
     #[test]

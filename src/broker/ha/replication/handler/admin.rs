@@ -88,7 +88,7 @@ impl Leadership {
                 addr: session.name(),
                 slave_ack_offset: session.acknowledged.0,
                 diff: lag,
-                in_sync: lag < max_gap,
+                in_sync: lag < max_gap && !matches!(session.replica, crate::replication::progress::Replica::Learner(_)),
                 transferred_byte_in_second: traffic
                     .map_or(0, |traffic| traffic.per_second(turn.time.steady))
                     .cast_signed(),
@@ -98,7 +98,8 @@ impl Leadership {
         HaRuntimeInfo {
             master: true,
             master_commit_log_max_offset: end.0,
-            in_sync_slave_nums: i32::try_from(self.log.progress.in_sync_count(end, max_gap)).unwrap_or(i32::MAX),
+            in_sync_slave_nums: i32::try_from(self.log.progress.in_sync_count_without_learners(end, max_gap))
+                .unwrap_or(i32::MAX),
             ha_connection_info: self.log.progress.sessions().map(connection).collect(),
             ..HaRuntimeInfo::default()
         }
