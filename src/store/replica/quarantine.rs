@@ -131,7 +131,7 @@ pub(crate) fn quarantine_store_if_requested(
     disk.create_dir(log_dir).map_err(Error::io("create", log_dir))?;
     // Lock the log too, because another store root may share it.
     let _log_lock = disk.lock_dir(log_dir).map_err(Error::lock(log_dir, "storePathCommitLog"))?;
-    let quarantine_dir = root.join(DIR_NAME).join(format!("{}-whole", local_timestamp(now.0)));
+    let quarantine_dir = root.join(DIR_NAME).join(whole_store_dir_name(disk, &marker, now));
     disk.create_dir(&quarantine_dir).map_err(Error::io("create", &quarantine_dir))?;
     // These paths stay in the root: the lock, the resync marker, earlier quarantines, the list of known slaves and the
     // ownership marker.
@@ -157,6 +157,22 @@ pub(crate) fn quarantine_store_if_requested(
     disk.remove(&marker).map_err(Error::io("remove", &marker))?;
     disk.sync_dir(root).map_err(Error::io("sync", root))?;
     Ok(Some(quarantine_dir))
+}
+
+/// Returns the name of the directory for a whole store. The name is saved in the resync marker before anything is moved,
+/// so that a move that is resumed after a crash does not split the store between two directories.
+fn whole_store_dir_name(disk: &dyn Disk, marker: &Path, now: Millis) -> String {
+    const SUFFIX: &str = "-whole";
+    // The operator may have put anything into the marker.
+    let saved = String::from_utf8(disk.read(marker).unwrap_or_default()).unwrap_or_default();
+    if saved.strip_suffix(SUFFIX).is_some_and(|timestamp| timestamp.parse::<u64>().is_ok()) {
+        return saved;
+    }
+    let name = format!("{}{SUFFIX}", local_timestamp(now.0));
+    if let Err(error) = disk.replace(marker, name.as_bytes(), None) {
+        tracing::warn!(path = %marker.display(), %error, "cannot write the resync marker; a crash during the resync may split the old store between two directories in set-aside");
+    }
+    name
 }
 
 /// Returns whether `path`, an entry of `root`, links to a directory elsewhere.

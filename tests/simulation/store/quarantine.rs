@@ -3,6 +3,7 @@
 //! A `World` is one store on a simulated disk. A file named `give-way` in the store's root requests a resync: at its
 //! next start, the store quarantines its whole log, in order to copy it again from another replica.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use mqcontainer::env::{Disk, SystemDisk};
 use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 use mqcontainer::store::{Event, Options, Progress, Store};
 
-use crate::disk::Crash;
+use crate::disk::{Crash, SimDisk};
 use crate::store::replication::{catch_up, follower};
 use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 
@@ -81,6 +82,30 @@ fn unfinished_quarantine_is_removed_at_startup() {
     world.crash(Crash::Process);
     world.open();
     assert_eq!(files_in(&world, "set-aside"), Vec::<PathBuf>::new());
+}
+
+#[test]
+fn a_resync_that_a_crash_interrupts_keeps_the_old_store_in_one_directory() {
+    for changes in 0..20 {
+        let mut world = filled_follower();
+        let log_file_count = files_in(&world, "commitlog").len();
+        world.stop();
+        world.disk.replace(&path("give-way"), b"", None).unwrap();
+        let open_at = |disk: &SimDisk, millis| {
+            let now = Now { wall: Millis(millis), steady: Moment(0) };
+            Store::open(options(FlushDiskType::Async), Arc::new(disk.clone()), now, &Progress::default()).map(drop)
+        };
+        world.disk.crash_after_changes(changes, |disk| drop(open_at(disk, 1_700_000_000_000)));
+        world.disk.crash(Crash::Process);
+        open_at(&world.disk, 1_700_000_001_000).unwrap();
+
+        let files = files_in(&world, "set-aside");
+        let first_component =
+            |file: &PathBuf| Some(file.strip_prefix(path("set-aside")).ok()?.iter().next()?.to_owned());
+        let dirs: BTreeSet<_> = files.iter().map(first_component).collect();
+        assert_eq!(dirs.len(), 1, "crash after {changes} changes: {files:?}");
+        assert_eq!(files.iter().filter(|file| file.parent().unwrap().ends_with("commitlog")).count(), log_file_count);
+    }
 }
 
 #[test]
