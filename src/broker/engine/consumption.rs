@@ -5,7 +5,7 @@
 
 use crate::broker::filter::sql::FilterCache;
 use crate::broker::offsets::ConsumerOffsets;
-use crate::broker::offsets::reset_order::AppliedResets;
+use crate::broker::offsets::reset_order::RecentOffsetChanges;
 use crate::broker::pop::request_modes::RequestModes;
 use crate::broker::pull::long_poll::PendingPulls;
 
@@ -14,9 +14,9 @@ use crate::broker::pull::long_poll::PendingPulls;
 pub struct Consumption {
     /// The consumer offsets, saved in `consumerOffset.json`.
     pub offsets: ConsumerOffsets,
-    /// Recently applied offset resets. They keep an earlier reset, whose store lookup is still running, from taking
-    /// effect after them.
-    pub applied_resets: AppliedResets,
+    /// Recent resets, clones and deletions of offsets. They keep an earlier reset, whose store lookup is still running,
+    /// from taking effect after them.
+    pub recent_changes: RecentOffsetChanges,
     /// Pulls that wait for a message.
     pub pending_pulls: PendingPulls,
     /// The parsed SQL92 expressions of subscriptions.

@@ -48,7 +48,7 @@ use super::offsets::{ConsumerOffsets, InFlight, TopicGroup};
 use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
-use crate::broker::offsets::reset_order::AppliedResets;
+use crate::broker::offsets::reset_order::RecentOffsetChanges;
 use crate::broker::offsets::reset_plan::OffsetSearch;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, QueueId};
@@ -153,7 +153,7 @@ struct LiteContext<'a> {
     turn: &'a Turn,
     catalogue: &'a Catalogue,
     offsets: &'a mut ConsumerOffsets,
-    applied_resets: &'a AppliedResets,
+    recent_changes: &'a RecentOffsetChanges,
     stats: &'a mut Stats,
     effects: &'a mut dyn Effects<LiteEffect>,
 }

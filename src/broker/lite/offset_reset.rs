@@ -109,7 +109,7 @@ impl Lite {
         resolved: ResolvedOffsets,
     ) -> Result<(), Error> {
         context.catalogue.group(&search.group)?;
-        context.applied_resets.check_order(&search)?;
+        context.recent_changes.check_order(&search)?;
         let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&search.group) };
         let new_pairs = resolved.keys().filter(|queue| !context.offsets.contains(&pair(queue))).count();
         if new_pairs > 0 && context.offsets.pair_count() + new_pairs > PAIRS_MAX {

@@ -1,54 +1,74 @@
 //! Ordering of offset resets. The module performs no I/O.
 //!
-//! The store lookup of a reset can be slow, so the operator may give up on it and issue another reset. The first one
-//! must not take effect after the second.
+//! The store lookup of a reset can be slow, so the operator may give up on it and reset again, clone offsets, or delete
+//! the group or topic. The slow reset must not take effect after that.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use super::reset_plan::OffsetSearch;
+use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
+use crate::protocol::ids::QueueId;
 
-/// Number of applied resets that are remembered.
+/// Number of changes that are remembered.
 const REMEMBERED_MAX: usize = 1_000;
 
-/// The most recently applied offset resets, oldest first.
+/// The latest changes of consumer offsets by administrators, oldest first.
 #[derive(Debug, Default)]
-pub struct AppliedResets(VecDeque<OffsetSearch>);
+pub struct RecentOffsetChanges(VecDeque<OffsetChange>);
 
-impl AppliedResets {
+/// The offsets that one request has changed. `None` stands for all groups, topics or queues.
+#[derive(Debug)]
+struct OffsetChange {
+    /// Ids increase in the order in which requests arrive.
+    request: RequestId,
+    group: Option<Arc<str>>,
+    topic: Option<Arc<str>>,
+    queues: Option<Vec<QueueId>>,
+}
+
+impl RecentOffsetChanges {
     /// Remembers that `reset` has taken effect.
-    pub fn record(&mut self, reset: &OffsetSearch) {
+    pub fn record_reset(&mut self, reset: &OffsetSearch) {
+        let OffsetSearch { to: request, group, topic, queues, .. } = reset.clone();
+        self.push(OffsetChange { request, group: Some(group), topic: Some(topic), queues: Some(queues) });
+    }
+
+    /// Remembers that `request` has replaced or deleted the offsets of `group` in `topic`. `None` stands for all.
+    pub fn record_clone_or_deletion(&mut self, request: RequestId, group: Option<&str>, topic: Option<&str>) {
+        self.push(OffsetChange { request, group: group.map(Arc::from), topic: topic.map(Arc::from), queues: None });
+    }
+
+    fn push(&mut self, change: OffsetChange) {
         if self.0.len() == REMEMBERED_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(reset.clone());
+        self.0.push_back(change);
     }
 
     /// Checks that `reset` may still take effect.
     ///
     /// # Errors
-    /// A reset that arrived later has already changed the group's offset in one of the same queues.
+    /// A request that arrived later has already changed the group's offset in one of the same queues.
     pub fn check_order(&self, reset: &OffsetSearch) -> Result<(), Error> {
-        // `to` is the id of the reset's request. Ids increase in the order in which requests arrive.
-        let supersedes = |applied: &OffsetSearch| {
-            applied.to > reset.to
-                && (&applied.topic, &applied.group) == (&reset.topic, &reset.group)
-                && applied.queues.iter().any(|queue| reset.queues.contains(queue))
+        let supersedes = |change: &OffsetChange| {
+            change.request > reset.to
+                && change.group.as_ref().is_none_or(|group| *group == reset.group)
+                && change.topic.as_ref().is_none_or(|topic| *topic == reset.topic)
+                && change.queues.as_ref().is_none_or(|queues| queues.iter().any(|queue| reset.queues.contains(queue)))
         };
-        match self.0.iter().any(supersedes) {
-            true => {
-                Err(Error::Failed { reason: "a later offset reset of this group has replaced this one".to_owned() })
-            }
-            false => Ok(()),
+        if self.0.iter().any(supersedes) {
+            let reason = "a later offset reset, clone or deletion has replaced this reset".to_owned();
+            return Err(Error::Failed { reason });
         }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::engine::request::RequestId;
-    use crate::protocol::ids::QueueId;
 
     fn reset(request: u64, group: &str, queue: i32) -> OffsetSearch {
         let queues = vec![QueueId(queue)];
@@ -57,8 +77,8 @@ mod tests {
 
     #[test]
     fn only_an_earlier_reset_of_the_same_group_and_queue_is_refused() {
-        let mut applied = AppliedResets::default();
-        applied.record(&reset(2, "g", 0));
+        let mut applied = RecentOffsetChanges::default();
+        applied.record_reset(&reset(2, "g", 0));
         let resets = [reset(1, "g", 0), reset(3, "g", 0), reset(1, "other", 0), reset(1, "g", 1)];
         assert_eq!(resets.map(|reset| applied.check_order(&reset).is_ok()), [false, true, true, true]);
     }

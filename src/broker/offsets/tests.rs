@@ -246,3 +246,34 @@ fn a_lite_offset_that_was_logged_before_a_deletion_makes_a_newer_copy_replay_it(
     member.apply(record);
     assert_eq!(member.lite_deletions(), QueueOffset(0));
 }
+
+#[test]
+fn a_slow_reset_does_not_undo_a_later_clone_or_deletion() {
+    use crate::broker::engine::event::Event;
+    use crate::broker::testing::{TestBroker, command};
+    use crate::protocol::codes::request::*;
+
+    let clone_to = |group| vec![("srcGroup", "source"), ("destGroup", group), ("topic", "t"), ("offline", "true")];
+    let cases = [
+        (CLONE_GROUP_OFFSET, clone_to("g"), false),
+        (CLONE_GROUP_OFFSET, clone_to("other"), true),
+        (DELETE_SUBSCRIPTIONGROUP, vec![("groupName", "g"), ("cleanOffset", "true")], false),
+        (DELETE_TOPIC_IN_BROKER, vec![("topic", "t")], false),
+    ];
+    for (code, fields, is_applied) in cases {
+        let mut broker = TestBroker::new();
+        broker.create_topic("t");
+        broker.create_group("g");
+        broker.commit_offset("t", "source", 0);
+        let reset = [("topic", "t"), ("group", "g"), ("timestamp", "0"), ("isForce", "true")];
+        let (reset, events) = broker.send_in_single_turn(command(INVOKE_BROKER_TO_RESET_OFFSET, &reset, ""));
+        let (lookup_results, other_events): (Vec<_>, Vec<_>) =
+            events.into_iter().partition(|event| matches!(event, Event::OffsetsFound { .. }));
+        other_events.into_iter().for_each(|event| broker.handle_event(event));
+        assert_eq!(broker.call(code, &fields, "").code, 0);
+        broker.create_topic("t");
+        broker.create_group("g");
+        lookup_results.into_iter().for_each(|event| broker.handle_event(event));
+        assert_eq!(broker.take_response(reset).unwrap().code == 0, is_applied, "{fields:?}");
+    }
+}

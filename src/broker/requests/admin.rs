@@ -48,8 +48,8 @@ impl Core {
         }
         match command.code {
             request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, to, command, actions),
-            request::DELETE_SUBSCRIPTIONGROUP => Ok(groups::delete_group(self, command, actions)?.into()),
-            request::CLONE_GROUP_OFFSET => Ok(groups::clone_group_offset(self, command, actions)?.into()),
+            request::DELETE_SUBSCRIPTIONGROUP => Ok(groups::delete_group(self, to, command, actions)?.into()),
+            request::CLONE_GROUP_OFFSET => Ok(groups::clone_group_offset(self, to, command, actions)?.into()),
             request::UPDATE_BROKER_CONFIG => self.update_config(now, to, client, command, actions),
             request::INVOKE_BROKER_TO_RESET_OFFSET => self.reset_offset(now, to, client, command, actions),
             request::GET_CONSUMER_RUNNING_INFO => forward_running_info(&self.clients, to, command, actions),

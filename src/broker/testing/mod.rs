@@ -184,6 +184,13 @@ impl TestBroker {
         id
     }
 
+    /// Sends a request and runs only one turn. Returns its id and the resulting events, such as read results.
+    pub(super) fn send_in_single_turn(&mut self, command: Command) -> (RequestId, Vec<Event>) {
+        let id = RequestId(self.next_request_id);
+        self.next_request_id += 1;
+        (id, self.single_turn(vec![Event::Request { id, client: client(1), command }]))
+    }
+
     /// Sends requests from client 1 in one turn. If `use_fast_path` is false, sends take the general path.
     pub(super) fn send_together(&mut self, commands: &[Command], use_fast_path: bool) {
         for command in commands.iter().cloned() {

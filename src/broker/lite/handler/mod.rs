@@ -50,8 +50,8 @@ pub(super) fn lite_and_context<'a>(
 ) -> (&'a mut Lite, LiteContext<'a>) {
     let Core { lite, turn, metadata: catalogue, consumption, stats, ha: leadership, .. } = core;
     let is_serving = leadership.may_start_deliveries(turn);
-    let Consumption { offsets, applied_resets, .. } = consumption;
-    let mut context = LiteContext { turn, catalogue, offsets, applied_resets, stats, effects: actions };
+    let Consumption { offsets, recent_changes, .. } = consumption;
+    let mut context = LiteContext { turn, catalogue, offsets, recent_changes, stats, effects: actions };
     if lite.is_serving != is_serving {
         lite.begin_generation(&mut context, is_serving);
     }

@@ -32,7 +32,7 @@ use crate::protocol::ids::QueueId;
 use crate::protocol::topic_name;
 
 use super::topics::{QUEUES_MAX, remove_retry_topics, requested_page};
-use crate::broker::engine::request::{ok, ok_json};
+use crate::broker::engine::request::{RequestId, ok, ok_json};
 use crate::broker::metadata::attributes::alter_group;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::requests::body::decode_body;
@@ -82,6 +82,7 @@ fn check_group(group: &SubscriptionGroupConfig) -> Result<(), Error> {
 /// DELETE_SUBSCRIPTIONGROUP: deletes the group and, with `cleanOffset`, its offsets, in-flight messages and retries.
 pub(crate) fn delete_group(
     core: &mut Core,
+    request_id: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<GatedResponse, Error> {
@@ -103,6 +104,7 @@ pub(crate) fn delete_group(
     if !keeps_offsets {
         core.consumption.offsets.remove_group(now, group);
     }
+    core.consumption.recent_changes.record_clone_or_deletion(request_id, Some(group), None);
     core.clients.consumers.remove_offline_group(group);
     core.stats.remove_group(group);
     Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, ok()))
@@ -164,13 +166,15 @@ pub(crate) fn update_and_get_group_forbidden(
 /// topic in the header, so it copies nothing if the header names none.)
 pub(crate) fn clone_group_offset(
     core: &mut Core,
+    request_id: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<GatedResponse, Error> {
     let header = CloneGroupOffsetRequest::decode(&command.ext)?;
     let (source, target) = (header.src_group, header.dest_group);
     topic_name::check_group(target).map_err(|_| Error::GroupIllegal { group: target.to_owned() })?;
-    let topics: Vec<Arc<str>> = match header.topic.filter(|topic| !topic.trim().is_empty()) {
+    let named_topic = header.topic.filter(|topic| !topic.trim().is_empty());
+    let topics: Vec<Arc<str>> = match named_topic {
         Some(topic) => vec![topic.into()],
         // Skip retry topics: the target group does not read the source group's retries, and if the two share a retry
         // topic, the target would skip its own retries.
@@ -198,6 +202,7 @@ pub(crate) fn clone_group_offset(
     }
     core.pop.on_offsets_replaced();
     if source != target {
+        core.consumption.recent_changes.record_clone_or_deletion(request_id, Some(target), named_topic);
         lite::handler::admin::clone_offsets(core, &header, actions);
     }
     Ok(GatedResponse::after_metadata_change(ConfigFile::offsets(&core.turn.config.store), ok()))

@@ -66,6 +66,7 @@ impl Core {
         }
         check_not_system_topic(&self.metadata, name)?;
         self.metadata.check_not_being_deleted(&self.turn, name)?;
+        self.consumption.recent_changes.record_clone_or_deletion(request_id, None, Some(name));
         lite::handler::admin::delete_parent(self, name, actions);
         // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is empty
         // for a retry topic that must stay because it also holds the POP retries of another group.

@@ -98,7 +98,7 @@ impl Core {
         let checked = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
             self.metadata.topic_or_light_queue(&self.turn, &search.topic)?;
             self.metadata.group_or_light_group(&self.turn, &search.group)?;
-            self.consumption.applied_resets.check_order(search)?;
+            self.consumption.recent_changes.check_order(search)?;
             match offsets.iter().all(is_current) && !self.turn.is_slave() {
                 true => Ok(offsets),
                 false => {
@@ -125,7 +125,7 @@ impl Core {
     ) {
         let OffsetSearch { to, group, topic, .. } = search;
         tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
-        self.consumption.applied_resets.record(search);
+        self.consumption.recent_changes.record_reset(search);
         let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
         RetryTopics::new(self).before_offset_reset(&pair, target, offsets);
         let mut table = BTreeMap::new();
