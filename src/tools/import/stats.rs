@@ -101,6 +101,13 @@ mod tests {
     }
 
     #[test]
+    fn each_restart_of_a_queue_is_counted() {
+        assert_eq!(offset_anomalies(&[7, 8, 0, 1, 0]), (0, 2));
+        assert_eq!(offset_anomalies(&[0, 0]), (0, 1), "the queue had one message before it was recreated");
+        assert_eq!(offset_anomalies(&[7, 0, 3]), (2, 1), "gaps are counted from the restart");
+    }
+
+    #[test]
     fn prepared_messages_and_timers_are_counted_separately() {
         let prepared = Message { sys_flag: sys_flag::TRANSACTION_PREPARED, queue_offset: 0, ..Message::default() };
         let timer = |due| Message { topic: topic_name::WHEEL_TIMER, properties: due, ..Message::default() };

@@ -147,9 +147,12 @@ async fn delayed_messages_are_delivered_once_while_their_master_is_down() -> Tes
         fleet.peer.call(&master, delayed_send_command("T", 1, "new")).await?;
         let on_master = fleet.peer.pull_all(&master, "T", before.len() + 1).await?;
         assert_eq!(on_master.last().map(String::as_str), Some("new"));
-        let mut all_bodies = [delivered_bodies(&fleet).await, on_master].concat();
+        // The slaves of group 0 are left out, because they hold copies of the master's messages.
+        let mut all_bodies = on_master;
+        for group in [1, 2] {
+            all_bodies.extend(fleet.peer.pull(&fleet.broker(group, 0), "T", QueueOffset(0)).await.unwrap_or_default());
+        }
         all_bodies.sort();
-        all_bodies.dedup();
         assert_eq!(all_bodies, [expected, vec!["new".to_owned()]].concat());
         fleet.stop().await?;
     }

@@ -183,6 +183,8 @@ async fn check_replication(replicas: &[u16]) -> TestResult<()> {
             peer.call(master, lmq::send("home", QUEUE, "", "m")).await?;
         }
         peer.call(master, lmq::commit_offset(QUEUE, GROUP, expected)).await?;
+        let committed = peer.call(master, lmq::query_offset(QUEUE, GROUP)).await?;
+        assert_eq!(committed.ext.get("offset"), Some(&*expected.to_string()));
         for replica in &replicas {
             let has_max_offset = || async {
                 peer.offset(replica, request::GET_MAX_OFFSET, QUEUE).await.is_ok_and(|max| max.0 == expected)

@@ -199,10 +199,25 @@ async fn members_discover_each_other_with_old_and_new_name_servers() {
         registrar.remove(&online_member(0).identity).await;
         wait_for_members(&registrar, &slave, &[1]).await;
 
-        // The last known member list is kept when no NameServer responds.
+        // The last known member list is kept when no NameServer responds. A pre-online broker sends only member queries,
+        // so its registrar reports a NameServer as unreachable once such a query has failed.
+        let (observer, observer_registrar) =
+            (pre_online_member(2), Registrar::start(&list, &harness.env, &harness.transport));
+        observer_registrar.update(observer.clone()).await;
+        let wait_until_all_are = async |reachable: bool| {
+            let waiting = observer_registrar
+                .wait_for_status(|status| status.iter().all(|server| server.reachable == Some(reachable)));
+            tokio::time::timeout(DEADLINE, waiting).await.unwrap();
+        };
+        wait_until_all_are(true).await;
+        let expected = Members([(BrokerId(1), "a1:1".to_owned())].into());
+        assert_eq!(observer_registrar.members().borrow()[&observer.identity], expected);
         one.stop().await;
         two.stop().await;
-        wait_for_members(&registrar, &slave, &[1]).await;
+        observer_registrar.query_members(&observer.identity);
+        wait_until_all_are(false).await;
+        assert_eq!(observer_registrar.members().borrow()[&observer.identity], expected);
+        observer_registrar.stop().await;
         registrar.stop().await;
     }
 }

@@ -77,13 +77,15 @@ fn read_connection(bytes: &[u8]) -> usize {
     frames
 }
 
-/// Returns whether `bytes` starts with a valid record. If so, asserts that the parsed record is a prefix of `bytes`,
-/// and iterates over its properties, which must not panic.
+/// Returns whether `bytes` starts with a valid record. If so, asserts that the parsed record is the prefix of `bytes`
+/// that its length field declares, and iterates over its properties, which must not panic.
 fn read_record(bytes: &[u8]) -> bool {
     let Ok(view) = RecordView::parse(bytes, BodyCrc::Trust) else {
         return false;
     };
-    assert_eq!(view.bytes, &bytes[..view.bytes.len()]);
+    let declared_length = u32::from_be_bytes(*bytes.first_chunk().unwrap()) as usize;
+    assert_eq!(view.bytes, &bytes[..declared_length]);
+    assert!(view.body.len() + view.topic.len() + view.properties.len() < declared_length);
     assert!(properties::pairs(view.properties).count() <= view.properties.len());
     true
 }
