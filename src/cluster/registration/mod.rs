@@ -101,3 +101,14 @@ pub struct NameServerStatus {
     /// The brokers registered there.
     pub registered: Vec<BrokerIdentity>,
 }
+
+impl NameServerStatus {
+    /// Returns a description of the refusal if all `servers` respond, but have refused every request of this process,
+    /// as they do if its credentials are wrong. An outage, or a refusal after an earlier success, does not count.
+    pub(crate) fn refusal_by_all(servers: &[NameServerStatus]) -> Option<String> {
+        let has_only_refused =
+            |server: &NameServerStatus| server.reachable == Some(true) && server.last_success.is_none();
+        let (_, reason) = servers.first()?.last_error.as_ref()?;
+        servers.iter().all(has_only_refused).then(|| format!("every NameServer refuses the registration: {reason}"))
+    }
+}

@@ -542,3 +542,22 @@ fn slave_polls_for_a_lost_master_until_it_is_found() {
     plan.set_master_lost(&BrokerIdentity { id, ..identity("a") }, false, now(13));
     assert_eq!(sent_calls(&mut plan, 13, 50), [(13, CallKind::Query), (43, CallKind::Query)]);
 }
+
+#[test]
+fn only_a_refusal_by_every_name_server_from_the_start_is_reported() {
+    use super::NameServerStatus;
+    use crate::protocol::ids::Millis;
+
+    let refusing = NameServerStatus {
+        address: "n:1".to_owned(),
+        reachable: Some(true),
+        last_success: None,
+        last_error: Some((Millis(2), "code 16".to_owned())),
+        registered: Vec::new(),
+    };
+    let unreachable = NameServerStatus { reachable: Some(false), ..refusing.clone() };
+    let accepted_earlier = NameServerStatus { last_success: Some(Millis(1)), ..refusing.clone() };
+    let is_reported = |other| NameServerStatus::refusal_by_all(&[refusing.clone(), other]).is_some();
+    assert_eq!([refusing.clone(), unreachable, accepted_earlier].map(is_reported), [true, false, false]);
+    assert_eq!(NameServerStatus::refusal_by_all(&[]), None);
+}

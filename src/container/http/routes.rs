@@ -108,8 +108,13 @@ impl ContainerRoutes {
             all_ready &= is_ready || broker_filter.is_some();
             write_line(&mut body, &line);
         }
-        for server in self.registrar.status() {
-            write_line(&mut body, &format!("NameServer {} {}", server.address, name_server_state(&server)));
+        let servers = self.registrar.status();
+        for server in &servers {
+            write_line(&mut body, &format!("NameServer {} {}", server.address, name_server_state(server)));
+        }
+        if let Some(refusal) = NameServerStatus::refusal_by_all(&servers) {
+            all_ready = false;
+            write_line(&mut body, &refusal);
         }
         HttpResponse { status: if all_ready { 200 } else { 503 }, content_type: HttpResponse::TEXT, body: body.into() }
     }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::cluster::registration::{NameServerStatus, Registrar};
 use crate::container::Container;
 use crate::container::controller::Controller;
 use crate::container::supervisor::Supervisor;
@@ -26,6 +27,7 @@ pub(crate) type Announcer = Box<dyn FnMut(&[&BrokerIdentity]) -> String>;
 pub(super) struct Reporter {
     env: Env,
     supervisor: Supervisor,
+    registrar: Registrar,
     controller: Option<Controller>,
     status_file: Option<StatusFile>,
     announcer: Option<Announcer>,
@@ -45,6 +47,7 @@ impl Reporter {
         Reporter {
             env: env.clone(),
             supervisor: container.supervisor.clone(),
+            registrar: container.registrar.clone(),
             controller: container.controller.as_ref().map(|(controller, _)| controller.clone()),
             status_file,
             announcer,
@@ -101,6 +104,10 @@ impl Reporter {
         if let Some((is_controller_ready, description)) = self.controller.as_ref().map(Controller::readiness) {
             is_ready &= is_controller_ready;
             parts.push(description);
+        }
+        if let Some(refusal) = NameServerStatus::refusal_by_all(&self.registrar.status()) {
+            is_ready = false;
+            parts.push(refusal);
         }
         if parts.is_empty() {
             parts.push(if is_ready { "serving" } else { "starting" }.to_owned());

@@ -137,6 +137,22 @@ async fn a_master_and_its_slave_swap_roles_by_configuration() -> TestResult<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_that_every_name_server_refuses_is_not_ready() -> TestResult<()> {
+    let security = "[security]\naccess_key = \"node\"\nsecret_key = \"s3cr3t\"\nnamesrv.require_credentials = true\n";
+    let namesrv = TestContainer::start(security).await?;
+    let mut host = Host::new(&namesrv.namesrv, &broker_table("a", free_port()))?;
+    let running = host.start().await?;
+    until("the refusal is reported", || async {
+        let page = running.page("/readyz").await;
+        page.is_ok_and(|(status, text)| status == 503 && text.contains("every NameServer refuses the registration"))
+    })
+    .await;
+    host.stop(running).await;
+    namesrv.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_graceful_shutdown_does_not_warn_about_lost_leadership() -> TestResult<()> {
     let (dir, port, peer) = (tempfile::tempdir()?, free_port(), TestClient::new());
     let (log, leader) = (dir.path().join("log"), format!("127.0.0.1:{port}"));
