@@ -68,8 +68,8 @@ pub(super) enum Error {
         "the change holds only until the Controller's process ends, because configStorePath cannot be written: {0}"
     )]
     NotPersisted(String),
-    #[error("too many requests are waiting for this Controller, or it is stopping")]
-    Busy,
+    #[error("this Controller has reached its limit of {0} waiting requests, or it is stopping")]
+    Busy(usize),
     #[error("this Controller is not the leader; send the request to {0}")]
     NotLeader(String),
     #[error("the Controllers have no leader now: a majority of them must run and reach each other")]
@@ -83,8 +83,9 @@ pub(super) enum Error {
     Unregistered(String),
     #[error("id {0} is not available; request the next free id")]
     IdTaken(i64),
-    #[error("the Controller knows too many replicas: remove those that are gone with mqadmin cleanBrokerMetadata")]
-    TooManyReplicas,
+    /// The values are the limit and what it counts.
+    #[error("the Controller has reached its limit of {0} {1}: remove unused replicas with mqadmin cleanBrokerMetadata")]
+    TooManyReplicas(usize, &'static str),
     #[error("replica {0} is not the master")]
     NotMaster(i64),
     /// The request names an outdated master epoch. The value is the current one.
@@ -115,8 +116,8 @@ impl Error {
             Error::Unsupported(_) => response::REQUEST_CODE_NOT_SUPPORTED,
             Error::Config(errors) if errors.is_black_listed() => response::NO_PERMISSION,
             Error::Header(_) | Error::Body(_) | Error::Config(_) | Error::NotPersisted(_) => response::SYSTEM_ERROR,
-            Error::Invalid(_) | Error::TooManyReplicas => response::CONTROLLER_INVALID_REQUEST,
-            Error::Busy => response::SYSTEM_BUSY,
+            Error::Invalid(_) | Error::TooManyReplicas(..) => response::CONTROLLER_INVALID_REQUEST,
+            Error::Busy(_) => response::SYSTEM_BUSY,
             Error::NotLeader(_) | Error::NoLeader => response::CONTROLLER_NOT_LEADER,
             Error::UnknownBrokerName(_) => response::CONTROLLER_BROKER_METADATA_NOT_EXIST,
             Error::Unregistered(_) => response::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED,

@@ -142,11 +142,11 @@ impl Liveness {
             report: ReplicaReport::decode(&command.ext).ok(),
         };
         if self.groups.len() >= BROKER_NAMES_MAX && !self.groups.contains_key(&name) {
-            return Err(Error::TooManyReplicas);
+            return Err(Error::TooManyReplicas(BROKER_NAMES_MAX, "broker names"));
         }
         let heartbeats = &mut self.groups.entry(name.clone()).or_default().heartbeats;
         if heartbeats.len() >= REPLICAS_MAX && !heartbeats.contains_key(&id) {
-            return Err(Error::TooManyReplicas);
+            return Err(Error::TooManyReplicas(REPLICAS_MAX, "replicas of one broker"));
         }
         // Ignore an outdated heartbeat. `spent_epoch` (the highest epoch that the replica has given up) and `stopping`
         // only grow within one incarnation (`life`, one run of the broker), so smaller values identify it.

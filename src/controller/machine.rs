@@ -32,7 +32,7 @@ const WAITING_MAX: usize = 4_096;
 
 /// The size of a log entry (a snapshot of all broker groups) at which the Controller accepts no more replicas. It
 /// corresponds to about 10,000 groups of three.
-const ENTRY_BYTES_MAX: usize = 4 << 20;
+pub(super) const ENTRY_BYTES_MAX: usize = 4 << 20;
 
 /// A leader runs five turns a second. A gap this long between two turns is a stall: the leader's own process was
 /// paused, so missing heartbeats do not show that a master has failed.
@@ -322,7 +322,11 @@ impl<R> Machine<R> {
     }
 
     fn defer_to_leader(&self) -> Result<Option<Command>, Error> {
-        if self.leader_requests.len() + self.awaiting_commit.len() < WAITING_MAX { Ok(None) } else { Err(Error::Busy) }
+        if self.leader_requests.len() + self.awaiting_commit.len() < WAITING_MAX {
+            Ok(None)
+        } else {
+            Err(Error::Busy(WAITING_MAX))
+        }
     }
 
     fn metadata(&self) -> Command {

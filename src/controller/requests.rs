@@ -10,6 +10,7 @@ use super::election::{Election, ElectionContext};
 use super::error::Error;
 use super::groups::{Group, Groups, REPLICAS_MAX, Replica, validated_text};
 use super::liveness::Liveness;
+use super::machine::ENTRY_BYTES_MAX;
 use crate::protocol::body::controller::{
     BrokerReplicasInfo, ElectMasterBody, ReplicaIdentity, ReplicasInfo, SyncStateSet,
 };
@@ -118,8 +119,11 @@ impl LeaderHandler<'_> {
         if !REPLICA_IDS.contains(&id) || group.is_none() && !may_create_group {
             return Err(Error::IdTaken(id));
         }
-        if !self.has_capacity || group.is_some_and(|group| group.replicas.len() >= REPLICAS_MAX) {
-            return Err(Error::TooManyReplicas);
+        if !self.has_capacity {
+            return Err(Error::TooManyReplicas(ENTRY_BYTES_MAX, "bytes of state"));
+        }
+        if group.is_some_and(|group| group.replicas.len() >= REPLICAS_MAX) {
+            return Err(Error::TooManyReplicas(REPLICAS_MAX, "replicas of one broker"));
         }
         // A check code begins with the broker's address, followed by a semicolon.
         let address = check_code.split(';').next().unwrap_or_default().to_owned();

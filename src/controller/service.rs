@@ -142,7 +142,7 @@ impl Service for Handle {
         }
         match self.mailbox.try_reserve() {
             Ok(permit) => permit.send(Input::Request { connection: connection.id().0, command, reply }),
-            Err(_) => reply.respond(Error::Busy.to_response()),
+            Err(_) => reply.respond(Error::Busy(WAITING_MAX).to_response()),
         }
     }
 

@@ -33,6 +33,9 @@ pub enum Error {
     /// The named limit has been reached.
     #[error("the Proxy has reached {0}, try again later")]
     Busy(&'static str),
+    /// A limit without a key has been reached. The values are the limit and what it counts.
+    #[error("the Proxy has reached its limit of {0} {1}, try again later")]
+    Full(usize, &'static str),
     /// The NameServer does not know this topic.
     #[error("no broker has the topic {0}: create it with mqadmin updateTopic")]
     NoRoute(String),
@@ -104,7 +107,9 @@ impl Error {
             ),
             Error::NoGroup(group) => format!("group not found: {group}; {self}"),
             Error::NoMaster(broker) => format!("{PROXY_EXCEPTION_PREFIX}cannot find broker {broker}; {self}"),
-            Error::Busy(_) | Error::Call(_) if self.code() == Code::TooManyRequests => format!("flow limit; {self}"),
+            Error::Busy(_) | Error::Full(..) | Error::Call(_) if self.code() == Code::TooManyRequests => {
+                format!("flow limit; {self}")
+            }
             Error::Broker { code: response::POLLING_FULL, .. } => format!("polling full; {self}"),
             // The Java Proxy forwards the broker's remark, so the remark comes first.
             Error::Broker { code, remark } if !remark.is_empty() => {
@@ -122,7 +127,9 @@ impl Error {
             Error::Refused(code, _) => *code,
             Error::NoRoute(_) => Code::TopicNotFound,
             Error::NoGroup(_) => Code::IllegalConsumerGroup,
-            Error::Busy(_) | Error::Call(CallError::TooManyCalls { .. } | CallError::Push(PushError::Full { .. })) => {
+            Error::Busy(_)
+            | Error::Full(..)
+            | Error::Call(CallError::TooManyCalls { .. } | CallError::Push(PushError::Full { .. })) => {
                 Code::TooManyRequests
             }
             Error::Call(CallError::Push(PushError::TooLong { .. })) => Code::MessageBodyTooLarge,

@@ -108,7 +108,8 @@ impl LeaderTask {
         (options, request_address): (LinkOptions, SocketAddr),
         security: LinkSecurity,
     ) -> Arc<LeaderTask> {
-        let connection_limit = ConnectionLimit::new(SESSIONS_MAX, WhenFull::Close("the broker has too many slaves"));
+        let connection_limit =
+            ConnectionLimit::new(SESSIONS_MAX, WhenFull::Close("the broker has reached its fixed limit of slaves"));
         let next_session_id = AtomicU64::new(0);
         Arc::new(LeaderTask {
             owner,

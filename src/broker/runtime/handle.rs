@@ -227,8 +227,9 @@ impl Handle {
         // `entered()` is the time at which the request was received and admitted.
         if is_send(request.command.code) && request.reply.entered().is_some_and(|now| self.stages.is_write_stalled(now))
         {
-            let reason =
-                "[REJECTREQUEST]system busy, start flow control for a while: the disk takes too long".to_owned();
+            let reason = "[REJECTREQUEST]system busy, start flow control for a while: a write to the disk has taken \
+                          longer than osPageCacheBusyTimeOutMills"
+                .to_owned();
             request.reply.respond(Error::FastFailure { reason }.to_response());
             return;
         }
@@ -238,7 +239,7 @@ impl Handle {
             Err(TrySendError::Full(MailboxRequest { request, .. })) => {
                 self.rejected_requests.fetch_add(1, Ordering::Relaxed);
                 let reason = format!(
-                    "broker {} is busy: its mailbox of {} requests is full, try again",
+                    "broker {} is busy: its mailbox of {} requests is full (limits.inflight_requests), try again",
                     self.identity, self.mailbox_limit
                 );
                 (request, Error::Busy { reason })

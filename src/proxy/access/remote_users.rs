@@ -123,7 +123,7 @@ impl UserNames {
     fn add_known(&mut self, user: Arc<RemoteUser>, now: Duration) -> Result<Arc<RemoteUser>, Error> {
         self.candidates.retain(|candidate| candidate.user.name != user.name);
         if self.known.len() >= KNOWN_NAMES_MAX && !self.known.contains_key(&user.name) {
-            return Err(Error::Busy("its limit of cached users"));
+            return Err(Error::Full(KNOWN_NAMES_MAX, "cached users"));
         }
         Ok(Arc::clone(&self.known.entry(Arc::clone(&user.name)).or_insert((user, now)).0))
     }
@@ -136,8 +136,11 @@ impl UserNames {
         self.candidates.retain(|candidate| now < candidate.added_at + RETRY_DELAY || is_in_lookup(candidate));
         // The limits apply to known names too. Otherwise the response would reveal which names exist.
         let from_source = self.candidates.iter().filter(|candidate| candidate.source == source).count();
-        if self.candidates.len() >= CANDIDATES_MAX || from_source >= CANDIDATES_PER_ADDRESS_MAX {
-            return Err(Error::Busy("its limit of lookups of unknown users"));
+        if from_source >= CANDIDATES_PER_ADDRESS_MAX {
+            return Err(Error::Full(CANDIDATES_PER_ADDRESS_MAX, "lookups of unknown users from one address"));
+        }
+        if self.candidates.len() >= CANDIDATES_MAX {
+            return Err(Error::Full(CANDIDATES_MAX, "lookups of unknown users"));
         }
         let candidate = self.candidates.iter().map(|candidate| &candidate.user).find(|user| *user.name == *name);
         Ok(candidate.cloned().or_else(|| self.find_known(name, now)).unwrap_or_else(|| {

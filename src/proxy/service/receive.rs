@@ -144,7 +144,8 @@ impl<'a> ReceivePoll<'a> {
         require!(
             caller.peer.response_account.held() < UNREAD_BYTES_MAX,
             TooManyRequests,
-            "flow limit; the client has not yet read the messages that were sent to it"
+            "flow limit; the client has not yet read the messages that were sent to it, the limit is \
+             {UNREAD_BYTES_MAX} bytes"
         );
         session.observe_topic(Some(group_name), is_lite, &subscription);
         let mut poll_time = choose_poll_time(&shared.options, request.long_polling_timeout, caller.time_left())?;
@@ -476,7 +477,7 @@ async fn enforce_lease_limits(caller: &Caller, session: &Arc<Session>, is_lite: 
         require!(
             held < LEASES_MAX,
             TooManyRequests,
-            "flow limit; the client holds {held} messages that it has not acknowledged"
+            "flow limit; the client holds {held} messages that it has not acknowledged, the limit is {LEASES_MAX}"
         );
         Ok(())
     };

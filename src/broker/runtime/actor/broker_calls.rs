@@ -53,10 +53,12 @@ impl ActorHost {
     pub(super) fn escape(&self, message: NewMessage, write_queues: i32, then: AfterEscape) {
         let (done, stored) = oneshot::channel();
         let refused = self.resources.escapes.try_send(EscapeRequest { message, write_queues, done }).err();
-        let results = self.resources.results.clone();
+        let (results, limit) = (self.resources.results.clone(), self.resources.escapes.max_capacity());
         let task = async move {
             let result = match refused {
-                Some(refused) => Err(format!("too many messages are on their way to other masters ({refused})")),
+                Some(refused) => Err(format!(
+                    "too many messages are on their way to other masters, the limit is {limit} ({refused})"
+                )),
                 None => stored
                     .await
                     .unwrap_or_else(|_| Err("the task that forwards messages to other masters has stopped".to_owned())),
