@@ -33,7 +33,7 @@ pub(super) fn scale_default_budgets(values: &mut Values, host_env: &HostEnv) {
 }
 
 /// Returns the lowest memory limit in bytes of the process's cgroup and its ancestors, under cgroup v1 or v2.
-fn memory_limit(host_env: &HostEnv) -> Option<i64> {
+pub(crate) fn memory_limit(host_env: &HostEnv) -> Option<i64> {
     let read = |path: &Path| String::from_utf8((host_env.read)(path).ok()?).ok();
     // Each line is `hierarchy:controllers:path`, see cgroups(7). The line of v2 lists no controllers.
     let limit_of = |line: &str| {

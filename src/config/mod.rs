@@ -70,6 +70,7 @@ pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings}
 pub use host_env::Outside;
 pub use host_env::{HostEnv, ReadFile, Variable};
 pub(crate) use java_server::{JavaOptions, JavaServer, Override};
+pub(crate) use memory_limit::memory_limit;
 pub use properties::properties_text;
 pub use reference_docs::{document, ignored_keys};
 pub(crate) use rules::normalize;

@@ -211,8 +211,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     if config.restricts_proxy_headers() {
         transport.security.restrict_proxy_headers(&config.security.trusted_proxies);
     }
-    let dispatch = Dispatch::new(&transport, &env.tasks);
-    let config = Arc::new(config);
+    let (dispatch, config) = (Dispatch::new(&transport, &env.tasks), Arc::new(config));
 
     let metrics = http::scrape::process_metrics(&config, env);
     let access = Access::start(&config.security, env).map_err(crate::dispatch::Error::AuditLog)?;
@@ -239,6 +238,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         security: config.security.clone(),
         access: access.clone(),
         bind: config.container.bind,
+        memory_limit: crate::config::memory_limit(&host_env).map(i64::unsigned_abs),
         lifecycles: env.tasks.child(),
     });
     let dledger_transport = shared.dledger_transport.clone();

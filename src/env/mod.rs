@@ -61,7 +61,7 @@ pub use tls::{
     ClientAuth, Handshakes, KeyPassword, TLS_FIRST_BYTE, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError,
     TlsFiles, TlsIdentity, TlsMode, TlsServer, TlsServerOptions,
 };
-pub use usage::{ProcessInfo, Usage};
+pub use usage::{ProcessInfo, Usage, anonymous_memory_bytes};
 pub use write_access::with_write_advice;
 
 /// The operating system services that every component doing I/O receives at startup.

@@ -266,7 +266,7 @@ impl LifecycleTask {
         self.state.send_replace(State::Starting { progress: Arc::clone(&progress) });
         self.config = startup::resolve_hosts(&self.config, self.shared.bind).await;
         self.config = peers::with_effective_peers(&self.shared.env, &self.config).await;
-        let gate = StartupGate::new(&self.config.identity, &progress, self.shared.registrar.clone());
+        let gate = StartupGate::new(&self.config.identity, &progress, &self.shared);
         let weight = usize::try_from(self.config.limits.cpu_weight).unwrap_or(1);
         let env = Env { tasks: self.shared.env.tasks.with_cpu_share(weight), ..self.shared.env.clone() };
         let users = SharedTable::new();

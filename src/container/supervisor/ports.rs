@@ -32,8 +32,10 @@ use crate::protocol::requests::Port;
 use crate::remoting::{Connection, Counters, PortAlias, Request, Service};
 use crate::store::Progress;
 
+use super::memory_guard;
 use super::status::describe_recovery;
 use crate::cluster::registration::Registrar;
+use crate::container::shared::Shared;
 
 /// Handles requests on a broker's ports: responds with `SYSTEM_BUSY` until the broker has started, then forwards them.
 pub(crate) struct StartupGate {
@@ -42,15 +44,18 @@ pub(crate) struct StartupGate {
     broker: OnceLock<broker::Handle>,
     /// Queries the NameServers for the members of the broker's group.
     registrar: Registrar,
+    /// The memory limit of the process's cgroup, in bytes.
+    memory_limit: Option<u64>,
 }
 
 impl StartupGate {
-    pub(crate) fn new(identity: &BrokerIdentity, progress: &Arc<Progress>, registrar: Registrar) -> Arc<StartupGate> {
+    pub(crate) fn new(identity: &BrokerIdentity, progress: &Arc<Progress>, shared: &Shared) -> Arc<StartupGate> {
         Arc::new(StartupGate {
             identity: identity.clone(),
             progress: Arc::clone(progress),
             broker: OnceLock::new(),
-            registrar,
+            registrar: shared.registrar.clone(),
+            memory_limit: shared.memory_limit,
         })
     }
 
@@ -71,6 +76,9 @@ impl Service for StartupGate {
             // This mqcontainer-specific request queries a user's rights. It gets here only if access control is off,
             // because the guard otherwise responds to it.
             return request.reply.respond(explain_open_broker(&request.command, request.connection.remote().ip()));
+        }
+        if let Some(refusal) = memory_guard::refusal(request.command.code, self.memory_limit) {
+            return request.reply.respond(refusal);
         }
         match self.broker.get() {
             Some(handle) => handle.request(request),
