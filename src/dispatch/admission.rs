@@ -8,6 +8,9 @@
 //! a connection's share       keeps one client (peer) from starving the others in the lane
 //! ```
 //!
+//! A large request to a broker is not rejected for its size. Its connection waits for a reservation in the send lane
+//! before it receives the request (`large_requests`).
+//!
 //! An admitted request gets a `Ticket`, which is attached to its reply slot. When the request is finished, the slot
 //! passes the ticket to `Gate::leave`, which releases the capacity and records the latency.
 
@@ -17,11 +20,17 @@ use std::time::Duration;
 
 use crate::env::Clock;
 use crate::protocol::codes::response;
-use crate::protocol::command::Command;
-use crate::protocol::requests::{Lane, Port};
-use crate::remoting::{Connection, Gate, Request, RequestOutcome, Service, Ticket};
+use crate::protocol::command::{Command, FLAG_FROM_PROXY};
+use crate::protocol::requests::{Lane, Permission, Port};
+use crate::remoting::{
+    Connection, Gate, POLL_OVERHEAD_BYTES, PendingReservation, Request, RequestOutcome, Reservation, Service, Ticket,
+};
 
+use super::large_requests::LargeRequestQueue;
 use super::latency::{Latencies, Rpc};
+
+/// The start of the remark of every rejection, in the Java broker's words.
+const BUSY_REMARK: &str = "[OVERLOAD]system busy, start flow control for a while";
 
 /// Returns the factor for a connection's share of a lane: a connection may have in flight this many times the capacity
 /// that is still free in the lane.
@@ -66,6 +75,11 @@ pub struct AdmissionLimits {
     /// Limits of the lane for all other requests. Java spreads them over several thread pools, whose queues hold 10000
     /// to 1000000 requests each.
     pub control: LaneLimits,
+    /// How long large requests wait while the send lane releases no memory. The default is below the 3 s after which a
+    /// producer gives up, so that it can still try another broker.
+    pub stall_timeout: Duration,
+    /// Whether the limits come from a broker's configuration, whose keys a rejection then names.
+    pub has_keys: bool,
 }
 
 impl Default for AdmissionLimits {
@@ -75,8 +89,35 @@ impl Default for AdmissionLimits {
             send: LaneLimits { requests: 10_000, bytes: 128 * MIB },
             fetch: LaneLimits { requests: 100_000, bytes: 64 * MIB },
             control: LaneLimits { requests: 10_000, bytes: 64 * MIB },
+            stall_timeout: Duration::from_secs(2),
+            has_keys: false,
         }
     }
+}
+
+/// Returns the broker keys that set a lane's limits on the number of requests and on their bytes.
+fn limit_keys(lane: Lane) -> (&'static str, &'static str) {
+    match lane {
+        Lane::Send => {
+            ("the lower of sendThreadPoolQueueCapacity and limits.inflight_requests", "half of limits.inflight_bytes")
+        }
+        Lane::Fetch => ("pullThreadPoolQueueCapacity", "a quarter of limits.inflight_bytes"),
+        Lane::Control => ("limits.inflight_requests", "a quarter of limits.inflight_bytes"),
+    }
+}
+
+/// What admission control knows about a request.
+#[derive(Clone, Copy, Debug)]
+struct Candidate {
+    lane: Lane,
+    /// The length of its frame.
+    bytes: usize,
+    /// The number of requests of its kind (fetches, or all others) in flight on its connection, including this one.
+    peer_requests: usize,
+    /// The bytes of the process's memory budget that one lane may hold now.
+    share: usize,
+    /// Whether memory was reserved for it before it was received, so that no limit on bytes applies.
+    has_reservation: bool,
 }
 
 #[derive(Debug)]
@@ -95,6 +136,10 @@ pub struct Admission {
     /// The kind of port, whose request table assigns each request code to a lane.
     port: Port,
     lanes: [LaneUsage; Lane::ALL.len()],
+    has_keys: bool,
+    /// The bytes of the send lane that are reserved for large requests which are still being received.
+    reserved_bytes: Arc<AtomicUsize>,
+    large_requests: LargeRequestQueue,
     latencies: Latencies,
     observer: Option<Observer>,
     clock: Arc<dyn Clock>,
@@ -123,7 +168,16 @@ impl Admission {
             refused: AtomicUsize::new(0),
         };
         let lanes = [lane(limits.send), lane(limits.fetch), lane(limits.control)];
-        Arc::new(Admission { port, lanes, latencies: Latencies::default(), observer, clock })
+        Arc::new(Admission {
+            port,
+            lanes,
+            has_keys: limits.has_keys,
+            reserved_bytes: Arc::default(),
+            large_requests: LargeRequestQueue::new(limits.stall_timeout),
+            latencies: Latencies::default(),
+            observer,
+            clock,
+        })
     }
 
     /// Returns the number and total bytes of a lane's requests in flight.
@@ -151,37 +205,51 @@ impl Admission {
         self.latencies.record(Rpc::new(request.code, outcome), Duration::ZERO);
     }
 
-    /// Admits and counts a request, or returns the remark for its rejection. An empty lane admits a request of any
-    /// size, so that none is rejected forever. `peer_requests` is the number of requests in flight on its connection,
-    /// including this one. `share` is this lane's current share of the process's memory budget, in bytes.
-    fn try_admit(&self, lane: Lane, bytes: usize, peer_requests: usize, share: usize) -> Result<(), String> {
+    /// Admits and counts a request, or returns the reason for its rejection. An empty lane admits a request of any size,
+    /// so that none is rejected forever.
+    fn try_admit(&self, candidate: Candidate) -> Result<(), String> {
+        let Candidate { lane, bytes, peer_requests, share, has_reservation } = candidate;
         let usage = &self.lanes[lane as usize];
         let LaneLimits { requests: requests_max, bytes: bytes_max } = usage.limits;
         let requests = usage.requests.fetch_add(1, Ordering::Relaxed);
         let held = usage.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let label = lane.label();
+        let memory = held + if lane == Lane::Fetch { requests * POLL_OVERHEAD_BYTES } else { 0 };
         let remaining =
             LaneLimits { requests: requests_max.saturating_sub(requests), bytes: bytes_max.saturating_sub(held) };
+        let label = lane.label();
+        let (server, (requests_key, bytes_key)) =
+            if self.has_keys { ("broker", limit_keys(lane)) } else { ("server", ("fixed", "fixed")) };
         let reason = if requests >= requests_max {
-            format!("the broker has {requests} {label} requests in flight, limit {requests_max}")
+            format!("the {server} has {requests} {label} requests in flight, limit {requests_max} ({requests_key})")
+        } else if has_reservation {
+            return Ok(());
         } else if requests > 0 && held + bytes > bytes_max {
-            format!("the broker holds {held} bytes of {label} requests in flight, limit {bytes_max}")
-        } else if requests > 0 && held > share {
+            format!("the {server} holds {held} bytes of {label} requests in flight, limit {bytes_max} ({bytes_key})")
+        } else if requests > 0 && memory > share {
             format!(
-                "the broker holds {held} bytes of {label} requests in flight, and its share of the process is \
-                 {share} now"
+                "the {server} holds {memory} bytes of {label} requests in flight, and its share of the container's \
+                 limits.inbound_bytes is {share} now"
             )
         } else if remaining.is_exceeded_by_peer(peer_requests, bytes, peer_share_factor(lane)) {
             format!(
-                "this connection has {peer_requests} requests in flight, and there is room for fewer {label} \
-                 requests than that"
+                "this connection has {peer_requests} requests in flight, more than its share of the limits of \
+                 {requests_max} {label} requests ({requests_key}) and {bytes_max} bytes ({bytes_key})"
             )
         } else {
             return Ok(());
         };
         self.release(lane as usize, bytes);
         usage.refused.fetch_add(1, Ordering::Relaxed);
-        Err(format!("[OVERLOAD]system busy, start flow control for a while: {reason}"))
+        Err(reason)
+    }
+
+    /// Reserves memory for a large request while the send lane is at most three quarters full. The rest is left to
+    /// small sends, which cannot wait.
+    fn try_reserve(&self, connection: &Connection, bytes: usize) -> Option<Reservation> {
+        let lane = &self.lanes[Lane::Send as usize];
+        let used = self.reserved_bytes.load(Ordering::SeqCst) + lane.bytes.load(Ordering::Relaxed);
+        let limit = lane.limits.bytes.min(connection.unreserved_request_share());
+        (used <= limit / 4 * 3).then(|| Reservation::new(connection, bytes, &self.reserved_bytes))
     }
 
     fn release(&self, lane: usize, bytes: usize) {
@@ -195,6 +263,9 @@ impl Admission {
 impl Gate for Admission {
     fn leave(&self, ticket: &Ticket, outcome: RequestOutcome) {
         self.release(ticket.lane, ticket.bytes);
+        if ticket.lane == Lane::Send as usize {
+            self.large_requests.notify_released();
+        }
         let latency = self.clock.monotonic().saturating_sub(ticket.entered);
         let rpc = Rpc::new(ticket.code, outcome);
         match &self.observer {
@@ -212,27 +283,56 @@ pub(super) struct AdmissionService {
 
 impl Service for AdmissionService {
     fn request(&self, mut request: Request) {
-        let (code, bytes) = (request.command.code, request.reply.request_bytes());
-        let lane = self.admission.port.policy(code).unwrap_or_default().lane;
-        let (peer_requests, share) = (request.connection.in_flight(), request.connection.request_share());
-        match self.admission.try_admit(lane, bytes, peer_requests, share) {
-            Ok(()) => {
-                let ticket = Ticket { lane: lane as usize, bytes, code, entered: self.admission.clock.monotonic() };
-                // Attach the ticket, so that the capacity is released when the request is finished.
-                request.reply.pass(Arc::clone(&self.admission) as Arc<dyn Gate>, ticket);
-                self.service.request(request);
+        let (code, bytes, connection) = (request.command.code, request.reply.request_bytes(), &request.connection);
+        let policy = self.admission.port.policy(code).unwrap_or_default();
+        if connection.is_on_probation() {
+            if !is_server_permission(policy.permission) && request.command.flag & FLAG_FROM_PROXY == 0 {
+                let reason = "the process has reached its limit of connections (limits.connections, or ulimit -n)";
+                request.reply.respond(busy_response(reason));
+                return connection.drain();
             }
-            Err(remark) => request.reply.respond(Command {
-                code: response::SYSTEM_BUSY,
-                remark: Some(remark),
-                ..Command::default()
-            }),
+            connection.set_on_probation(false);
         }
+        let (lane, polls) = (policy.lane, connection.polls_in_flight());
+        let peer_requests = if lane == Lane::Fetch { polls + 1 } else { connection.in_flight().saturating_sub(polls) };
+        let (share, has_reservation) = (connection.request_share(), lane == Lane::Send && connection.has_reservation());
+        if let Err(reason) = self.admission.try_admit(Candidate { lane, bytes, peer_requests, share, has_reservation })
+        {
+            return request.reply.respond(busy_response(&reason));
+        }
+        if lane == Lane::Fetch {
+            request.reply.count_as_poll();
+        }
+        let ticket = Ticket { lane: lane as usize, bytes, code, entered: self.admission.clock.monotonic() };
+        // Attach the ticket, so that the capacity is released when the request is finished.
+        request.reply.pass(Arc::clone(&self.admission) as Arc<dyn Gate>, ticket);
+        self.service.request(request);
     }
 
     fn closed(&self, connection: &Connection) {
         self.service.closed(connection);
     }
+
+    /// The request's code is not known yet, but nearly all large requests to a broker are sends.
+    fn reserve(&self, connection: &Connection, frame_bytes: usize) -> Option<PendingReservation> {
+        if self.admission.port != Port::Broker {
+            return None;
+        }
+        let (admission, connection) = (Arc::clone(&self.admission), connection.clone());
+        Some(Box::pin(async move {
+            admission.large_requests.wait(|| admission.try_reserve(&connection, frame_bytes)).await
+        }))
+    }
+}
+
+/// Returns whether requests that need `permission` come from other servers or admin tools rather than from producers
+/// and consumers.
+fn is_server_permission(permission: Permission) -> bool {
+    matches!(permission, Permission::ClusterGet | Permission::ClusterUpdate | Permission::List)
+}
+
+fn busy_response(reason: &str) -> Command {
+    Command { code: response::SYSTEM_BUSY, remark: Some(format!("{BUSY_REMARK}: {reason}")), ..Command::default() }
 }
 
 #[cfg(test)]
@@ -244,6 +344,8 @@ mod tests {
         send: LaneLimits { requests: 2, bytes: 100 },
         fetch: LaneLimits { requests: 1, bytes: 100 },
         control: LaneLimits { requests: 1, bytes: 100 },
+        stall_timeout: Duration::ZERO,
+        has_keys: true,
     };
 
     /// A byte share that is large enough never to be the limit.
@@ -260,9 +362,11 @@ mod tests {
         (bytes, peer_requests): (usize, usize),
         expected: Result<(), &str>,
     ) {
-        let expected =
-            expected.map_err(|reason| format!("[OVERLOAD]system busy, start flow control for a while: {reason}"));
-        assert_eq!(admission.try_admit(lane, bytes, peer_requests, FULL_SHARE), expected);
+        assert_eq!(admission.try_admit(candidate(lane, bytes, peer_requests)), expected.map_err(str::to_owned));
+    }
+
+    fn candidate(lane: Lane, bytes: usize, peer_requests: usize) -> Candidate {
+        Candidate { lane, bytes, peer_requests, share: FULL_SHARE, has_reservation: false }
     }
 
     #[test]
@@ -270,7 +374,9 @@ mod tests {
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
         check(&admission, Lane::Send, 10, Ok(()));
         check(&admission, Lane::Send, 10, Ok(()));
-        check(&admission, Lane::Send, 10, Err("the broker has 2 send requests in flight, limit 2"));
+        let reason = "the broker has 2 send requests in flight, limit 2 (the lower of sendThreadPoolQueueCapacity and \
+                      limits.inflight_requests)";
+        check(&admission, Lane::Send, 10, Err(reason));
         check(&admission, Lane::Fetch, 10, Ok(()));
         check(&admission, Lane::Control, 10, Ok(()));
         admission.release(Lane::Send as usize, 10);
@@ -283,10 +389,15 @@ mod tests {
     fn bytes_count_too_but_one_request_always_fits() {
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
         check(&admission, Lane::Send, 4000, Ok(()));
-        check(&admission, Lane::Send, 1, Err("the broker holds 4000 bytes of send requests in flight, limit 100"));
+        let reason = |held| {
+            format!(
+                "the broker holds {held} bytes of send requests in flight, limit 100 (half of limits.inflight_bytes)"
+            )
+        };
+        check(&admission, Lane::Send, 1, Err(&reason(4000)));
         admission.release(Lane::Send as usize, 4000);
         check(&admission, Lane::Send, 60, Ok(()));
-        check(&admission, Lane::Send, 41, Err("the broker holds 60 bytes of send requests in flight, limit 100"));
+        check(&admission, Lane::Send, 41, Err(&reason(60)));
         check(&admission, Lane::Send, 40, Ok(()));
         assert_eq!(admission.in_flight(Lane::Send), (2, 100));
     }
@@ -297,7 +408,7 @@ mod tests {
         let admission = Admission::new(Port::Broker, AdmissionLimits { fetch, ..LIMITS }, Arc::new(SystemClock::new()));
         let pulls = |_| {
             (1..)
-                .take_while(|peer_requests| admission.try_admit(Lane::Fetch, 200, *peer_requests, FULL_SHARE).is_ok())
+                .take_while(|peer_requests| admission.try_admit(candidate(Lane::Fetch, 200, *peer_requests)).is_ok())
                 .count()
         };
         (0..peers).map(pulls).collect()
@@ -307,7 +418,8 @@ mod tests {
     fn greedy_peers_leave_capacity_for_others() {
         assert_eq!(admitted_pulls_per_peer(6), [250, 125, 63, 31, 16, 8]);
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
-        let reason = "this connection has 2 requests in flight, and there is room for fewer fetch requests than that";
+        let reason = "this connection has 2 requests in flight, more than its share of the limits of 1 fetch requests \
+                      (pullThreadPoolQueueCapacity) and 100 bytes (a quarter of limits.inflight_bytes)";
         check_peer(&admission, Lane::Fetch, (10, 2), Err(reason));
         check_peer(&admission, Lane::Send, (10, 3), Ok(()));
     }

@@ -28,6 +28,7 @@ use crate::remoting::{self, Counters, Greeter, Service, Transport};
 
 pub mod access;
 mod admission;
+mod large_requests;
 mod latency;
 
 pub use crate::protocol::requests::Lane;

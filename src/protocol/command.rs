@@ -19,6 +19,9 @@ pub enum Serialization {
 pub const FLAG_RESPONSE: i32 = 1;
 /// Bit 1 of `flag`: the request is one-way, so no response may be sent.
 pub const FLAG_ONEWAY: i32 = 2;
+/// Bit 2 of `flag`: the request comes over a connection that a Proxy shares between its clients. Only mqcontainer uses
+/// this bit, and Java ignores it.
+pub const FLAG_FROM_PROXY: i32 = 4;
 
 /// A decoded request or response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -36,6 +36,10 @@ const POOL_SIZE: usize = 16;
 /// The maximum number of concurrent calls on one pooled connection.
 const CALLS_PER_CONNECTION: usize = 512;
 
+/// A request counts as one more call for each this many bytes of its body. Large messages thus spread over the pool
+/// instead of overflowing the first connection's queue.
+const BODY_BYTES_PER_CALL: usize = 64 * 1024;
+
 /// How long sends avoid a broker that has failed.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 
@@ -162,11 +166,17 @@ impl Brokers {
         // messages count. They are ignored here, because no pooled request fetches messages.
         self.access.prepare(grant, master, &mut command).await?;
         let permits = self.permits_for(master);
+        let calls = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_CALL).unwrap_or(u32::MAX);
         let mut connections = self.clients[kind as usize].iter().zip(&permits[kind as usize]);
-        let Some((client, _permit)) =
-            connections.find_map(|(client, permits)| Some((client, permits.try_acquire().ok()?)))
-        else {
-            let reason = format!("flow limit; too many calls are waiting for broker {}", master.name);
+        let Some((client, _permit)) = connections.find_map(|(client, permits)| {
+            Some((client, permits.try_acquire_many(calls.min(CALLS_PER_CONNECTION as u32)).ok()?))
+        }) else {
+            let reason = format!(
+                "flow limit; too many calls are waiting for broker {}, the limit is {} calls or {} MiB",
+                master.name,
+                POOL_SIZE * CALLS_PER_CONNECTION,
+                (POOL_SIZE * CALLS_PER_CONNECTION * BODY_BYTES_PER_CALL) >> 20
+            );
             return Err(Error::Refused(Code::TooManyRequests, reason));
         };
         let result = client.call(&master.address, command, timeout).await;

@@ -123,7 +123,8 @@ impl Proxy {
             source,
         })?;
         let outgoing_tasks = env.tasks.child();
-        let client = || Client::new(&owner, dispatch.transport(), Arc::clone(&env.clock), &outgoing_tasks, None);
+        let client =
+            || Client::new(&owner, dispatch.transport(), Arc::clone(&env.clock), &outgoing_tasks, None).for_proxy();
         let namesrv_client =
             client().with_credentials(container_access.security().credentials_for_servers(&options.access));
         let routes =

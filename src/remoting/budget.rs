@@ -76,10 +76,6 @@ impl Budget {
         self.available() == 0
     }
 
-    pub(super) fn is_over_half_used(&self) -> bool {
-        self.used() > self.limit / 2
-    }
-
     /// Registers a waker for when bytes are released. The caller must retry afterwards, so that it misses no release
     /// that happened in between.
     pub(super) fn register_waiter(&self, connection: ConnectionId, waker: &Waker) {
@@ -132,11 +128,6 @@ pub(super) struct PortBudget<'b> {
 }
 
 impl PortBudget<'_> {
-    pub(super) fn acquire(self, bytes: usize) {
-        self.port_used.fetch_add(bytes, Ordering::SeqCst);
-        self.budget.acquire(bytes);
-    }
-
     pub(super) fn try_acquire(self, bytes: usize) -> bool {
         let port_used_before = self.port_used.fetch_add(bytes, Ordering::SeqCst);
         let leaves_enough = |available: usize| {

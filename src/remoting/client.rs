@@ -29,11 +29,23 @@ const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duratio
 /// Maximum number of remembered addresses. They come from configuration and routes, so normal use never reaches it.
 const PEERS_MAX: usize = 4096;
 
+/// Whom a connection serves. This decides how it counts against the process's connection limit.
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// All callers share it, so there is one for each address. It is opened even above the limit, so that clients
+    /// cannot cut a server off from the servers that it depends on.
+    Shared,
+    /// It forwards the requests of the client at this address.
+    ForClient(SocketAddr),
+}
+
 /// A remoting client. Cloning is cheap; clones share the connections.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
     credentials: Option<Arc<Credentials>>,
+    /// See `for_proxy`.
+    is_proxy: bool,
 }
 
 struct Shared {
@@ -103,14 +115,20 @@ impl Client {
             owner,
             run_timeout_sweeps(Arc::clone(&shared.open_connections), Arc::clone(transport), tasks.clone()),
         );
-        Client { shared, credentials: None }
+        Client { shared, credentials: None, is_proxy: false }
+    }
+
+    /// Makes the shared connections of this client identify themselves as a Proxy's. A server accepts those even when
+    /// clients have used up its connection limit.
+    pub(crate) fn for_proxy(self) -> Client {
+        Client { is_proxy: true, ..self }
     }
 
     /// Returns a client that shares this one's connections and signs the requests of [`Client::call`] and
     /// [`Client::oneway`] with `credentials`. With `None` it sends them as they are.
     #[must_use]
     pub fn with_credentials(&self, credentials: Option<Credentials>) -> Client {
-        Client { shared: Arc::clone(&self.shared), credentials: credentials.map(Arc::new) }
+        Client { shared: Arc::clone(&self.shared), credentials: credentials.map(Arc::new), is_proxy: self.is_proxy }
     }
 
     /// Signs `command` if this client has credentials. Use it for a request that is sent directly on a [`Connection`].
@@ -175,8 +193,9 @@ impl Client {
         from: SocketAddr,
         service: &Arc<dyn Service>,
     ) -> Result<Connection, CallError> {
-        let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open(address, Some(from), service)).await;
-        opened.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| connect_error(address, error.to_string()))
+        let opened = tokio::time::timeout(CONNECT_TIMEOUT, self.open(address, Purpose::ForClient(from), service)).await;
+        let opened = opened.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        opened.inspect(Connection::allow_unlimited_calls).map_err(|error| connect_error(address, error.to_string()))
     }
 
     /// Closes the connection to `address`, if there is one; the next call makes a new one.
@@ -217,12 +236,20 @@ impl Client {
             let wait = backoff.not_before - now;
             return Err(connect_error(address, format!("{}; next attempt in {wait:?}", backoff.last_error)));
         }
-        let opened = match tokio::time::timeout(CONNECT_TIMEOUT, self.open(address, None, &self.shared.service)).await {
+        let opened = match tokio::time::timeout(
+            CONNECT_TIMEOUT,
+            self.open(address, Purpose::Shared, &self.shared.service),
+        )
+        .await
+        {
             Ok(opened) => opened,
             Err(_) => Err(io::ErrorKind::TimedOut.into()),
         };
         match opened {
             Ok(connection) => {
+                if self.is_proxy {
+                    connection.identify_as_proxy();
+                }
                 *backoff = ConnectBackoff::default();
                 *peer.connection.lock().unwrap_or_else(PoisonError::into_inner) = Some(connection.clone());
                 Ok(connection)
@@ -246,22 +273,23 @@ impl Client {
     }
 
     /// Resolves `address` and tries each result in turn. Ports of this process are reached without a socket.
-    async fn open(
-        &self,
-        address: &str,
-        from: Option<SocketAddr>,
-        service: &Arc<dyn Service>,
-    ) -> io::Result<Connection> {
+    async fn open(&self, address: &str, purpose: Purpose, service: &Arc<dyn Service>) -> io::Result<Connection> {
         let mut last_error = io::Error::other("the name has no address");
         let candidates = match self.shared.transport.local_ports.resolve_alias(address) {
             Some(own_port) => vec![own_port],
             None => lookup_host(address).await?.collect(),
         };
+        // The number of connections by which the limit may be exceeded, within the process and over a socket. A client
+        // that is already connected should still reach the brokers of this process, which takes no file descriptor.
+        let (from, local_excess, socket_excess) = match purpose {
+            Purpose::Shared => (None, u64::MAX, u64::MAX),
+            Purpose::ForClient(from) => (Some(from), self.shared.transport.limits().connections, 0),
+        };
         for resolved in candidates {
             // By default, the client address of a local connection is the IP address that a socket would have, with
             // port 0.
             let from = from.unwrap_or(SocketAddr::new(resolved.ip(), 0));
-            if let Some(connected) = self.open_local(resolved, from, service) {
+            if let Some(connected) = self.open_local_with_excess(resolved, from, service, local_excess) {
                 return connected;
             }
             let connected = match (Stream::connect(resolved).await, &self.shared.transport.security.client) {
@@ -269,7 +297,7 @@ impl Client {
                 (connected, _) => connected,
             };
             match connected {
-                Ok(stream) => return self.start(stream, Arc::clone(service)),
+                Ok(stream) => return self.start(stream, Arc::clone(service), socket_excess),
                 Err(error) => last_error = error,
             }
         }
@@ -288,24 +316,35 @@ impl Client {
         from: SocketAddr,
         service: &Arc<dyn Service>,
     ) -> Option<io::Result<Connection>> {
+        self.open_local_with_excess(to, from, service, 0)
+    }
+
+    /// Like `open_local`, but may exceed the connection limit by `excess` connections.
+    fn open_local_with_excess(
+        &self,
+        to: SocketAddr,
+        from: SocketAddr,
+        service: &Arc<dyn Service>,
+        excess: u64,
+    ) -> Option<io::Result<Connection>> {
         let shared = &self.shared;
         shared.transport.local_ports.with_port(to, |port| {
-            let permit = self.acquire_permit()?;
+            let permit = self.acquire_permit(excess)?;
             let connection = Connection::new(to, from, &shared.transport, &shared.counters);
             Ok(local::connect(Endpoint::new(connection, service, &shared.open_connections), port, permit))
         })
     }
 
-    fn acquire_permit(&self) -> io::Result<Permit> {
+    fn acquire_permit(&self, excess: u64) -> io::Result<Permit> {
         if self.shared.tasks.is_cancelled() {
             return Err(io::Error::other("this client has stopped"));
         }
-        let permit = self.shared.transport.connection_limit().try_acquire();
-        permit.ok_or_else(|| io::Error::other("too many connections are open in this process"))
+        let permit = self.shared.transport.connection_limit().try_acquire_with_excess(excess);
+        permit.ok_or_else(|| io::Error::other("too many connections are open in this process (limits.connections)"))
     }
 
-    fn start(&self, stream: Stream, service: Arc<dyn Service>) -> io::Result<Connection> {
-        let (shared, permit) = (&self.shared, self.acquire_permit()?);
+    fn start(&self, stream: Stream, service: Arc<dyn Service>, excess: u64) -> io::Result<Connection> {
+        let (shared, permit) = (&self.shared, self.acquire_permit(excess)?);
         if let Err(error) = stream.detect_vanished_peer() {
             tracing::debug!(remote = %stream.remote(), %error, "TCP keepalive is not available");
         }

@@ -27,6 +27,7 @@ use super::inbound::{DecodeError, Decoded, Inbound, ReadOutcome, Stage};
 use super::open_set::{OpenConnectionGuard, OpenConnections};
 use super::outbound::{BufferedSocket, Outbound};
 use super::request::{ReplySlot, Request, Service};
+use super::reservation::ReservationState;
 use super::transport::Transport;
 use super::{CloseReason, Connection, Counters};
 use crate::env::{Permit, Stream};
@@ -47,6 +48,8 @@ pub(super) struct Driver {
     connection: Connection,
     service: Arc<dyn Service>,
     inbound: Inbound,
+    /// The service's reservation for the next frame, if that is large.
+    reservation: ReservationState,
     /// The size of the commands that have been written to the socket but still count against the budget for unwritten
     /// output. The task releases these bytes when it next takes work from the outbox or parks.
     written_bytes: usize,
@@ -86,6 +89,7 @@ impl Driver {
             service,
             handshake: None,
             inbound: Inbound::new(stage),
+            reservation: ReservationState::default(),
             written_bytes: 0,
             // This stays the reason if the task is dropped or panics before `run` completes.
             close_reason: CloseReason::Panicked,
@@ -133,6 +137,7 @@ impl Driver {
             self.socket = Some(Box::new(BufferedSocket { stream, outbound: Outbound::default() }));
             return Ok(true);
         }
+        self.reservation.poll(context);
         owned_socket(&mut self.socket)?.outbound.append(commands, self.connection.counters());
         let blocked = self.write(context)?;
         let pause_bytes = self.connection.transport().limits().outbox_pause_bytes;
@@ -175,6 +180,11 @@ impl Driver {
             if read_state != ReadState::Empty {
                 return Ok(read_state);
             }
+            if let Some(frame_bytes) = self.inbound.next_frame_bytes()
+                && !self.reservation.may_receive(context, &*self.service, &self.connection, frame_bytes)
+            {
+                return Ok(self.pause_for_memory());
+            }
         }
         let transport = Arc::clone(self.connection.transport());
         let stream = &mut owned_socket(&mut self.socket)?.stream;
@@ -188,11 +198,7 @@ impl Driver {
             Poll::Pending => Ok(ReadState::Empty),
             Poll::Ready(Err(error)) => Err(self.io_error("read", &error)),
             Poll::Ready(Ok(ReadOutcome::Eof)) => Err(CloseReason::Peer),
-            Poll::Ready(Ok(ReadOutcome::NoMemory)) => {
-                // Time spent waiting for memory must not count toward the peer's slow-frame timeout.
-                self.connection.activity().has_partial_frame.store(false, Ordering::Relaxed);
-                Ok(ReadState::Paused)
-            }
+            Poll::Ready(Ok(ReadOutcome::NoMemory)) => Ok(self.pause_for_memory()),
             Poll::Ready(Ok(ReadOutcome::Bytes(bytes))) => {
                 let counters = self.connection.counters();
                 add(&counters.reads, 1);
@@ -227,11 +233,13 @@ impl Driver {
                     dispatched += 1;
                     self.count_frame();
                     deliver(&self.connection, &*self.service, command, length);
+                    self.reservation.release();
                 }
                 Ok(Decoded::Unreadable(frame)) => {
                     dispatched += 1;
                     self.count_frame();
                     self.reject_unreadable(*frame);
+                    self.reservation.release();
                 }
                 Ok(Decoded::ProxySource(source)) => {
                     if self.connection.transport().accepts_proxy_header(self.connection.remote()) {
@@ -255,6 +263,12 @@ impl Driver {
             .has_partial_frame
             .store(read_state == ReadState::Empty && !self.inbound.is_empty(), Ordering::Relaxed);
         Ok(if dispatched > 0 && read_state != ReadState::Empty { ReadState::Progress } else { read_state })
+    }
+
+    /// Time spent waiting for memory must not count toward the peer's slow-frame timeout.
+    fn pause_for_memory(&self) -> ReadState {
+        self.connection.activity().has_partial_frame.store(false, Ordering::Relaxed);
+        ReadState::Paused
     }
 
     fn count_frame(&self) {

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio_util::io::poll_read_buf;
 
 use super::Limits;
-use super::budget::PortBudget;
+use super::budget::{Budget, PortBudget};
 use super::proxy_header::{self, Detected};
 use crate::env::{Stream, TLS_FIRST_BYTE};
 use crate::protocol::command::Command;
@@ -28,6 +28,20 @@ const BIG_FRAME_BYTES: usize = READ_BYTES_MAX;
 /// After a read of at least this many bytes, the next read goes directly into a new buffer instead of `SCRATCH`.
 const LARGE_READ_BYTES: usize = 8 * 1024;
 
+/// Replaces both `READ_BYTES_MAX` and `BIG_FRAME_BYTES` while the budget for small buffers is exhausted. This bounds the
+/// memory of thousands of connections that each hold the start of a frame.
+const LOW_MEMORY_READ_BYTES: usize = 4 * 1024;
+
+/// The two budgets for received bytes that are not decoded yet. They are separate, because the first bytes of waiting
+/// frames could otherwise leave no room to complete any of them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct InboundBudgets<'b> {
+    /// Counts each big frame with its whole length. A big frame is read only once it fits.
+    pub(super) big_frames: PortBudget<'b>,
+    /// Counts all other buffers, even above its limit.
+    pub(super) small_buffers: &'b Budget,
+}
+
 thread_local! {
     /// Small frames are read here and copied into a buffer of their exact length. An idle connection thus holds no
     /// buffer, and a waiting request does not keep a shared 64 KiB buffer alive.
@@ -38,7 +52,7 @@ thread_local! {
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
     buffer: BytesMut,
-    /// Bytes charged to the budget: the buffer's capacity, or the whole length of the big frame in it.
+    /// Bytes charged to the budget for small buffers: the buffer's capacity, unless it holds a big frame.
     charged_bytes: usize,
     /// Length of the big frame that is being read, once the budget has granted it. Otherwise 0.
     big_frame_bytes: usize,
@@ -122,27 +136,39 @@ impl Inbound {
         &mut self,
         context: &mut Context<'_>,
         stream: &mut Stream,
-        budget: PortBudget<'_>,
+        budget: InboundBudgets<'_>,
     ) -> Poll<io::Result<ReadOutcome>> {
         ready!(stream.poll_read_ready(context))?;
-        match self.missing_bytes_of_big_frame() {
+        let is_memory_low = budget.small_buffers.is_exhausted();
+        let big_from = if is_memory_low || self.big_frame_bytes > 0 { LOW_MEMORY_READ_BYTES } else { BIG_FRAME_BYTES };
+        match self.missing_bytes_of_frame(big_from) {
             Some(missing) => self.poll_read_big(context, stream, budget, missing),
+            None if is_memory_low => self.poll_read_small(context, stream, LOW_MEMORY_READ_BYTES),
             None if self.last_read_bytes >= LARGE_READ_BYTES => self.poll_read_direct(context, stream),
-            None => self.poll_read_small(context, stream),
+            None => self.poll_read_small(context, stream, READ_BYTES_MAX),
         }
     }
 
-    /// Returns the number of bytes still missing from a partially received big frame. Its length was validated by the
-    /// earlier decode attempt.
-    fn missing_bytes_of_big_frame(&self) -> Option<usize> {
+    /// Returns the length of the frame whose first bytes are buffered, if that length is known and valid.
+    pub(super) fn next_frame_bytes(&self) -> Option<usize> {
         let length = u32::from_be_bytes(*self.buffer.first_chunk()?) as usize + 4;
-        let is_big = self.stage == Stage::Frames && (BIG_FRAME_BYTES..=frame::MAX_FRAME).contains(&length);
-        is_big.then(|| length.saturating_sub(self.buffer.len())).filter(|missing| *missing > 0)
+        (self.stage == Stage::Frames && length <= frame::MAX_FRAME).then_some(length)
     }
 
-    fn poll_read_small(&mut self, context: &mut Context<'_>, stream: &mut Stream) -> Poll<io::Result<ReadOutcome>> {
+    /// Returns the number of bytes still missing from a partially received frame of at least `length_min` bytes.
+    fn missing_bytes_of_frame(&self, length_min: usize) -> Option<usize> {
+        let length = self.next_frame_bytes().filter(|length| *length >= length_min)?;
+        length.checked_sub(self.buffer.len()).filter(|missing| *missing > 0)
+    }
+
+    fn poll_read_small(
+        &mut self,
+        context: &mut Context<'_>,
+        stream: &mut Stream,
+        bytes_max: usize,
+    ) -> Poll<io::Result<ReadOutcome>> {
         SCRATCH.with_borrow_mut(|scratch| {
-            let mut read = ReadBuf::new(scratch);
+            let mut read = ReadBuf::new(&mut scratch[..bytes_max]);
             ready!(Pin::new(stream).poll_read(context, &mut read))?;
             let bytes = read.filled();
             if bytes.is_empty() {
@@ -171,15 +197,15 @@ impl Inbound {
         &mut self,
         context: &mut Context<'_>,
         stream: &mut Stream,
-        budget: PortBudget<'_>,
+        budget: InboundBudgets<'_>,
         missing: usize,
     ) -> Poll<io::Result<ReadOutcome>> {
         if self.big_frame_bytes == 0 {
             let length = self.buffer.len() + missing;
-            if !budget.try_acquire(length - self.charged_bytes) {
+            if !budget.big_frames.try_acquire(length) {
                 return Poll::Ready(Ok(ReadOutcome::NoMemory));
             }
-            self.charged_bytes = length;
+            budget.small_buffers.release(std::mem::take(&mut self.charged_bytes));
             self.big_frame_bytes = length;
         }
         if self.buffer.capacity() == self.buffer.len() {
@@ -223,25 +249,26 @@ impl Inbound {
 
     /// Called after decoding. Copies leftover bytes out of the allocation shared with decoded frames, and updates the
     /// budget.
-    pub(super) fn compact_and_account(&mut self, frames_consumed: bool, budget: PortBudget<'_>) {
+    pub(super) fn compact_and_account(&mut self, frames_consumed: bool, budget: InboundBudgets<'_>) {
+        if self.big_frame_bytes > 0 && (frames_consumed || self.buffer.is_empty()) {
+            budget.big_frames.release(std::mem::take(&mut self.big_frame_bytes));
+        }
         if self.buffer.is_empty() {
-            // A big frame is read exactly to its end, so an empty buffer means that no big frame is in progress.
-            self.big_frame_bytes = 0;
             self.buffer = BytesMut::new();
         } else if frames_consumed {
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
-        let held_bytes = self.buffer.capacity().max(self.big_frame_bytes);
+        let held_bytes = if self.big_frame_bytes > 0 { 0 } else { self.buffer.capacity() };
         if held_bytes > self.charged_bytes {
-            budget.acquire(held_bytes - self.charged_bytes);
+            budget.small_buffers.acquire(held_bytes - self.charged_bytes);
         } else if held_bytes < self.charged_bytes {
-            budget.release(self.charged_bytes - held_bytes);
+            budget.small_buffers.release(self.charged_bytes - held_bytes);
         }
         self.charged_bytes = held_bytes;
     }
 
     /// Frees the buffer and releases its budget when the connection has ended.
-    pub(super) fn clear(&mut self, budget: PortBudget<'_>) {
+    pub(super) fn clear(&mut self, budget: InboundBudgets<'_>) {
         self.buffer = BytesMut::new();
         self.compact_and_account(false, budget);
     }

@@ -9,18 +9,19 @@ use std::time::Duration;
 /// thousands of connections is bounded too.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Maximum number of open connections in the process. Further ones are accepted and closed at once.
+    /// Maximum number of open connections in the process. Further incoming ones are closed. The shared connections of a
+    /// `Client` count, but are opened even above the limit.
     pub connections: u64,
-    /// Maximum number of requests in flight per connection, including held long polls. Reading pauses at the limit.
+    /// Maximum number of requests in flight per connection. Reading pauses at the limit. Pulls and pops that have passed
+    /// admission control do not count, because they may be held for a long time.
     pub inflight_per_connection: u32,
     /// Maximum bytes of requests in flight in the process. Reading pauses at the limit.
     pub request_bytes: usize,
     /// Maximum bytes of partially received frames in the process. It must be at least twice the maximum frame length.
     ///
     /// A frame of 64 KiB or more counts with its whole length, and reading it waits until it fits. Once half of the
-    /// limit is used, connections with slow frames are closed. The first read of a frame (up to 64 KiB per connection)
-    /// is allowed even above the limit. Otherwise incomplete short frames could use up the limit, and none of them
-    /// could be completed.
+    /// limit is used, connections with slow frames are closed. Smaller frames and the first read of a big one
+    /// are counted apart. Once they take half of the limit, reads shrink to 4 KiB, and frames count as big from that size.
     pub partial_bytes: usize,
     /// Pushes and calls to a peer are refused while this many frames wait in its outbox (its queue of frames to write).
     /// Responses are never refused, because the limit on requests in flight bounds them.

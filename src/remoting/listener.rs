@@ -7,6 +7,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::net::TcpListener;
 
@@ -23,6 +24,9 @@ use crate::env::{self, AcceptError, AcceptedConnection, Acceptor, TaskKind, Task
 
 /// The listen backlog: how many connections the kernel queues until they are accepted (Java: `SO_BACKLOG`).
 pub const BACKLOG: i32 = 1024;
+
+/// The time within which a connection from the reserve for other servers must send a request that shows it to be one.
+const PROBATION_TIME: Duration = Duration::from_secs(3);
 
 /// A port that is bound but does not accept connections yet.
 #[derive(Debug)]
@@ -101,6 +105,10 @@ pub(super) struct Port {
 impl Port {
     async fn run(self, socket: TcpListener, greeter: Option<Arc<dyn Greeter>>, registration: PortRegistration) {
         let mut acceptor = Acceptor::new(socket, &self.owner, self.transport.connection_limit());
+        // A port with a greeter belongs to the Proxy, to which no server connects.
+        if greeter.is_none() {
+            acceptor = acceptor.with_reserve(self.transport.server_reserve());
+        }
         let mut sweep = OpenConnections::sweep_timer(self.transport.limits());
         let cancelled = self.tasks.cancelled();
         tokio::pin!(cancelled);
@@ -148,12 +156,31 @@ impl Port {
     fn spawn_driver(&self, AcceptedConnection { stream, permit }: AcceptedConnection, stage: Stage) {
         let remote = stream.remote();
         let (service, transport) = (Arc::clone(&self.service), &self.transport);
+        let is_from_reserve = permit.is_from(transport.server_reserve());
         match Driver::new((stream, stage), service, &self.open, &self.counters, (transport, permit)) {
+            Ok(driver) if is_from_reserve => {
+                drop(self.tasks.spawn(TaskKind::Connection, &self.owner, run_on_probation(driver)));
+            }
             Ok(driver) => drop(self.tasks.spawn(TaskKind::Connection, &self.owner, driver.run())),
             Err(error) => {
                 add(&self.counters.accept_errors, 1);
                 tracing::debug!(%remote, local = %self.local, %error, "connection closed before it could be served");
             }
         }
+    }
+}
+
+/// Serves a connection that was accepted above the connection limit. It is closed and counted as refused unless its
+/// service ends the probation in time.
+async fn run_on_probation(driver: Driver) {
+    let connection = driver.connection().clone();
+    connection.set_on_probation(true);
+    let mut running = std::pin::pin!(driver.run());
+    if tokio::time::timeout(PROBATION_TIME, &mut running).await.is_err() {
+        connection.close_if_on_probation();
+        running.await;
+    }
+    if connection.is_on_probation() {
+        add(&connection.counters().refused, 1);
     }
 }

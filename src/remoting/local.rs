@@ -20,6 +20,7 @@ use super::listener::Port;
 use super::open_set::{OpenConnectionGuard, OpenConnections};
 use super::outgoing::Outgoing;
 use super::request::Service;
+use super::reservation::ReservationState;
 use super::{CloseReason, Connection};
 use crate::env::{Permit, TaskKind};
 
@@ -42,6 +43,8 @@ pub(super) struct Endpoint {
     draining: bool,
     /// Whether this end's service is handling a request, in which case a panic is attributed to this end.
     is_serving: bool,
+    /// This end's reservation for the other end's next command, if that is large.
+    reservation: ReservationState,
     _registration: OpenConnectionGuard,
 }
 
@@ -101,6 +104,7 @@ impl Endpoint {
             delivered_bytes: 0,
             draining: false,
             is_serving: false,
+            reservation: ReservationState::default(),
         }
     }
 
@@ -127,18 +131,20 @@ impl Endpoint {
     }
 
     /// Delivers the other end's pending commands while there is capacity. Returns whether any were delivered.
-    fn receive_from(&mut self, other: &mut Endpoint, context: &Context<'_>) -> bool {
+    fn receive_from(&mut self, other: &mut Endpoint, context: &mut Context<'_>) -> bool {
+        self.reservation.poll(context);
         let mut count = 0;
         while count < TRANSFER_BATCH_MAX
-            && !other.pending.is_empty()
+            && let Some(bytes) = other.pending.front().map(Outgoing::weight)
             && self.has_capacity(context)
+            && self.reservation.may_receive(context, &*self.service, &self.connection, bytes)
             && let Some(command) = other.pending.pop_front()
         {
-            let bytes = command.weight();
             other.delivered_bytes += bytes;
             count += 1;
             self.is_serving = true;
             deliver(&self.connection, &*self.service, command.build(), bytes);
+            self.reservation.release();
             self.is_serving = false;
         }
         if count > 0 {

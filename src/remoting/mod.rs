@@ -10,6 +10,7 @@
 //!   listener     accepts incoming connections
 //!   client       opens outgoing connections
 //!   open_set     checks the connections of a listener or client for timeouts, and closes them at shutdown
+//!   reservation  delays large requests until their service has memory for them
 //!   transport    limits and memory budgets of the whole process
 //!   security     TLS and trusted load balancers of the whole process
 //!   greeting     PROXY header and TLS handshake, on ports that also serve other protocols
@@ -50,6 +51,7 @@ mod outbound;
 mod outgoing;
 mod proxy_header;
 mod request;
+mod reservation;
 mod security;
 mod transport;
 mod weight;
@@ -66,8 +68,11 @@ pub use outgoing::LazyResponse;
 pub use outgoing::Unbuilt;
 #[expect(deprecated, reason = "the former name stays reachable")]
 pub use request::Left;
+pub(crate) use request::POLL_OVERHEAD_BYTES;
 pub use request::Unsent;
 pub use request::{Gate, ReplySlot, Request, RequestOutcome, Service, Ticket, UnsentResponse};
+pub(crate) use reservation::LARGE_REQUEST_BYTES;
+pub use reservation::{PendingReservation, Reservation};
 pub(crate) use security::TransportSecurity;
 pub use transport::Transport;
 
@@ -82,7 +87,10 @@ pub enum PushError {
     #[error("the connection is closed ({})", .0.label())]
     Closed(CloseReason),
     /// The peer does not read fast enough.
-    #[error("{frames} frames of {bytes} bytes wait for {remote} to read")]
+    #[error(
+        "{frames} frames of {bytes} bytes wait for {remote} to read, which reaches the limit of one connection \
+         (limits.outbox_frames, or 64 MiB)"
+    )]
     Full {
         /// The peer.
         remote: SocketAddr,
@@ -117,7 +125,7 @@ pub enum CallError {
         timeout: Duration,
     },
     /// Too many calls wait for this peer.
-    #[error("{limit} calls to {remote} are already waiting for a response")]
+    #[error("{limit} calls to {remote} are already waiting for a response, which is the limit of one connection")]
     TooManyCalls {
         /// The peer.
         remote: SocketAddr,

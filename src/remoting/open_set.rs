@@ -94,7 +94,7 @@ impl SweepRules {
         SweepRules {
             idle_sweeps: sweep_count(limits.idle, interval),
             slow_frame_sweeps: sweep_count(limits.slow_frame, interval),
-            partial_frame_memory_low: transport.partial_frame_budget.is_over_half_used(),
+            partial_frame_memory_low: transport.partial_bytes() > limits.partial_bytes / 2,
             outbound_memory_exhausted: transport.outbound_budget.is_exhausted(),
         }
     }

@@ -9,9 +9,13 @@ use std::time::Duration;
 use super::Connection;
 use super::connection::Writer;
 use super::outgoing::{EchoedFields, LazyResponse, Outgoing};
+use super::reservation::PendingReservation;
 use crate::env::mailbox::oneshot;
 use crate::protocol::codes::{language, response};
 use crate::protocol::command::Command;
+
+/// The memory that a server needs to hold a long poll, in addition to the length of its frame.
+pub(crate) const POLL_OVERHEAD_BYTES: usize = 1024;
 
 /// The handler of a port's requests.
 pub trait Service: Send + Sync + 'static {
@@ -21,6 +25,12 @@ pub trait Service: Send + Sync + 'static {
 
     /// The connection has ended; called once, after its last request.
     fn closed(&self, connection: &Connection);
+
+    /// Called before a frame of 64 KiB or more is received. If it returns a future, the connection reads nothing until
+    /// that future has completed. By default, frames do not wait.
+    fn reserve(&self, _connection: &Connection, _frame_bytes: usize) -> Option<PendingReservation> {
+        None
+    }
 }
 
 /// A request as it came from a peer.
@@ -78,6 +88,8 @@ pub struct ReplySlot {
     echo: EchoedFields,
     oneway: bool,
     suspended: bool,
+    /// See [`ReplySlot::count_as_poll`].
+    is_poll: bool,
     /// Whether the request counts as a store read in its peer's read throttle.
     holds_read_permit: bool,
     bytes: usize,
@@ -119,6 +131,7 @@ impl ReplySlot {
             },
             oneway: request.is_oneway(),
             suspended: false,
+            is_poll: false,
             holds_read_permit: false,
             bytes,
             target: Some(target),
@@ -172,6 +185,22 @@ impl ReplySlot {
     /// `RemotingCommand.setSuspended`). Also releases the permission to read from the store, if the slot holds it.
     pub fn suspend(&mut self) {
         self.suspended = true;
+        self.release_read_permit();
+    }
+
+    /// Declares that the request may be held as a long poll. It then does not count against its connection's limit of
+    /// requests in flight, so that the requests behind it are still read. The caller must bound the number of such
+    /// requests.
+    pub(crate) fn count_as_poll(&mut self) {
+        if let Some(Target::Connection(connection)) = &self.target
+            && !std::mem::replace(&mut self.is_poll, true)
+        {
+            connection.begin_poll(POLL_OVERHEAD_BYTES);
+        }
+    }
+
+    /// Gives up the permission to read from the store, if the slot holds it.
+    pub(crate) fn release_read_permit(&mut self) {
         if std::mem::take(&mut self.holds_read_permit)
             && let Some(Target::Connection(connection)) = &self.target
         {
@@ -260,6 +289,9 @@ impl ReplySlot {
         match target {
             Target::Connection(connection) => {
                 connection.end_request(self.bytes, (!self.oneway).then_some(response), self.holds_read_permit, writer);
+                if self.is_poll {
+                    connection.end_poll(POLL_OVERHEAD_BYTES);
+                }
             }
             Target::Local(sender) => {
                 // The caller may have stopped waiting.

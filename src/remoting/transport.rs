@@ -23,12 +23,18 @@ pub struct Transport {
     /// The limit on open connections, incoming and outgoing: [`Limits::connections`], or lower if the process may not
     /// open that many files.
     connection_limit: Arc<ConnectionLimit>,
+    /// Further incoming connections that only other servers and admin tools may keep.
+    server_reserve: Arc<ConnectionLimit>,
     /// The number of lanes that share the request budget; see `set_lane_count`.
     lane_count: AtomicUsize,
+    /// Bytes reserved for large requests that are still being received.
+    pub(super) reserved_request_bytes: AtomicUsize,
     /// Bytes of requests in flight.
     pub(super) request_budget: Budget,
-    /// Bytes of frames that have not arrived completely.
+    /// Bytes of big frames that have not arrived completely.
     pub(super) partial_frame_budget: Budget,
+    /// Bytes of all other receive buffers, which hold small frames or the start of a big one.
+    pub(super) small_buffer_budget: Budget,
     /// Bytes waiting to be written.
     pub(super) outbound_budget: Budget,
     pub(super) log_limiter: LogRateLimiter,
@@ -70,9 +76,12 @@ impl Transport {
         Arc::new(Transport {
             last_connection_id: AtomicU64::new(0),
             connection_limit: ConnectionLimit::new(limits.connections, WhenFull::Close(TOO_MANY_CONNECTIONS)),
+            server_reserve: ConnectionLimit::new(0, WhenFull::Close(TOO_MANY_CONNECTIONS)),
             lane_count: AtomicUsize::new(1),
+            reserved_request_bytes: AtomicUsize::new(0),
             request_budget: Budget::new(limits.request_bytes),
             partial_frame_budget: Budget::with_batched_wakeups(limits.partial_bytes),
+            small_buffer_budget: Budget::new(limits.partial_bytes / 2),
             outbound_budget: Budget::with_batched_wakeups(limits.outbound_bytes),
             log_limiter: LogRateLimiter::default(),
             local_ports: LocalPorts::default(),
@@ -90,7 +99,7 @@ impl Transport {
     /// Connections open now, both directions.
     #[must_use]
     pub fn open_connections(&self) -> u64 {
-        self.connection_limit.in_use()
+        self.connection_limit.in_use() + self.server_reserve.in_use()
     }
 
     /// Returns the bytes of requests in flight.
@@ -102,7 +111,7 @@ impl Transport {
     /// Bytes held for frames that have not arrived completely.
     #[must_use]
     pub fn partial_bytes(&self) -> usize {
-        self.partial_frame_budget.used()
+        self.partial_frame_budget.used() + self.small_buffer_budget.used()
     }
 
     /// Bytes waiting to be written.
@@ -132,15 +141,26 @@ impl Transport {
     }
 
     /// Returns the bytes of requests that one lane may hold now.
-    pub(super) fn request_share(&self) -> usize {
+    /// `reserved` bytes count as used in addition to the requests in flight.
+    pub(super) fn request_share(&self, reserved: usize) -> usize {
         let guaranteed = self.limits.request_bytes / 4;
-        let available = (self.limits.request_bytes - guaranteed).saturating_sub(self.request_budget.used());
+        let available = (self.limits.request_bytes - guaranteed).saturating_sub(self.request_budget.used() + reserved);
         available.max(guaranteed / self.lane_count.load(Ordering::Relaxed))
     }
 
     /// Limits the number of open connections, to at most [`Limits::connections`]. Existing connections stay open.
     pub fn set_connection_limit(&self, connections: u64) {
         self.connection_limit.set_limit(connections.min(self.limits.connections));
+    }
+
+    /// Sets the number of connections that other servers and admin tools may open above the connection limit. It is 0
+    /// at first.
+    pub(crate) fn set_server_reserve(&self, connections: u64) {
+        self.server_reserve.set_limit(connections);
+    }
+
+    pub(super) fn server_reserve(&self) -> &Arc<ConnectionLimit> {
+        &self.server_reserve
     }
 
     /// Former name of [`Self::set_connection_limit`].

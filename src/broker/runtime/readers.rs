@@ -134,10 +134,16 @@ impl Readers {
     pub(crate) fn pull(&self, pull: Box<Pull>, mut slot: ReplySlot) {
         let readers = self.clone();
         self.spawn(async move {
-            if !slot.may_read().await {
-                return;
-            }
-            match readers.read_pull_batch(&pull).await {
+            let batch = loop {
+                if !slot.may_read().await {
+                    return;
+                }
+                match readers.read_pull_batch(&pull, slot.connection()).await.transpose() {
+                    Some(batch) => break batch,
+                    None => slot.release_read_permit(),
+                }
+            };
+            match batch {
                 Ok(batch) if batch.read.status == GetStatus::Found => {
                     let (completed, response) = build_pull_response(&pull, batch);
                     readers.record_completed_pull(completed).await;
@@ -259,12 +265,17 @@ impl Readers {
         });
     }
 
-    /// Reads messages of a queue.
-    async fn read_pull_batch(&self, pull: &Pull) -> Result<ReadBatch, Error> {
-        match read_batch(&self.view, pull, ReadMode::CacheOnly) {
+    /// Reads messages of a queue for `recipient`. Returns `None` if earlier reads have meanwhile used up the memory for
+    /// responses.
+    async fn read_pull_batch(&self, pull: &Pull, recipient: Option<&Connection>) -> Result<Option<ReadBatch>, Error> {
+        let read = |view: &View, pull: &Pull, recipient: Option<&Connection>, read_mode| {
+            let has_memory = !recipient.is_some_and(Connection::is_outbound_overcommitted);
+            has_memory.then(|| read_batch(view, pull, read_mode)).transpose()
+        };
+        match read(&self.view, pull, recipient, ReadMode::CacheOnly) {
             Err(ReadError::WouldBlock) => {
-                let pull = pull.clone();
-                self.read_cold(move |view| read_batch(view, &pull, ReadMode::Blocking)).await
+                let (pull, recipient) = (pull.clone(), recipient.cloned());
+                self.read_cold(move |view| read(view, &pull, recipient.as_ref(), ReadMode::Blocking)).await
             }
             result => result.map_err(|error| Error::Read { reason: error.to_string() }),
         }

@@ -162,7 +162,7 @@ pub async fn start(
 
     let (_, id) = initial_role(&config);
     let owner: Arc<str> = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
-    let (requests, request_receiver) = mailbox::bounded(config.limits.inflight_requests);
+    let (requests, request_receiver) = mailbox::bounded(mailbox_limit(&config));
     let (control, control_receiver) = mailbox::bounded(CONTROL_LIMIT);
     let (results, inbound) = mailbox::bounded(RESULTS_LIMIT);
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
@@ -213,7 +213,7 @@ pub async fn start(
             Arc::new(config.identity.clone()),
             requests,
             (control, Arc::clone(&resources.missed_closes)),
-            config.limits.inflight_requests,
+            mailbox_limit(&config),
             (Arc::clone(&resources.stage_metrics), raft_events, resources.replication_status.subscribe()),
             (resources.replica_status.subscribe(), users),
         ),
@@ -237,6 +237,12 @@ fn is_counted_topic(topic: &str) -> bool {
 fn spawn_actor(machine: Machine, resources: ActorResources) -> JoinHandle<Result<Exit, Panicked>> {
     let (tasks, owner) = (resources.env.tasks.clone(), Arc::clone(&resources.owner));
     tasks.spawn(TaskKind::BrokerActor, &owner, Actor::new(machine, resources).run())
+}
+
+/// Returns the capacity of the mailbox. It holds all sends, fetches and other requests that admission control lets in,
+/// so that a burst of one kind leaves room for the others.
+fn mailbox_limit(config: &Broker) -> usize {
+    2 * config.limits.inflight_requests + config.requests.pull_queue
 }
 
 /// Starts the tasks that serve and replicate users, in the task group of `env`.

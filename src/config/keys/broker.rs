@@ -186,7 +186,8 @@ pub(super) const KEYS: &[Key] = &[
         "limits.inflight_bytes",
         bytes(MIB, 1 << 40),
         "256MiB",
-        "Maximum total size of this broker's in-flight requests. Further requests get a busy response.",
+        "Maximum total size of this broker's in-flight requests: half for sends, and a quarter each for pulls and \
+         for other requests. Beyond that, large sends wait and other requests get a busy response.",
     ),
     Key::new(
         "limits.inflight_requests",

@@ -82,23 +82,25 @@ pub(super) const CONTAINER: &[Key] = &[
         "limits.connections",
         int(1, 1_000_000),
         "20000",
-        "Maximum number of open connections across all ports. Further connections are closed immediately. The limit \
-         is lowered if ulimit -n does not cover both the connections and the store files.",
+        "Maximum number of open connections across all ports. Further clients are rejected, but other servers and \
+         admin tools can still connect. The limit is lowered if ulimit -n does not cover both the connections and \
+         the store files.",
     ),
     Key::new(
         "limits.inbound_bytes",
         bytes(16 * MIB, 1 << 40),
         "512MiB",
         "Maximum total size of in-flight requests across all brokers. A broker may use only as much as it leaves \
-         free, so a stalled broker cannot starve the others. Further requests get a busy response.",
+         free, so a stalled broker cannot starve the others. Beyond that, large sends wait and other requests get a \
+         busy response.",
     ),
     Key::new(
         "limits.partial_bytes",
         bytes(32 * MIB, 1 << 40),
         "128MiB",
         "Maximum total size of partially received frames across all connections. At the limit, frames larger than \
-         64 KiB wait. Above half the limit, a connection whose frame takes longer than 5 s is closed. Each \
-         connection may also hold one 64 KiB read with the start of a smaller frame.",
+         64 KiB wait. Above half the limit, a connection whose frame takes longer than 5 s is closed. Smaller \
+         frames may take another half of the limit, and then 8 KiB per connection.",
     ),
     Key::new(
         "limits.outbound_bytes",
@@ -112,8 +114,8 @@ pub(super) const CONTAINER: &[Key] = &[
         "limits.outbox_frames",
         int(1, I32_MAX),
         "1024",
-        "Maximum number of unsent responses on one connection. At the limit, the server stops reading requests from \
-         that connection.",
+        "Maximum number of unsent frames on one connection. At the limit, the server sends no further requests of its \
+         own, such as notifications, over that connection.",
     ),
     Key::with_derived_default(
         "log.file",

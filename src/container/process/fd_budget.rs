@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! the process's limit ── reserved: the process itself, and each broker's ports, links and store files
+//!                      ├─ a few: connections from other servers, once clients have taken all the rest
 //!                      └─ the rest: connections; further ones are refused
 //! ```
 //!
@@ -20,12 +21,16 @@ const PROCESS_RESERVED: u64 = 96;
 const BROKER_RESERVED: u64 = 16;
 /// Lower bound for a store's open file limit.
 const STORE_FILES_MIN: usize = 8;
+/// Maximum number of connections that other servers and admin tools may open above the connection limit.
+const SERVER_CONNECTIONS_MAX: u64 = 512;
 
 /// The descriptor limits for connections and stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FdBudget {
     /// Maximum number of connections in the whole process.
     pub(crate) connections: u64,
+    /// The number of further connections that are reserved for other servers and admin tools.
+    pub(crate) server_connections: u64,
     /// Maximum number of open files for each store.
     pub(crate) store_files: usize,
 }
@@ -39,8 +44,10 @@ pub(crate) fn allocate(limit: Option<u64>, broker_count: usize, connections: usi
     let reserved = wanted.min(limit / 4 * 3);
     let per_broker = reserved.saturating_sub(PROCESS_RESERVED) / broker_count;
     let files = usize::try_from(per_broker.saturating_sub(BROKER_RESERVED)).unwrap_or(usize::MAX);
+    let server_connections = SERVER_CONNECTIONS_MAX.min((limit - reserved) / 8);
     FdBudget {
-        connections: connections.min(limit - reserved).max(1),
+        connections: connections.min(limit - reserved - server_connections).max(1),
+        server_connections,
         store_files: files.clamp(STORE_FILES_MIN, STORE_FILES),
     }
 }
@@ -58,7 +65,7 @@ pub(crate) fn raise_limit(broker_count: usize, connections: usize) {
     // If the limit cannot be raised, the current limit is divided instead.
     raise_file_limit();
     let file_limit = limit();
-    let FdBudget { connections: connections_max, store_files } = allocate(file_limit, broker_count, connections);
+    let FdBudget { connections: connections_max, store_files, .. } = allocate(file_limit, broker_count, connections);
     let advice = "the process may open too few files for limits.connections beside those of its stores; raise its hard limit \
          (ulimit -Hn, LimitNOFILE) or lower limits.connections";
     if connections_max < connections as u64 / 2 {
@@ -72,20 +79,23 @@ pub(crate) fn raise_limit(broker_count: usize, connections: usize) {
 mod tests {
     use super::*;
 
-    /// Checks the `connections` and `store_files` that result from `limit` descriptors and this many `brokers`.
-    fn check(limit: Option<u64>, brokers: usize, connections: u64, store_files: usize) {
-        assert_eq!(allocate(limit, brokers, 20_000), FdBudget { connections, store_files }, "{limit:?}, {brokers}");
+    /// Checks the connections of clients and of servers, and the `store_files`, that result from `limit` descriptors and
+    /// this many `brokers`.
+    fn check(limit: Option<u64>, brokers: usize, (connections, server_connections): (u64, u64), store_files: usize) {
+        let expected = FdBudget { connections, server_connections, store_files };
+        assert_eq!(allocate(limit, brokers, 20_000), expected, "{limit:?}, {brokers}");
     }
 
     #[test]
     fn store_files_take_priority_over_connections() {
         // The process reserves 96 descriptors, and each broker 112: 16 plus at most 96 store files.
-        check(None, 1_000, 20_000, 96);
-        check(Some(1 << 20), 32, 20_000, 96);
-        check(Some(4_096), 5, 4_096 - 96 - 5 * 112, 96);
-        check(Some(4_096), 32, 1_024, 77);
-        check(Some(1_024), 5, 1_024 - 96 - 5 * 112, 96);
-        check(Some(300), 2, 75, 48);
-        check(Some(64), 5, 16, 8);
+        check(None, 1_000, (20_000, 512), 96);
+        check(Some(1 << 20), 32, (20_000, 512), 96);
+        check(Some(65_536), 200, (20_000, 512), 96);
+        check(Some(4_096), 5, (4_096 - 96 - 5 * 112 - 430, 430), 96);
+        check(Some(4_096), 32, (896, 128), 77);
+        check(Some(1_024), 5, (1_024 - 96 - 5 * 112 - 46, 46), 96);
+        check(Some(300), 2, (66, 9), 48);
+        check(Some(64), 5, (14, 2), 8);
     }
 }

@@ -83,6 +83,8 @@ impl Supervisor {
 
     /// Starts all configured brokers concurrently.
     pub(super) fn start_all(&self) {
+        // A process without brokers, such as a NameServer, needs its limits too.
+        self.allocate_resources(self.config.brokers.len());
         let mut table = self.table();
         for broker in &self.config.brokers {
             let others = self.config.brokers.iter().filter(|other| other.identity != broker.identity);
@@ -283,6 +285,7 @@ impl Supervisor {
         let descriptors = fd_budget::allocate(fd_budget::limit(), broker_count, connections);
         let transport = self.shared.dispatch.transport();
         transport.set_connection_limit(descriptors.connections);
+        transport.set_server_reserve(descriptors.server_connections);
         transport.set_lane_count((broker_count + NON_BROKER_SERVICES) * Lane::ALL.len());
         descriptors.store_files
     }

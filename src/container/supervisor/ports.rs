@@ -177,5 +177,7 @@ fn admission_limits(config: &config::Broker) -> AdmissionLimits {
         send: LaneLimits { requests: requests.min(config.requests.send_queue), bytes: bytes / 2 },
         fetch: LaneLimits { requests: config.requests.pull_queue, bytes: bytes / 4 },
         control: LaneLimits { requests, bytes: bytes / 4 },
+        stall_timeout: AdmissionLimits::default().stall_timeout.max(config.requests.page_cache_busy),
+        has_keys: true,
     }
 }

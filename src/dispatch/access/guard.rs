@@ -22,7 +22,7 @@ use crate::observe::exposition::{Exposition, OwnerLabels, to_sample};
 use crate::protocol::codes::{self, own};
 use crate::protocol::command::Command;
 use crate::protocol::requests::Port;
-use crate::remoting::{Connection, Request, Service};
+use crate::remoting::{Connection, PendingReservation, Request, Service};
 
 /// Maximum length of the remark of a refusal.
 const REMARK_CHARS_MAX: usize = 1_000;
@@ -296,5 +296,9 @@ impl Service for GuardedService {
     fn closed(&self, connection: &Connection) {
         self.guard.sessions.remove(connection);
         self.service.closed(connection);
+    }
+
+    fn reserve(&self, connection: &Connection, frame_bytes: usize) -> Option<PendingReservation> {
+        self.service.reserve(connection, frame_bytes)
     }
 }

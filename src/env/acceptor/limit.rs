@@ -57,8 +57,14 @@ impl ConnectionLimit {
     /// Takes a permit if one is free.
     #[must_use]
     pub fn try_acquire(self: &Arc<Self>) -> Option<Permit> {
+        self.try_acquire_with_excess(0)
+    }
+
+    /// Takes a permit unless the limit is already exceeded by `excess` permits.
+    #[must_use]
+    pub fn try_acquire_with_excess(self: &Arc<Self>, excess: u64) -> Option<Permit> {
         let mut state = self.state();
-        if state.in_use >= state.limit {
+        if state.in_use >= state.limit.saturating_add(excess) {
             return None;
         }
         state.in_use += 1;
@@ -115,6 +121,14 @@ impl ConnectionLimit {
 /// One connection's slot in a `ConnectionLimit`, released on drop.
 #[derive(Debug)]
 pub struct Permit(Arc<ConnectionLimit>);
+
+impl Permit {
+    /// Returns whether this permit was taken from `limit`.
+    #[must_use]
+    pub fn is_from(&self, limit: &Arc<ConnectionLimit>) -> bool {
+        Arc::ptr_eq(&self.0, limit)
+    }
+}
 
 impl Drop for Permit {
     fn drop(&mut self) {

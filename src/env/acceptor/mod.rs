@@ -68,6 +68,7 @@ pub struct Acceptor {
     source: Source,
     owner: Arc<str>,
     limit: Arc<ConnectionLimit>,
+    reserve: Option<Arc<ConnectionLimit>>,
     clock: SystemClock,
     backoff: AcceptBackoff,
     /// Monotonic time at which the current backoff ends.
@@ -93,12 +94,19 @@ impl Acceptor {
         Acceptor::with_source(Source::Handoff(connections), owner, limit)
     }
 
+    /// Makes a connection take its permit from `reserve` when the acceptor's own limit would close it.
+    #[must_use]
+    pub fn with_reserve(self, reserve: &Arc<ConnectionLimit>) -> Acceptor {
+        Acceptor { reserve: Some(Arc::clone(reserve)), ..self }
+    }
+
     fn with_source(source: Source, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
         let (owner, limit) = (Arc::clone(owner), Arc::clone(limit));
         Acceptor {
             source,
             owner,
             limit,
+            reserve: None,
             clock: SystemClock::new(),
             backoff: AcceptBackoff::default(),
             not_before: Duration::ZERO,
@@ -122,7 +130,10 @@ impl Acceptor {
         }
         let permit = match permit {
             Some(permit) => permit,
-            None => self.limit.admit(&self.owner, Some(stream.remote()))?,
+            None => self
+                .limit
+                .admit(&self.owner, Some(stream.remote()))
+                .or_else(|refused| self.reserve.as_ref().and_then(ConnectionLimit::try_acquire).ok_or(refused))?,
         };
         Ok(AcceptedConnection { stream, permit })
     }

@@ -32,14 +32,16 @@ use crate::remoting::{Client, Connection, ReplySlot};
 const LINKS_MAX: usize = 1024;
 
 /// The maximum number of requests that one client may have queued for one broker. Each is a job for the link's task.
-const JOBS_MAX: usize = 8192;
+/// It exceeds what admission control lets one client have in flight, so that a burst of long polls leaves room for a
+/// heartbeat.
+const JOBS_MAX: usize = 100_000;
 
 /// The maximum number of entries in `State::queries`, which tracks a client's QUERY_MESSAGE requests until each has
 /// gone to every broker.
 const QUERIES_MAX: usize = 256;
 
 /// The maximum size of a heartbeat body in bytes.
-const HEARTBEAT_BYTES_MAX: usize = 1 << 20;
+const HEARTBEAT_BYTES_MAX: usize = 4 << 20;
 
 /// Identical heartbeats within this window count as one. A client sends each heartbeat once for every broker that it
 /// knows.
@@ -180,7 +182,7 @@ impl Relay {
             state.links.insert(broker.to_owned(), link);
         }
         let Some(link) = state.links.get(broker) else {
-            return busy(forward_request, format!("this client uses {LINKS_MAX} brokers already"));
+            return busy(forward_request, format!("this client uses {LINKS_MAX} brokers already, which is the limit"));
         };
         if let Err(full) = link.try_send(Box::new(forward_request)) {
             busy(

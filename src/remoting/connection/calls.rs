@@ -72,7 +72,7 @@ impl Connection {
             // `Asked` means that this process closed the connection deliberately.
             return Err(CallError::Closed(CloseReason::Asked));
         }
-        command.flag = 0;
+        command.flag = self.call_flag();
         self.set_version_and_language(&mut command);
         let (sender, receiver) = oneshot::channel();
         let guard = CallGuard { connection: self, opaque: self.send_request(command, sender)? };
@@ -114,7 +114,7 @@ impl Connection {
         let mut outbox = self.outbox();
         self.check_capacity(&outbox, &command)?;
         let limit = self.shared.transport.limits().calls_per_connection;
-        if outbox.calls.len() >= limit {
+        if outbox.calls.len() >= limit && !self.has_unlimited_calls() {
             return Err(CallError::TooManyCalls { remote: self.remote(), limit });
         }
         let mut opaque = outbox.next_opaque();
@@ -140,9 +140,10 @@ impl Connection {
         if length > frame::MAX_FRAME {
             return Err(PushError::TooLong { length });
         }
+        let has_too_many_frames = outbox.commands.len() >= limits.outbox_frames && !self.has_unlimited_calls();
         // `unthrottled_bytes` excludes responses that were read from the store under backpressure, which have their own
         // limit.
-        if outbox.commands.len() >= limits.outbox_frames || outbox.unthrottled_bytes >= limits.outbox_bytes {
+        if has_too_many_frames || outbox.unthrottled_bytes >= limits.outbox_bytes {
             return Err(PushError::Full { remote: self.remote(), frames: outbox.commands.len(), bytes: outbox.bytes });
         }
         Ok(())

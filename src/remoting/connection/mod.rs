@@ -8,6 +8,7 @@
 //! command is the number of bytes that it counts against the budget.
 
 mod calls;
+mod exemptions;
 mod read_permit;
 
 use std::collections::VecDeque;
@@ -22,6 +23,7 @@ use hashbrown::HashMap;
 use super::activity::Activity;
 use super::backpressure::{ReadLimits, ReadPermission, ReadThrottle};
 use super::budget::PortBudget;
+use super::inbound::InboundBudgets;
 use super::outbound::BufferedSocket;
 use super::outgoing::Outgoing;
 use super::transport::Transport;
@@ -31,6 +33,7 @@ use crate::env::mailbox::oneshot;
 use crate::protocol::command::Command;
 
 pub(crate) use calls::PushFilter;
+use exemptions::Exemptions;
 pub(crate) use read_permit::{OutboundCharge, ReadPermit};
 
 /// Maximum number of additional outbox slots to preallocate for responses.
@@ -61,6 +64,7 @@ struct Shared {
     /// The number of requests passed to the service that have no response yet.
     inflight: AtomicU32,
     activity: Activity,
+    exemptions: Exemptions,
     outbox: Mutex<Outbox>,
 }
 
@@ -146,6 +150,7 @@ impl Connection {
                 counters: Arc::clone(counters),
                 inflight: AtomicU32::new(0),
                 activity: Activity::default(),
+                exemptions: Exemptions::default(),
                 outbox: Mutex::default(),
             }),
         }
@@ -186,7 +191,13 @@ impl Connection {
     /// hold now. See [`Transport::set_lane_count`].
     #[must_use]
     pub fn request_share(&self) -> usize {
-        self.shared.transport.request_share()
+        self.shared.transport.request_share(0)
+    }
+
+    /// Like `request_share`, but memory that is reserved for large requests counts as used.
+    pub(crate) fn unreserved_request_share(&self) -> usize {
+        let transport = &self.shared.transport;
+        transport.request_share(transport.reserved_request_bytes.load(Ordering::SeqCst))
     }
 
     /// Closes the connection; responses that are not written yet are lost.
@@ -226,11 +237,15 @@ impl Connection {
         &self.shared.transport
     }
 
-    /// Returns this port's share of the budget for partially received frames.
-    pub(super) fn partial_frame_budget(&self) -> PortBudget<'_> {
-        PortBudget {
-            budget: &self.shared.transport.partial_frame_budget,
-            port_used: &self.shared.counters.partial_frame_bytes,
+    /// Returns the budgets for this connection's partially received frames.
+    pub(super) fn partial_frame_budget(&self) -> InboundBudgets<'_> {
+        let Shared { transport, counters, .. } = &*self.shared;
+        InboundBudgets {
+            big_frames: PortBudget {
+                budget: &transport.partial_frame_budget,
+                port_used: &counters.partial_frame_bytes,
+            },
+            small_buffers: &transport.small_buffer_budget,
         }
     }
 
@@ -244,7 +259,8 @@ impl Connection {
     }
 
     pub(super) fn has_request_capacity(&self) -> bool {
-        self.in_flight() < self.shared.transport.limits().inflight_per_connection as usize
+        let limit = self.shared.transport.limits().inflight_per_connection as usize;
+        self.in_flight() < limit + self.polls_in_flight()
     }
 
     pub(super) fn begin_request(&self, bytes: usize) {

@@ -9,6 +9,7 @@
 //! own limit and against the process-wide `Limits::outbound_bytes`, as the store read for a pull request does.
 
 use super::{Connection, ConnectionId, wake};
+use crate::protocol::frame::MAX_FRAME;
 
 /// Permission for one store read for a peer.
 #[derive(Debug)]
@@ -41,6 +42,14 @@ impl Connection {
     pub(crate) fn charge(&self, bytes: usize) -> OutboundCharge {
         self.outbox().throttle.charge(bytes, &self.shared.transport.outbound_budget);
         OutboundCharge { connection: self.clone(), bytes }
+    }
+
+    /// Returns whether the process holds far more unsent responses than `Limits::outbound_bytes`. Permits are granted
+    /// for an estimated size, so this happens when many reads turn out larger. Reads that have a permit but have not
+    /// begun should then wait for a new one.
+    pub(crate) fn is_outbound_overcommitted(&self) -> bool {
+        let transport = &self.shared.transport;
+        transport.outbound_budget.used() > transport.limits().outbound_bytes.saturating_add(MAX_FRAME)
     }
 
     /// Ends a store read. `bytes_read` is the size of its response, if it has one.

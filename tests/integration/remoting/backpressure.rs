@@ -12,6 +12,7 @@ use std::time::Duration;
 use mqcontainer::dispatch::{Admission, AdmissionLimits, Lane, LaneLimits};
 use mqcontainer::env::{Clock, SystemClock};
 use mqcontainer::protocol::codes::response::SYSTEM_BUSY;
+use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::requests::Port;
 use mqcontainer::remoting::{CloseReason, Limits, Service};
 
@@ -217,7 +218,7 @@ async fn connections_beyond_the_limit_are_closed_at_once() {
 async fn a_busy_broker_refuses_sends_and_still_takes_heartbeats() {
     // A lane is a class of requests (send, fetch or control) with its own limit on the requests in flight.
     let lane = LaneLimits { requests: 2, bytes: 1 << 20 };
-    let limits = AdmissionLimits { send: lane, fetch: lane, control: lane };
+    let limits = AdmissionLimits { send: lane, fetch: lane, control: lane, ..AdmissionLimits::default() };
     let admission = Admission::new(Port::Broker, limits, Arc::new(SystemClock::new()));
     let server = Server::start_with(Limits::default(), Some(&admission));
     let mut peer = server.peer().await;
@@ -228,7 +229,8 @@ async fn a_busy_broker_refuses_sends_and_still_takes_heartbeats() {
     assert_eq!(
         refused.remark.as_deref(),
         Some(
-            "[OVERLOAD]system busy, start flow control for a while: the broker has 2 send requests in flight, limit 2"
+            "[OVERLOAD]system busy, start flow control for a while: the server has 2 send requests in flight, limit 2 \
+             (fixed)"
         )
     );
     peer.send(&request(ECHO, 4, b"heartbeat")).await;
@@ -257,7 +259,8 @@ async fn hung_brokers_leave_capacity_for_others() {
     let clock = Arc::new(SystemClock::new());
     let open_port = || {
         let clock = Arc::clone(&clock) as Arc<dyn Clock>;
-        let admission = Admission::new(Port::Broker, AdmissionLimits::default(), clock);
+        let limits = AdmissionLimits { stall_timeout: Duration::from_millis(20), ..AdmissionLimits::default() };
+        let admission = Admission::new(Port::Broker, limits, clock);
         let service = Arc::clone(&server.service) as Arc<dyn Service>;
         server.dispatch.open(&owner(), "127.0.0.1:0".parse().unwrap(), Some(&admission), service).unwrap()
     };
@@ -279,4 +282,72 @@ async fn hung_brokers_leave_capacity_for_others() {
         healthy.send(&request(SEND, n, &[0; 100_000])).await;
     }
     until("the healthy broker's sends are admitted", || server.service.held() == held + 3).await;
+}
+
+/// Starts a server whose send lane holds 1 MiB, and lets ten peers each send a request of 300,000 bytes.
+async fn start_large_sends(stall_timeout: Duration) -> (Server, Arc<Admission>, Vec<tokio::task::JoinHandle<i32>>) {
+    let send = LaneLimits { requests: 100, bytes: 1 << 20 };
+    let limits = AdmissionLimits { send, stall_timeout, ..AdmissionLimits::default() };
+    let admission = Admission::new(Port::Broker, limits, Arc::new(SystemClock::new()));
+    let server = Server::start_with(Limits::default(), Some(&admission));
+    let mut response_codes = Vec::new();
+    for _ in 0..10 {
+        let mut peer = server.peer().await;
+        response_codes.push(tokio::spawn(async move {
+            peer.send(&request(SEND, 0, &vec![0; 300_000])).await;
+            peer.receive().await.unwrap().code
+        }));
+    }
+    (server, admission, response_codes)
+}
+
+#[tokio::test]
+async fn large_sends_wait_and_leave_room_for_small_ones() {
+    let (server, admission, response_codes) = start_large_sends(DEADLINE).await;
+    until("three large sends are held", || server.service.held() == 3).await;
+    let mut small = server.peer().await;
+    small.send(&request(SEND, 0, b"small")).await;
+    until("the small send is held too", || server.service.held() == 4).await;
+    for _ in 0..11 {
+        until("a send is held", || server.service.held() > 0).await;
+        assert!(admission.in_flight(Lane::Send).1 <= 1 << 20);
+        server.service.release(1);
+    }
+    for code in response_codes {
+        assert_eq!(code.await.unwrap(), 0);
+    }
+    assert_eq!((admission.refused(Lane::Send), server.transport.partial_bytes()), (0, 0));
+}
+
+#[tokio::test]
+async fn large_sends_to_a_stalled_broker_are_refused() {
+    let (server, admission, _response_codes) = start_large_sends(Duration::from_millis(20)).await;
+    until("each send is held or refused", || server.service.held() + admission.refused(Lane::Send) == 10).await;
+    assert!(admission.refused(Lane::Send) >= 4, "at most three sends with a reservation and three without are held");
+}
+
+/// The first bytes of these frames and the large frame together exceed the limit for partial frames.
+#[tokio::test]
+async fn the_starts_of_many_frames_do_not_block_a_large_one() {
+    const PEERS: usize = 400;
+    const LIMIT: usize = 32 << 20;
+    let server = Server::start(Limits { partial_bytes: LIMIT, slow_frame: DEADLINE, ..Limits::default() });
+    let frame = encode_frames(&[Command { body: vec![0; 60_000].into(), ..oneway(ECHO, 0) }]);
+    let (start, end) = frame.split_at(59_000);
+    let mut peers = Vec::new();
+    for _ in 0..PEERS {
+        let mut peer = server.peer().await;
+        peer.send_bytes(start).await;
+        peers.push(peer);
+    }
+    until("the frames are being received", || server.transport.partial_bytes() >= PEERS * 59_000).await;
+    // This frame fits only if the starts of the others are counted apart from it.
+    let mut large = server.peer().await;
+    large.send(&Command { body: vec![0; 15 << 20].into(), ..oneway(ECHO, 0) }).await;
+    until("the large frame has arrived", || server.service.oneways.load(Ordering::SeqCst) == 1).await;
+    for peer in &mut peers {
+        peer.send_bytes(end).await;
+    }
+    until("all frames have arrived", || server.service.oneways.load(Ordering::SeqCst) == PEERS + 1).await;
+    until("their memory is released", || server.transport.partial_bytes() == 0).await;
 }

@@ -117,7 +117,7 @@ async fn excess_requests_are_rejected_or_wait() {
         until("both sends are held", || fixture.server.service.held() == 2).await;
         let refused = fixture.call_and_wait(request(SEND, 0, b"")).await;
         assert_eq!(refused.code, response::SYSTEM_BUSY, "{mode:?}");
-        assert!(refused.remark.unwrap().contains("the broker has 2 send requests in flight, limit 2"), "{mode:?}");
+        assert!(refused.remark.unwrap().contains("the server has 2 send requests in flight, limit 2"), "{mode:?}");
         let others: Vec<_> = (0..8).map(|_| fixture.call(request(HOLD, 0, b""))).collect();
         until("the connection reaches its in-flight limit", || fixture.server.service.held() == 4).await;
         let connection = fixture.server.service.only_connection();

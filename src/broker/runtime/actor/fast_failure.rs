@@ -12,7 +12,7 @@ use super::ActorHost;
 use crate::broker::error::Error;
 use crate::protocol::command::Command;
 use crate::protocol::requests::{Port, Requirement};
-use crate::remoting::Request;
+use crate::remoting::{LARGE_REQUEST_BYTES, Request};
 
 /// The maximum number of stalls remembered.
 const STALLS_MAX: usize = 64;
@@ -20,30 +20,46 @@ const STALLS_MAX: usize = 64;
 /// A write counts as a stall if it takes at least the send wait limit (`waitTimeMillsInSendQueue`) divided by this.
 const STALL_THRESHOLD_DIVISOR: u32 = 10;
 
+/// The time per byte that the write of a large message may take without counting as a stall. It corresponds to 10 MB/s.
+const WRITE_NANOS_PER_BYTE: u64 = 100;
+
 /// The start and end times of recent stalled writes, on the monotonic clock.
 #[derive(Debug, Default)]
-pub(super) struct WriteStalls(VecDeque<(Duration, Duration)>);
+pub(super) struct WriteStalls {
+    stalls: VecDeque<(Duration, Duration)>,
+    /// The time that the next write may take because of the size of its largest send.
+    size_allowance: Duration,
+}
 
 impl WriteStalls {
+    /// Notes that the next write includes a request of `bytes` bytes.
+    fn expect_request(&mut self, bytes: usize) {
+        if bytes >= LARGE_REQUEST_BYTES {
+            self.size_allowance = self.size_allowance.max(Duration::from_nanos(bytes as u64 * WRITE_NANOS_PER_BYTE));
+        }
+    }
+
     /// Records a finished write if it was slow enough to count as a stall.
     pub(super) fn record_write(&mut self, started_at: Duration, elapsed: Duration, send_wait_limit: Duration) {
+        let allowance = std::mem::take(&mut self.size_allowance);
+        let (started_at, elapsed) = (started_at + allowance, elapsed.saturating_sub(allowance));
         if elapsed * STALL_THRESHOLD_DIVISOR < send_wait_limit {
             return;
         }
-        if self.0.len() == STALLS_MAX {
-            self.0.pop_front();
+        if self.stalls.len() == STALLS_MAX {
+            self.stalls.pop_front();
         }
-        self.0.push_back((started_at, started_at + elapsed));
+        self.stalls.push_back((started_at, started_at + elapsed));
     }
 
     /// Returns the total time spent in stalls since `received_at`. Forgets the stalls if all of them ended before that
     /// time.
     pub(super) fn prune_and_sum_since(&mut self, received_at: Duration) -> Duration {
-        if self.0.back().is_none_or(|(_, ended)| *ended <= received_at) {
+        if self.stalls.back().is_none_or(|(_, ended)| *ended <= received_at) {
             // Requests are handled in arrival order, so these stalls cannot affect any later request.
-            self.0.clear();
+            self.stalls.clear();
         }
-        self.0.iter().map(|(started_at, ended)| ended.saturating_sub(received_at.max(*started_at))).sum()
+        self.stalls.iter().map(|(started_at, ended)| ended.saturating_sub(received_at.max(*started_at))).sum()
     }
 }
 
@@ -56,7 +72,8 @@ pub(in crate::broker) fn is_send(code: i32) -> bool {
 impl ActorHost {
     /// Returns the rejection for a send that has waited too long, or `None` for any other request.
     pub(super) fn fast_failure_response(&mut self, request: &Request, send_wait_limit: Duration) -> Option<Command> {
-        if self.write_stalls.0.is_empty() || !is_send(request.command.code) {
+        self.write_stalls.expect_request(request.reply.request_bytes());
+        if self.write_stalls.stalls.is_empty() || !is_send(request.command.code) {
             return None;
         }
         // `entered()` is the time at which the request was received and admitted.
@@ -67,8 +84,9 @@ impl ActorHost {
         let waiting = self.resources.mailbox.len();
         let reason = format!(
             "[TIMEOUT_CLEAN_QUEUE]broker busy, start flow control for a while, period in queue: {}ms, size of \
-             queue: {waiting}",
-            waited.as_millis()
+             queue: {waiting}; the limit is {}ms (waitTimeMillsInSendQueue)",
+            waited.as_millis(),
+            send_wait_limit.as_millis()
         );
         Some(Error::FastFailure { reason }.to_response())
     }
@@ -77,6 +95,17 @@ impl ActorHost {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_message_may_take_longer_to_write() {
+        let millis = Duration::from_millis;
+        let mut stalls = WriteStalls::default();
+        for (started_at, elapsed, bytes) in [(0, 400, 4_000_000), (1_000, 500, 4_000_000), (2_000, 30, 1_000)] {
+            stalls.expect_request(bytes);
+            stalls.record_write(millis(started_at), millis(elapsed), millis(200));
+        }
+        assert_eq!(stalls.prune_and_sum_since(Duration::ZERO), millis(100 + 30));
+    }
 
     #[test]
     fn only_time_spent_in_write_stalls_counts() {

@@ -1,0 +1,86 @@
+//! The cases in which a connection is exempt from one of the ordinary limits, or holds its place only provisionally.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use super::Connection;
+use crate::protocol::command::FLAG_FROM_PROXY;
+use crate::remoting::CloseReason;
+
+#[derive(Debug, Default)]
+pub(super) struct Exemptions {
+    /// The number of requests in flight that may be held as long polls.
+    polls: AtomicU32,
+    /// Whether memory has been reserved for the frame that is being received.
+    has_reservation: AtomicBool,
+    is_on_probation: AtomicBool,
+    has_unlimited_calls: AtomicBool,
+    is_from_proxy: AtomicBool,
+}
+
+impl Connection {
+    /// Returns the number of requests in flight that may be held as long polls. They do not count against
+    /// `Limits::inflight_per_connection`.
+    pub(crate) fn polls_in_flight(&self) -> usize {
+        self.shared.exemptions.polls.load(Ordering::SeqCst) as usize
+    }
+
+    /// Counts a request in flight as a poll, and charges `overhead_bytes` to the process's budget for requests.
+    pub(in crate::remoting) fn begin_poll(&self, overhead_bytes: usize) {
+        self.shared.exemptions.polls.fetch_add(1, Ordering::SeqCst);
+        self.shared.transport.request_budget.acquire(overhead_bytes);
+    }
+
+    /// Reverses `begin_poll`. Call it after the request has ended, so that the connection never appears fuller than it
+    /// is.
+    pub(in crate::remoting) fn end_poll(&self, overhead_bytes: usize) {
+        self.shared.exemptions.polls.fetch_sub(1, Ordering::SeqCst);
+        self.shared.transport.request_budget.release(overhead_bytes);
+    }
+
+    /// Returns whether the request that is being passed to the service has a `Reservation`.
+    pub(crate) fn has_reservation(&self) -> bool {
+        self.shared.exemptions.has_reservation.load(Ordering::Relaxed)
+    }
+
+    pub(in crate::remoting) fn set_has_reservation(&self, has_reservation: bool) {
+        self.shared.exemptions.has_reservation.store(has_reservation, Ordering::Relaxed);
+    }
+
+    /// Returns whether the connection was accepted above the connection limit, from the reserve for other servers, and
+    /// has not yet shown that it comes from one.
+    pub(crate) fn is_on_probation(&self) -> bool {
+        self.shared.exemptions.is_on_probation.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_on_probation(&self, is_on_probation: bool) {
+        self.shared.exemptions.is_on_probation.store(is_on_probation, Ordering::Relaxed);
+    }
+
+    /// Closes the connection if it is still on probation.
+    pub(in crate::remoting) fn close_if_on_probation(&self) {
+        if self.is_on_probation() {
+            self.close_with_reason(CloseReason::Idle);
+        }
+    }
+
+    /// Marks all later calls as a Proxy's, so that a peer at its connection limit keeps this connection.
+    pub(in crate::remoting) fn identify_as_proxy(&self) {
+        self.shared.exemptions.is_from_proxy.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the `flag` of a call on this connection.
+    pub(super) fn call_flag(&self) -> i32 {
+        if self.shared.exemptions.is_from_proxy.load(Ordering::Relaxed) { FLAG_FROM_PROXY } else { 0 }
+    }
+
+    /// Exempts outgoing requests from `Limits::calls_per_connection` and `Limits::outbox_frames`. This is for a
+    /// connection that forwards the requests of one client, whose own limits already bound them. That client's long
+    /// polls would otherwise leave no room for its heartbeats.
+    pub(in crate::remoting) fn allow_unlimited_calls(&self) {
+        self.shared.exemptions.has_unlimited_calls.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_unlimited_calls(&self) -> bool {
+        self.shared.exemptions.has_unlimited_calls.load(Ordering::Relaxed)
+    }
+}
