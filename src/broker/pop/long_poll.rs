@@ -119,8 +119,6 @@ pub(super) struct Polls {
     /// For each topic or retry topic, the keys of the poll queues that read it.
     readers: BTreeMap<Arc<str>, Vec<TopicGroup>>,
     deadlines: BTreeMap<(Moment, RequestId), TopicGroup>,
-    /// The number of polls of each connection.
-    count_by_connection: BTreeMap<ConnectionId, usize>,
     /// The key of the poll queue of each poll, by the poll's connection.
     by_connection: BTreeMap<(ConnectionId, RequestId), TopicGroup>,
     /// The poll queues to check for messages, in the order in which they were woken.
@@ -133,10 +131,6 @@ impl Polls {
     /// Returns the number of polls whose deadline has not passed.
     pub fn len(&self) -> usize {
         self.deadlines.len()
-    }
-
-    pub fn count_for_connection(&self, connection: ConnectionId) -> usize {
-        self.count_by_connection.get(&connection).copied().unwrap_or_default()
     }
 
     pub fn get(&self, topic_group: &TopicGroup) -> Option<&PollQueue> {
@@ -153,7 +147,6 @@ impl Polls {
 
     pub fn add(&mut self, topic_group: &TopicGroup, poll: Poll) {
         self.deadlines.insert((poll.deadline, poll.request_id), topic_group.clone());
-        *self.count_by_connection.entry(poll.connection).or_default() += 1;
         self.by_connection.insert((poll.connection, poll.request_id), topic_group.clone());
         let poll_queue = self.poll_queues.entry(topic_group.clone()).or_insert_with(|| {
             let retry_topics = [Source::RetryV1, Source::RetryV2]
@@ -225,7 +218,6 @@ impl Polls {
 
     fn remove_from_indexes(&mut self, topic_group: &TopicGroup, poll: &Poll) {
         let is_overdue = self.deadlines.remove(&(poll.deadline, poll.request_id)).is_none();
-        *self.count_by_connection.entry(poll.connection).or_default() -= 1;
         self.by_connection.remove(&(poll.connection, poll.request_id));
         let Some(poll_queue) = self.poll_queues.get_mut(topic_group) else { return };
         poll_queue.overdue_count -= usize::from(is_overdue);
@@ -235,11 +227,10 @@ impl Polls {
         }
     }
 
-    /// Removes the poll queues and connections that have no polls.
+    /// Removes the poll queues that have no polls.
     pub fn remove_idle(&mut self) {
         self.poll_queues
             .retain(|_, poll_queue| !poll_queue.waiting.is_empty() || poll_queue.read_state != ReadState::Idle);
-        self.count_by_connection.retain(|_, polls| *polls > 0);
         self.readers.retain(|_, topic_groups| {
             topic_groups.retain(|topic_group| self.poll_queues.contains_key(topic_group));
             !topic_groups.is_empty()

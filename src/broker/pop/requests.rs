@@ -35,10 +35,6 @@ use crate::protocol::sys_flag::perm;
 /// A poll is not held longer than this, whatever the client asks for.
 const HOLD_MILLIS_MAX: i64 = 120_000;
 
-/// Maximum number of held polls per connection. It keeps a connection below `remoting::Limits::inflight_per_connection`
-/// open requests, at which the broker would stop reading from it and so block its acks.
-const CONNECTION_POLLS_MAX: usize = 15_000;
-
 /// A pop whose `pollTime` ran out more than this long before it arrived gets no messages, because its client has
 /// probably timed out (Java: `isTimeoutTooMuch`).
 const LATE_TOLERANCE_MILLIS: i64 = 500;
@@ -95,7 +91,6 @@ impl PopService {
         let remaining_millis = header.poll_time.saturating_sub(age);
         let options = &cx.turn.config.pop;
         let is_full = self.polls.len() >= options.polls_in_all
-            || self.polls.count_for_connection(client.connection) >= CONNECTION_POLLS_MAX
             || self.polls.get(&topic_group).map_or(0, |poll_queue| poll_queue.count_for_queue(queue))
                 >= options.polls_per_queue;
         let poll = Poll {
@@ -267,9 +262,18 @@ pub(super) fn empty_response(poll: &Poll, turn: &Turn) -> PopEffect {
             turn.config.addresses.client
         )
     });
+    let remark = late_remark.or_else(|| {
+        let (polls_in_all, polls_per_queue) = (turn.config.pop.polls_in_all, turn.config.pop.polls_per_queue);
+        poll.is_over_limit.then(|| {
+            format!(
+                "NO_MESSAGE_IN_QUEUE; the poll is not held, because the broker holds at most {polls_in_all} \
+                 (maxPopPollingSize), and {polls_per_queue} for one group and queue (popPollingSize)"
+            )
+        })
+    });
     let code = match poll.kind {
         PollKind::Notification => {
-            let response = Command { remark: late_remark, ..notification_response(false, poll.is_over_limit) };
+            let response = Command { remark, ..notification_response(false, poll.is_over_limit) };
             return PopEffect::Reply { to: poll.request_id, response };
         }
         PollKind::Peek => response::PULL_NOT_FOUND,
@@ -277,7 +281,7 @@ pub(super) fn empty_response(poll: &Poll, turn: &Turn) -> PopEffect {
         PollKind::Pop => response::POLLING_TIMEOUT,
     };
     let mut response =
-        Command { code, remark: late_remark.or_else(|| Some("NO_MESSAGE_IN_QUEUE".to_owned())), ..Command::default() };
+        Command { code, remark: remark.or_else(|| Some("NO_MESSAGE_IN_QUEUE".to_owned())), ..Command::default() };
     pop_header(poll, turn.time.wall).encode(&mut response.ext);
     PopEffect::Reply { to: poll.request_id, response }
 }

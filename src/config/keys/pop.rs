@@ -33,8 +33,9 @@ pub(super) const KEYS: &[Key] = &[
     Key::new(
         "popPollingSize",
         int(0, INT_MAX),
-        "1024",
-        "Maximum number of one group's POP long polls that wait on one queue, or on a whole topic.",
+        "4096",
+        "Maximum number of one group's POP long polls that wait on one queue, or on a whole topic. Java's default is \
+         1024.",
     )
     .reloadable(),
     Key::new("maxPopPollingSize", int(0, i64::MAX), "100000", "Maximum total number of waiting POP long polls.")

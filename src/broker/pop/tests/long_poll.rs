@@ -53,7 +53,9 @@ fn notifications_and_peeks_do_not_consume_messages() {
 fn polls_are_limited_and_end_with_their_connection() {
     let test_broker = &mut broker("popPollingSize = 1", &[]);
     let [first, second] = [(); 2].map(|()| poll(test_broker, &[]));
-    assert_eq!(test_broker.take_response(second).unwrap().code, 209);
+    let refused = test_broker.take_response(second).unwrap();
+    assert_eq!(refused.code, 209);
+    assert!(refused.remark.unwrap().ends_with("1 for one group and queue (popPollingSize)"));
     test_broker.handle_event(Event::ConnectionClosed(ConnectionId(1)));
     test_broker.produce("t", 0, "a", "");
     assert_eq!(
