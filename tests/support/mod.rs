@@ -8,6 +8,7 @@ pub mod consumer;
 pub mod light_queues;
 pub mod ports;
 pub mod process;
+pub mod raw_connection;
 pub mod rng;
 pub mod shell;
 pub mod store;

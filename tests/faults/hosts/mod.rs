@@ -3,6 +3,7 @@
 //! so it can use fixed ports.
 
 mod host_names;
+mod memory_limit;
 mod port_mapping;
 mod sandbox;
 

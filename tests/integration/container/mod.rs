@@ -18,6 +18,7 @@ pub mod faulty_disk;
 mod fleet;
 mod http_endpoints;
 mod light_queues;
+mod limits;
 mod live_settings;
 mod metadata_files;
 mod metrics;

@@ -73,7 +73,7 @@ fn pop(topic: &str, consumer_group: &str) -> Command {
 }
 
 /// A Proxy that uses one broker connection for all its consumers can have more long polls than the connection may have
-/// requests in flight.
+/// other requests in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ack_is_served_when_polls_exceed_the_connection_limit() -> TestResult<()> {
     let (running, peer, broker) = start().await?;
