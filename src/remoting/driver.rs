@@ -39,6 +39,10 @@ use crate::protocol::frame::{FrameError, UnreadableFrame};
 /// reads is thus detected after this many responses.
 const DISPATCH_BATCH_MAX: u32 = 64;
 
+/// Number of frames after which the task lets other tasks run, because the runtime does not preempt it. That many sends
+/// take about half a millisecond.
+const TIME_SLICE_FRAMES: u32 = 128;
+
 /// A connection's task. Dropping it, for any reason, notifies everything that waits on the connection.
 pub(super) struct Driver {
     /// `None` while the task is parked and the socket is in the outbox, and during the TLS handshake.
@@ -106,6 +110,7 @@ impl Driver {
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<CloseReason> {
+        let frames_before = self.frames_received();
         loop {
             let mut work = self.connection.take_work(std::mem::take(&mut self.written_bytes), &mut self.socket);
             for grant in work.granted_reads.drain(..) {
@@ -117,11 +122,19 @@ impl Driver {
                 return Poll::Ready(reason);
             }
             match self.step(context, work) {
+                Ok(true) if self.frames_received().wrapping_sub(frames_before) >= TIME_SLICE_FRAMES => {
+                    context.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
                 Ok(true) => {}
                 Ok(false) => return Poll::Pending,
                 Err(reason) => return Poll::Ready(reason),
             }
         }
+    }
+
+    fn frames_received(&self) -> u32 {
+        self.connection.activity().frames_received.load(Ordering::Relaxed)
     }
 
     /// Runs one iteration of writing and reading. Returns `false` if the task has parked.

@@ -3,8 +3,10 @@
 //! The test service echoes an `ECHO` request at once, holds a `HOLD` request until the test releases it, drops a `DROP`
 //! request without responding, and responds to a `blob` request with a body of the requested size.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use mqcontainer::env::let_others_run;
 use mqcontainer::protocol::codes::response::{REQUEST_CODE_NOT_SUPPORTED, SYSTEM_ERROR};
 use mqcontainer::protocol::codes::{language, version};
 use mqcontainer::protocol::command::Serialization;
@@ -45,6 +47,28 @@ async fn pipelined_responses_use_few_writes() {
     // The connection writes its pending responses when it has dispatched all requests of a read, and also after every
     // 64 requests (`DISPATCH_BATCH_MAX`).
     assert!(writes <= reads + 200 / 64, "{reads} reads, {writes} writes");
+}
+
+/// The test's runtime has one thread, so the observer sees how many requests the connection's task handles in one poll.
+#[tokio::test]
+async fn a_busy_connection_lets_other_tasks_run() {
+    const REQUESTS: usize = 5_000;
+    let server = Server::start(Limits::default());
+    let service = Arc::clone(&server.service);
+    let observer = tokio::spawn(async move {
+        let (mut seen, mut longest_run) = (0, 0);
+        while seen < REQUESTS {
+            let_others_run().await;
+            let received = service.oneways.load(Ordering::SeqCst);
+            (seen, longest_run) = (received, longest_run.max(received - seen));
+        }
+        longest_run
+    });
+    let mut peer = server.peer().await;
+    peer.send_bytes(&encode_frames(&vec![oneway(ECHO, 1); REQUESTS])).await;
+    let longest_run = with_deadline(observer).await.unwrap();
+    // The task finishes its current step after `TIME_SLICE_FRAMES`, and a step handles fewer than 128 requests.
+    assert!(longest_run < 256, "{longest_run} requests in one poll");
 }
 
 #[tokio::test]
