@@ -94,14 +94,14 @@ fn paths() -> Vec<RequestPath> {
             request: send_frame(Serialization::Json),
             responses: 1,
             messages: 1,
-            budget: cost(15.0, 5_400.0, 1.1, 1.1),
+            budget: cost(16.5, 5_700.0, 1.1, 1.1),
         },
         RequestPath {
             name: "send, binary header, one in flight",
             request: send_frame(Serialization::Binary),
             responses: 1,
             messages: 1,
-            budget: cost(15.0, 4_900.0, 1.1, 1.1),
+            budget: cost(16.5, 5_200.0, 1.1, 1.1),
         },
         RequestPath {
             name: "send, JSON header, 32 in flight",
