@@ -120,6 +120,19 @@ struct Candidate {
     has_reservation: bool,
 }
 
+/// Returns whether a lane that holds `memory` bytes has no room for `candidate` in its share of the process.
+///
+/// Polls are held for a long time, so a connection may hold only as many as it leaves room for, and may always have one
+/// of ordinary size. Greedy consumers thus cannot lock out the others.
+fn exceeds_process_share(candidate: Candidate, memory: usize) -> bool {
+    let Candidate { lane, bytes, peer_requests, share, .. } = candidate;
+    match lane {
+        Lane::Fetch if peer_requests == 1 && bytes <= POLL_OVERHEAD_BYTES => false,
+        Lane::Fetch => memory + peer_requests * (bytes + POLL_OVERHEAD_BYTES) > share,
+        Lane::Send | Lane::Control => memory > share,
+    }
+}
+
 #[derive(Debug)]
 struct LaneUsage {
     limits: LaneLimits,
@@ -225,10 +238,10 @@ impl Admission {
             return Ok(());
         } else if requests > 0 && held + bytes > bytes_max {
             format!("the {server} holds {held} bytes of {label} requests in flight, limit {bytes_max} ({bytes_key})")
-        } else if requests > 0 && memory > share {
+        } else if requests > 0 && exceeds_process_share(candidate, memory) {
             format!(
                 "the {server} holds {memory} bytes of {label} requests in flight, and its share of the container's \
-                 limits.inbound_bytes is {share} now"
+                 limits.inbound_bytes is {share} now; this connection has {peer_requests} requests in flight"
             )
         } else if remaining.is_exceeded_by_peer(peer_requests, bytes, peer_share_factor(lane)) {
             format!(
@@ -412,6 +425,17 @@ mod tests {
                 .count()
         };
         (0..peers).map(pulls).collect()
+    }
+
+    #[test]
+    fn greedy_peers_leave_part_of_a_small_process_share() {
+        let admission = Admission::new(Port::Broker, AdmissionLimits::default(), Arc::new(SystemClock::new()));
+        let share = 16 * (200 + POLL_OVERHEAD_BYTES);
+        let is_admitted = |peer_requests: &usize| {
+            admission.try_admit(Candidate { share, ..candidate(Lane::Fetch, 200, *peer_requests) }).is_ok()
+        };
+        let admitted: [usize; 6] = std::array::from_fn(|_| (1..).take_while(is_admitted).count());
+        assert_eq!(admitted, [8, 4, 2, 1, 1, 1]);
     }
 
     #[test]
