@@ -4,6 +4,7 @@
 //! Brokers' tasks are wrapped (`fair_task.rs`) so that the brokers share the threads by weight (`cpu_shares.rs`). A
 //! hung disk stalls only the tasks of its own brokers (`hung_disk.rs`, `spare_worker.rs`).
 
+mod compute;
 mod cpu_shares;
 mod fair_task;
 mod hung_disk;
@@ -20,6 +21,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use compute::{Computation, ComputePool, INLINE_ITEMS_MAX};
 use cpu_shares::{CpuShare, CpuShares};
 use fair_task::FairTask;
 use hung_disk::DiskWatchdog;
@@ -52,6 +54,9 @@ pub enum TaskKind {
     Escape,
     /// Reads messages for one pull. Cancel: ignored, it is short. Error: that pull gets an error response.
     Read,
+    /// Waits for a computation on a large table. Cancel: ignored, it ends by itself. Panic: its request gets an error
+    /// response, or the broker fails if it was saving a file.
+    Compute,
     /// Replicates a commit log between two brokers. Cancel: closes the link. Error: the receiving replica reconnects.
     Replication,
     /// Carries messages between members of DLedger groups. Cancel: closes its stream. Error: reconnects to the peer.
@@ -84,6 +89,7 @@ pub struct Tasks {
     cancellation: CancellationToken,
     shares: Arc<CpuShares>,
     disk_watchdog: Arc<DiskWatchdog>,
+    compute_pool: ComputePool,
     /// The CPU share that this group's tasks are charged to; `None` for process-wide tasks.
     share: Option<Arc<CpuShare>>,
 }
@@ -116,6 +122,7 @@ impl Tasks {
             cancellation: CancellationToken::new(),
             shares,
             disk_watchdog,
+            compute_pool: ComputePool::default(),
             share: None,
         }
     }
@@ -161,6 +168,12 @@ impl Tasks {
     #[must_use]
     pub fn has_waiting_tasks(&self) -> bool {
         self.share.as_ref().is_none_or(|share| share.has_waiting())
+    }
+
+    /// Returns the pool for long computations, which this group shares with its ancestors and descendants.
+    #[must_use]
+    pub fn compute_pool(&self) -> &ComputePool {
+        &self.compute_pool
     }
 
     /// Runs `work`, which may block on a disk, on the calling thread. Other tasks keep running however long it takes,

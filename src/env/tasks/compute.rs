@@ -1,0 +1,113 @@
+//! Threads for long computations, such as serializing or parsing a large table.
+//!
+//! Such work must not run on the runtime, which does not preempt tasks, or on the I/O pool, where it would delay
+//! fsyncs. The operating system preempts these threads whenever another one has work.
+
+use std::fmt;
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+/// The maximum number of items that a computation may visit on a thread of the runtime. At up to 4 microseconds each,
+/// they take a millisecond.
+pub const INLINE_ITEMS_MAX: usize = 256;
+
+/// The number of computations that the process runs at a time. Further ones wait in order of arrival.
+const THREADS: usize = 2;
+
+/// Work that owns its input, does no blocking I/O, and takes time in proportion to a number of items, such as the
+/// entries of a table.
+pub struct Computation<T> {
+    items: usize,
+    work: Box<dyn FnOnce() -> T + Send>,
+}
+
+impl<T: 'static> Computation<T> {
+    /// Creates a computation that visits about `items` items.
+    pub fn new(items: usize, work: impl FnOnce() -> T + Send + 'static) -> Computation<T> {
+        Computation { items, work: Box::new(work) }
+    }
+
+    /// Creates a computation whose result is already known.
+    pub fn ready(result: T) -> Computation<T>
+    where
+        T: Send,
+    {
+        Computation::new(0, move || result)
+    }
+
+    /// Returns a computation that also converts the result.
+    pub fn map<U: 'static>(self, convert: impl FnOnce(T) -> U + Send + 'static) -> Computation<U> {
+        Computation::new(self.items, move || convert(self.run()))
+    }
+
+    /// Returns whether the computation is short enough for a thread of the runtime.
+    #[must_use]
+    pub fn is_short(&self) -> bool {
+        self.items <= INLINE_ITEMS_MAX
+    }
+
+    /// Runs the computation on the calling thread.
+    pub fn run(self) -> T {
+        (self.work)()
+    }
+}
+
+impl<T> fmt::Debug for Computation<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Computation").field("items", &self.items).finish_non_exhaustive()
+    }
+}
+
+/// Runs a limited number of computations at a time. Clones share the limit. Threads are started on demand.
+#[derive(Clone, Debug)]
+pub struct ComputePool {
+    threads: Arc<Semaphore>,
+}
+
+impl Default for ComputePool {
+    fn default() -> Self {
+        ComputePool::new(THREADS)
+    }
+}
+
+impl ComputePool {
+    /// Creates a pool that runs at most `threads` computations at a time.
+    #[must_use]
+    pub fn new(threads: usize) -> ComputePool {
+        ComputePool { threads: Arc::new(Semaphore::new(threads)) }
+    }
+
+    /// Returns the result of a computation. A short one runs at once in the caller's task, so it never waits behind a
+    /// long one. A panic of the computation continues in the caller.
+    pub async fn run<T: Send + 'static>(&self, computation: Computation<T>) -> T {
+        if computation.is_short() {
+            return computation.run();
+        }
+        let permit = Arc::clone(&self.threads).acquire_owned().await;
+        #[expect(clippy::disallowed_methods, reason = "the permit bounds the number of threads")]
+        let thread = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            computation.run()
+        });
+        match thread.await.map_err(tokio::task::JoinError::try_into_panic) {
+            Ok(result) => result,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and is about to drop the calling task.
+            Err(Err(_cancelled)) => std::future::pending().await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_long_computation_leaves_the_calling_thread() {
+        let (pool, caller) = (ComputePool::new(1), std::thread::current().id());
+        let thread_of = |items| pool.run(Computation::new(items, || std::thread::current().id()));
+        assert_eq!(thread_of(INLINE_ITEMS_MAX).await, caller);
+        assert_ne!(thread_of(INLINE_ITEMS_MAX + 1).await, caller);
+    }
+}
