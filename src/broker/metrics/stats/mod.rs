@@ -11,9 +11,10 @@
 //! A "put" is one write of a message or of a batch of messages.
 
 mod counts;
+mod sampling;
 pub mod series;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::store::Appended;
 
 use crate::broker::offsets::TopicGroup;
 pub use counts::{GroupStats, GroupTotals, KindCounts, MessageKind, SIZE_BOUNDS, SizeHistogram, TopicStats};
+use sampling::SamplingRound;
 use series::{DueWindows, HOUR_MILLIS, HOUR_WINDOW_SAMPLE_MILLIS, MINUTE_WINDOW_SAMPLE_MILLIS, WindowedCounter};
 
 /// Names of the counters that `mqadmin statsAll` and the dashboard request (Java: `Stats`).
@@ -124,7 +126,11 @@ impl PutLatency {
 pub struct Stats {
     /// A hash map, because every put looks up its topic and a tree of 10,000 topics would need 14 comparisons.
     topics: HashMap<Arc<str>, Box<TopicStats>>,
+    /// The keys of `topics` in order, so that sampling can pause and resume.
+    topic_names: BTreeSet<Arc<str>>,
     groups: BTreeMap<TopicGroup, GroupStats>,
+    /// The round of sampling that is in progress, if any.
+    sampling: Option<SamplingRound>,
     topic_slots_used: usize,
     pair_slots_used: usize,
     /// Combined counts of the topics without their own series.
@@ -227,8 +233,10 @@ impl Stats {
     pub fn put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
         self.put.add(now, messages);
         self.put_bytes += bytes;
-        let stats =
-            self.topics.entry(series_name(topic)).or_insert_with(|| new_topic_stats(&mut self.topic_slots_used));
+        let stats = self.topics.entry(series_name(topic)).or_insert_with_key(|name| {
+            self.topic_names.insert(Arc::clone(name));
+            new_topic_stats(&mut self.topic_slots_used)
+        });
         stats.put_nums.add(now, messages);
         stats.put_size.add(now, bytes);
         let Some(kind) = kind else { return };
@@ -296,6 +304,7 @@ impl Stats {
     /// increase from 0.
     pub fn preregister_topic(&mut self, topic: &Arc<str>, is_likely_used: impl FnOnce() -> bool) {
         if self.topic_slots_used < TOPIC_SERIES_MAX && !self.topics.contains_key(topic) && is_likely_used() {
+            self.topic_names.insert(Arc::clone(topic));
             self.topics.insert(Arc::clone(topic), new_topic_stats(&mut self.topic_slots_used));
         }
     }
@@ -369,21 +378,29 @@ impl Stats {
 
     /// Forgets a deleted topic.
     pub fn remove_topic(&mut self, topic: &str) {
-        self.topics.remove(topic);
-        self.groups.retain(|key, _| &*key.topic != topic);
-        self.recount_series();
+        self.remove_topic_key(topic);
+        let first = TopicGroup { topic: topic.into(), group: "".into() };
+        let pairs = self.groups.range(first..).map(|(pair, _)| pair).take_while(|pair| &*pair.topic == topic);
+        for pair in pairs.cloned().collect::<Vec<_>>() {
+            self.remove_pair_key(&pair);
+        }
     }
 
     /// Forgets a deleted group.
     pub fn remove_group(&mut self, group: &str) {
-        self.groups.retain(|key, _| &*key.group != group);
-        self.recount_series();
+        let removed = self.groups.extract_if(.., |key, _| &*key.group == group);
+        self.pair_slots_used -= removed.filter(|(_, stats)| stats.has_own_series).count();
     }
 
-    /// Recounts the used series slots after a removal, so that new keys can take the freed ones.
-    fn recount_series(&mut self) {
-        self.topic_slots_used = self.topics.values().filter(|stats| stats.has_own_series).count();
-        self.pair_slots_used = self.groups.values().filter(|stats| stats.has_own_series).count();
+    /// Removes a topic's own counts, and frees its series slot for a new key.
+    fn remove_topic_key(&mut self, topic: &str) {
+        self.topic_names.remove(topic);
+        self.topic_slots_used -= usize::from(self.topics.remove(topic).is_some_and(|stats| stats.has_own_series));
+    }
+
+    /// Removes a pair's counts, and frees its series slot for a new key.
+    fn remove_pair_key(&mut self, pair: &TopicGroup) {
+        self.pair_slots_used -= usize::from(self.groups.remove(pair).is_some_and(|stats| stats.has_own_series));
     }
 
     /// Totals at the last midnights.
@@ -436,13 +453,22 @@ impl Stats {
     /// When the next sample is due.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
-        self.minute_window_sampled_at.map_or_else(Moment::default, |last| last.plus(MINUTE_WINDOW_SAMPLE_MILLIS))
+        let pause = if self.sampling.is_some() { 0 } else { MINUTE_WINDOW_SAMPLE_MILLIS };
+        self.minute_window_sampled_at.map_or_else(Moment::default, |last| last.plus(pause))
     }
 
     /// Takes the samples that are due. `day` is the number of the local day. `exists(topic, None)` reports whether a
     /// topic still exists, and `exists(topic, Some(pair))` whether the pair still has consumer offsets.
     pub fn run_maintenance(&mut self, now: Moment, day: i64, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
         self.roll_day(day);
+        if self.sampling.is_none() {
+            self.start_sampling_if_due(now);
+        }
+        self.continue_sampling(now, exists);
+    }
+
+    /// If samples are due, samples the broker's totals and starts a round over the topics and pairs.
+    fn start_sampling_if_due(&mut self, now: Moment) {
         let has_elapsed = |last: Option<Moment>, millis| last.is_none_or(|last| now.since(last) >= millis);
         let due = DueWindows {
             minute_window: has_elapsed(self.minute_window_sampled_at, MINUTE_WINDOW_SAMPLE_MILLIS),
@@ -463,10 +489,7 @@ impl Stats {
         }
         if due.day_window {
             self.day_window_sampled_at = Some(now);
-            self.expire_idle(now, exists);
         }
-        let per_topic = self.topics.values_mut().flat_map(|stats| [&mut stats.put_nums, &mut stats.put_size]);
-        let per_group = self.groups.values_mut().flat_map(GroupStats::counters_mut);
         let totals = [
             &mut self.put,
             &mut self.delivered,
@@ -475,30 +498,10 @@ impl Stats {
             &mut self.checkpoints,
             &mut self.acks,
         ];
-        for counter in per_topic.chain(per_group).chain(totals) {
+        for counter in totals {
             counter.take_samples(now, &due);
         }
-    }
-
-    /// Drops the windows of idle keys. Their totals are kept unless the topic or pair no longer exists.
-    fn expire_idle(&mut self, now: Moment, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
-        let is_idle =
-            |counter: &WindowedCounter| !counter.is_used() || now.since(counter.last_updated()) >= IDLE_EXPIRY_MILLIS;
-        self.topics.retain(|topic, stats| {
-            let idle = is_idle(&stats.put_nums);
-            if idle {
-                (stats.put_nums, stats.put_size) = Default::default();
-            }
-            !idle || exists(topic, None)
-        });
-        self.groups.retain(|pair, stats| {
-            let idle = stats.counters_mut().iter().all(|counter| is_idle(counter));
-            if idle {
-                stats.counters_mut().into_iter().for_each(|counter| *counter = WindowedCounter::default());
-            }
-            !idle || exists(&pair.topic, Some(pair))
-        });
-        self.recount_series();
+        self.sampling = Some(SamplingRound::new(due));
     }
 
     fn roll_minute(&mut self, now: Moment) {

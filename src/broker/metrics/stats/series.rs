@@ -137,6 +137,7 @@ pub(super) fn per_second(count: u64, millis: i64) -> f64 {
 }
 
 /// Which windows get a sample now.
+#[derive(Debug)]
 pub(super) struct DueWindows {
     pub(super) minute_window: bool,
     pub(super) hour_window: bool,
