@@ -99,6 +99,29 @@ impl Core {
         }
     }
 
+    /// Returns the number of topics that handling a request visits.
+    #[must_use]
+    pub fn topics_visited_by(&self, request: &Request) -> usize {
+        match request {
+            Request::Broker(BrokerRequest::Register(registration))
+                if !self.settings.rules.delete_topic_with_registration =>
+            {
+                registration.topics.len()
+            }
+            Request::Broker(BrokerRequest::Register(registration)) => {
+                registration.topics.len() + self.table.topic_count()
+            }
+            Request::Broker(BrokerRequest::Unregister(_))
+            | Request::Topics(
+                TopicsRequest::All
+                | TopicsRequest::ByCluster(_)
+                | TopicsRequest::ByUnit(_)
+                | TopicsRequest::SetWritePermission { .. },
+            ) => self.table.topic_count(),
+            _ => 0,
+        }
+    }
+
     /// Handles a request. Responses for clients contain the brokers' addresses for `network`, and responses for brokers
     /// always contain internal addresses.
     ///

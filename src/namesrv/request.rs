@@ -1,7 +1,7 @@
 //! Parsing of frames into NameServer requests, with all validation that needs no route table.
 //!
-//! Parsing runs in the connection's task, so that the JSON of ten thousand topics does not delay other clients' route
-//! queries.
+//! Parsing runs outside the task that owns the table, so that the JSON of ten thousand topics does not delay other
+//! clients' route queries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -142,6 +142,18 @@ pub struct BrokerAddress {
     pub name: String,
     /// `brokerAddr`.
     pub address: String,
+}
+
+/// Estimates the number of topics in a registration from the size of its body. Returns 0 for other requests.
+#[must_use]
+pub fn estimate_topic_count(command: &Command) -> usize {
+    const JSON_BYTES_PER_TOPIC: usize = 180;
+    const COMPRESSED_BYTES_PER_TOPIC: usize = 3;
+    if command.code != code::REGISTER_BROKER {
+        return 0;
+    }
+    let is_compressed = header::RegisterBrokerRequest::decode(&command.ext).is_ok_and(|header| header.compressed);
+    command.body.len() / if is_compressed { COMPRESSED_BYTES_PER_TOPIC } else { JSON_BYTES_PER_TOPIC }
 }
 
 /// Parses a request.

@@ -27,7 +27,9 @@ use super::{Error, StartError};
 use crate::auth::Credentials;
 use crate::config::{self, ClientNetworks};
 use crate::env::mailbox::{self, Receiver, Sender, TrySendError};
-use crate::env::{Env, PoolFull, PoolShare, TaskKind, Tasks, with_write_advice};
+use crate::env::{
+    Computation, ComputePool, Env, INLINE_ITEMS_MAX, PoolFull, PoolShare, TaskKind, Tasks, with_write_advice,
+};
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::headers::namesrv::{KnownNetworksResponse, RegisterBrokerResponse, SecondMasterResponse};
@@ -172,6 +174,7 @@ pub async fn start_with_credentials(
         core: Core::new(options.settings, kv, unwritable, options.limits),
         env: env.clone(),
         pool_share: share,
+        compute_pool: ComputePool::new(1),
         files,
         requests,
         closed: Arc::clone(&closed),
@@ -230,8 +233,9 @@ impl Handle {
     }
 }
 
-impl Service for Handle {
-    fn request(&self, Request { command, reply, connection }: Request) {
+impl Handle {
+    /// Parses a request and queues it for the owner task.
+    fn parse_and_queue(&self, Request { command, reply, connection }: Request) {
         let request = match request::parse(&command) {
             Ok(request) => request,
             Err(error) => {
@@ -247,6 +251,18 @@ impl Service for Handle {
             }
             Err(TrySendError::Closed(queued)) => queued.reply.respond(error_response(&Error::Stopped)),
         }
+    }
+}
+
+impl Service for Handle {
+    fn request(&self, request: Request) {
+        let topic_count = request::estimate_topic_count(&request.command);
+        if topic_count <= INLINE_ITEMS_MAX {
+            return self.parse_and_queue(request);
+        }
+        let (handle, pool) = (self.clone(), self.tasks.compute_pool().clone());
+        let parse = Computation::new(topic_count, move || handle.parse_and_queue(request));
+        drop(self.tasks.spawn(TaskKind::Compute, &"namesrv".into(), async move { pool.run(parse).await }));
     }
 
     fn closed(&self, connection: &Connection) {
@@ -271,6 +287,8 @@ struct NameServerTask {
     core: Core,
     env: Env,
     pool_share: PoolShare,
+    /// Runs the steps that visit many topics. It is not the process's pool, because route queries wait for each step.
+    compute_pool: ComputePool,
     files: Arc<Files>,
     requests: Receiver<QueuedRequest>,
     closed: Arc<ClosedConnections>,
@@ -302,11 +320,14 @@ impl NameServerTask {
                 biased;
                 () = &mut cancelled => break,
                 outcome = write_finished(&mut self.current_write) => self.end_write(&outcome),
-                () = closed.added.notified() => self.handle_closed(),
-                _ = self.scan_timer.tick() => self.remove_expired_brokers(),
-                Some(check) = self.finished_checks.recv() => self.finish_duplicate_check(check),
+                () = closed.added.notified() => self = self.on_connections_closed().await,
+                _ = self.scan_timer.tick() => self = self.on_scan_due().await,
+                Some(check) = self.finished_checks.recv() => {
+                    let topic_count = self.core.topics_visited_by(&check.queued.request);
+                    self = self.step(topic_count, |task| task.finish_duplicate_check(check)).await;
+                }
                 received = self.requests.recv() => match received {
-                    Some(received) => self.handle_batch(received),
+                    Some(received) => self = self.handle_batch(received).await,
                     None => break,
                 },
             }
@@ -320,16 +341,29 @@ impl NameServerTask {
         }
     }
 
-    fn handle_batch(&mut self, first: QueuedRequest) {
-        let mut next = Some(first);
+    /// Runs a step that visits this many topics. For a long step, the task's state moves to another thread and back, so
+    /// that the runtime's thread can serve the brokers of this process meanwhile.
+    async fn step(mut self, topic_count: usize, step: impl FnOnce(&mut Self) + Send + 'static) -> NameServerTask {
+        if topic_count <= INLINE_ITEMS_MAX {
+            step(&mut self);
+            return self;
+        }
+        let pool = self.compute_pool.clone();
+        let long_step = Computation::new(topic_count, move || {
+            step(&mut self);
+            self
+        });
+        pool.run(long_step).await
+    }
+
+    async fn handle_batch(mut self, first: QueuedRequest) -> NameServerTask {
+        let mut first = Some(first);
         for _ in 0..BATCH_MAX {
-            let Some(queued) = next else { return };
-            self.handle(queued);
-            next = self.requests.try_recv().ok();
+            let Some(queued) = first.take().or_else(|| self.requests.try_recv().ok()) else { break };
+            let topic_count = self.core.topics_visited_by(&queued.request);
+            self = self.step(topic_count, |task| task.handle(queued)).await;
         }
-        if let Some(queued) = next {
-            self.handle(queued);
-        }
+        self
     }
 
     /// Processes a request. A registration that conflicts with a registered master is checked first.
@@ -444,8 +478,20 @@ impl NameServerTask {
         self.apply_effects(effects);
     }
 
-    fn handle_closed(&mut self) {
+    async fn on_connections_closed(self) -> NameServerTask {
         let closed = std::mem::take(&mut *self.closed.connections.lock().unwrap_or_else(PoisonError::into_inner));
+        let table = self.core.table();
+        let topic_count = if table.has_broker_on(&closed) { table.topic_count() } else { 0 };
+        self.step(topic_count, |task| task.remove_brokers_on(closed)).await
+    }
+
+    async fn on_scan_due(self) -> NameServerTask {
+        let (table, now) = (self.core.table(), self.env.clock.monotonic());
+        let topic_count = if table.next_expiry().is_some_and(|expiry| expiry < now) { table.topic_count() } else { 0 };
+        self.step(topic_count, move |task| task.remove_expired_brokers(now)).await
+    }
+
+    fn remove_brokers_on(&mut self, closed: Vec<ConnectionId>) {
         let mut effects = Effects::default();
         for connection in closed {
             self.core.on_connection_closed(connection, &mut effects);
@@ -453,9 +499,8 @@ impl NameServerTask {
         self.apply_effects(effects);
     }
 
-    fn remove_expired_brokers(&mut self) {
+    fn remove_expired_brokers(&mut self, now: Duration) {
         let mut effects = Effects::default();
-        let now = self.env.clock.monotonic();
         self.core.remove_expired_brokers(now, &mut effects);
         self.apply_effects(effects);
         self.scan_timer.reset_after(self.core.next_scan_delay(now));

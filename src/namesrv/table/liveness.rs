@@ -107,6 +107,12 @@ impl Table {
         })
     }
 
+    /// Returns whether a broker has registered over one of these connections.
+    #[must_use]
+    pub fn has_broker_on(&self, connections: &[ConnectionId]) -> bool {
+        connections.iter().any(|connection| self.broker_connections.contains(connection))
+    }
+
     /// Removes every broker whose last registration arrived over a connection that has now closed.
     pub fn on_connection_closed(&mut self, connection: ConnectionId, rules: &Rules) -> Removed {
         if !self.broker_connections.remove(&connection) {
