@@ -13,6 +13,7 @@ mod support;
 mod cost {
     pub mod many_clients;
     pub mod stages;
+    pub mod tables;
     pub mod turn;
 }
 
@@ -220,6 +221,7 @@ fn no_path_exceeds_its_budget() -> TestResult<()> {
         }
     }
     over_budget.extend(cost::many_clients::costs_that_grow_too_fast());
+    over_budget.extend(cost::tables::growing_costs());
     // The stages above (`cost/stages.rs`) measure single steps, such as decoding or appending, on this thread. The
     // runtime starts only after them, because its threads allocate as they start and the stages would count that.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(3).enable_all().build()?;

@@ -11,6 +11,7 @@ use super::error::none_if;
 use super::{Broker, Error};
 use crate::auth::Credentials;
 use crate::env::{Clock, SystemClock, Tasks};
+use crate::protocol::body::oversized;
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::{Command, ExtFields};
@@ -237,7 +238,8 @@ pub(super) fn malformed(server: &impl Display, reason: impl Display) -> Error {
 }
 
 pub(super) fn decode_body<T: DeserializeOwned>(server: &impl Display, response: &Command) -> Result<T, Error> {
-    json::from_java(&response.body.to_bytes()).map_err(|error| malformed(server, error))
+    let body = oversized::body_of(response).map_err(|error| malformed(server, error))?;
+    json::from_java(&body).map_err(|error| malformed(server, error))
 }
 
 /// Runs the futures, at most [`CONCURRENT_CALLS_MAX`] at a time, and returns their results in order.

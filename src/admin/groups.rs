@@ -6,6 +6,7 @@ use super::client::{command, concurrently};
 use super::error::successes;
 use super::{AdminClient, Applied, Broker, Change, Error, Partial, Scope};
 use crate::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
+use crate::protocol::body::oversized;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::DeleteGroupRequest;
@@ -45,7 +46,8 @@ impl AdminClient {
     /// # Errors
     /// The request fails.
     pub async fn group_configs(&self, broker: &Broker) -> Result<BTreeMap<String, SubscriptionGroupConfig>, Error> {
-        let query = command(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, |_| ());
+        let mut query = command(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, |_| ());
+        oversized::accept_compression(&mut query);
         Ok(self.call_json::<SubscriptionGroupTable>(broker, query).await?.subscription_group_table)
     }
 

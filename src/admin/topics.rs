@@ -12,6 +12,7 @@ use super::client::{command, concurrently, try_concurrently};
 use super::error::{none_if, successes};
 use super::{AdminClient, Broker, Error, Partial, Scope};
 use crate::protocol::body::group::GroupList;
+use crate::protocol::body::oversized;
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::body::topic::{TopicConfig, TopicConfigTable, TopicList, TopicStatsTable};
 use crate::protocol::codes::{request, response};
@@ -256,7 +257,9 @@ impl AdminClient {
     /// # Errors
     /// The request fails.
     pub async fn topic_configs(&self, broker: &Broker) -> Result<BTreeMap<String, TopicConfig>, Error> {
-        let table: TopicConfigTable = self.call_json(broker, command(request::GET_ALL_TOPIC_CONFIG, |_| ())).await?;
+        let mut query = command(request::GET_ALL_TOPIC_CONFIG, |_| ());
+        oversized::accept_compression(&mut query);
+        let table: TopicConfigTable = self.call_json(broker, query).await?;
         Ok(table.topic_config_table)
     }
 

@@ -34,5 +34,5 @@ pub use error::{Error, StartError};
 pub use service::Numbers;
 pub use service::{Handle, Options, RouteCounts, start, start_with_credentials};
 pub use settings::Settings;
-pub(crate) use table::ORDER_TOPICS;
 pub use table::{Limits, Rules};
+pub(crate) use table::{ORDER_TOPICS, TABLE_FULL};

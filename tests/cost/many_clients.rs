@@ -9,7 +9,7 @@ use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
 use mqcontainer::broker::engine::scan::Scan;
-use mqcontainer::env::{Disk, SystemDisk};
+use mqcontainer::env::{Computation, Disk, SystemDisk};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::Now;
@@ -217,7 +217,7 @@ impl Host for RecordingHost {
         (work(), Duration::ZERO)
     }
 
-    fn persist(&mut self, file: ConfigFile, _: Vec<u8>, _: Option<PrePersistHook>) {
+    fn persist(&mut self, file: ConfigFile, _: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
         self.saved.push(file);
     }
 

@@ -9,7 +9,7 @@ use mqcontainer::broker::engine::action::{Action, ConfigFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
-use mqcontainer::env::{Disk, SystemDisk};
+use mqcontainer::env::{Computation, Disk, SystemDisk};
 use mqcontainer::protocol::batch::{self, BatchMessage};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::Now;
@@ -40,7 +40,7 @@ impl Host for CountingHost {
         self.lazy_responses += 1;
     }
 
-    fn persist(&mut self, file: ConfigFile, _: Vec<u8>, _: Option<PrePersistHook>) {
+    fn persist(&mut self, file: ConfigFile, _: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
         self.saved.push(file);
     }
 

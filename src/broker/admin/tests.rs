@@ -207,7 +207,7 @@ fn a_group_can_be_forbidden_to_read_a_topic() {
     check(&[("readable", "false")], &expected_body(false));
     check(&[], &expected_body(false));
     check(&[("readable", "true")], &expected_body(true));
-    assert!(broker.machine.core.metadata.groups.to_table().forbidden_table.is_empty());
+    assert!(broker.machine.core.metadata.groups.committed().to_table(None).forbidden_table.is_empty());
 }
 
 #[test]
@@ -367,7 +367,7 @@ fn broker_config_updates_are_validated_and_applied() {
         broker.recorded_actions.iter().any(|action| matches!(action, Action::RegisterTopics)),
         "the broker must register with the NameServers again"
     );
-    assert_eq!(broker.machine.core.registration_info().topics.topic_config_table["SELF_TEST_TOPIC"].perm, 4);
+    assert_eq!(broker.machine.core.registration_info().topics.to_table().topic_config_table["SELF_TEST_TOPIC"].perm, 4);
     assert!(body(&mut broker, GET_BROKER_CONFIG, &[]).contains("\nbrokerPermission=4\n"));
     let send_with_outdated_route = broker.produce("t", 0, "x", "");
     assert_eq!(send_with_outdated_route.code, 0);

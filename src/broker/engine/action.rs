@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::config::{Broker, Change, Role};
+use crate::env::Computation;
 use crate::protocol::body::queue_ends::QueueEnds;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerIdentity, PhysicalOffset, QueueOffset};
@@ -26,6 +27,7 @@ use crate::broker::ha::controller_mode;
 use crate::broker::ha::controller_mode::ReplicaFile;
 use crate::broker::ha::member_group::Presence;
 use crate::broker::ha::upstream::Upstream;
+use crate::broker::metadata::snapshot::RegisteredTopics;
 use crate::broker::offsets::OffsetTable;
 use crate::broker::pull::long_poll::Pull;
 use crate::broker::responses::waiters::Durability;
@@ -158,9 +160,18 @@ pub enum Action {
     Persist {
         /// The file to write.
         file: ConfigFile,
-        /// Its whole content.
-        content: Vec<u8>,
+        /// The computation of its whole content.
+        content: Computation<Vec<u8>>,
     },
+    /// Builds a response from a snapshot of a large table, outside the broker's actor, and sends it.
+    ComputeResponse {
+        /// The request to respond to.
+        to: RequestId,
+        /// The computation of the response.
+        response: Computation<Command>,
+    },
+    /// Frees a large table outside the broker's actor, by running the computation that owns it.
+    Free(Computation<()>),
     /// Writes the epoch file. The result is `Event::EpochsSaved`.
     SaveEpochs {
         /// The whole file.
@@ -480,7 +491,7 @@ pub struct RegistrationInfo {
     /// The configuration in force, with all that was changed at run time.
     pub config: Arc<Broker>,
     /// The topics to register.
-    pub topics: Arc<crate::protocol::body::topic::TopicConfigTable>,
+    pub topics: RegisteredTopics,
 }
 
 impl<E: Into<Action>> super::effects::Effects<E> for Vec<Action> {

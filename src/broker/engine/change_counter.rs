@@ -30,6 +30,12 @@ impl ChangeCounter {
         self.count_at_last_save = self.count;
     }
 
+    /// Returns the number of changes at the last [`ChangeCounter::begin_save`].
+    #[must_use]
+    pub fn count_at_last_save(self) -> u64 {
+        self.count_at_last_save
+    }
+
     /// Returns the number of changes so far.
     #[must_use]
     pub fn count(self) -> u64 {

@@ -249,10 +249,7 @@ impl Core {
             Event::Flushed(flushed) => self.on_flushed(flushed, actions),
             Event::MessagesArrived(arrivals) => self.on_messages_arrived(now, arrivals, actions),
             Event::MetadataChanged(records) => self.on_metadata_changes_dispatched(now, &records, actions),
-            Event::Persisted { file, result } => {
-                self.metadata.uncommitted.on_write_finished(file, result.is_ok());
-                self.responses.metadata_writes.on_persisted(self.turn.time.steady, file, result, actions);
-            }
+            Event::Persisted { file, result } => self.on_persisted(file, result, actions),
             Event::ConfigWritten { result } => self.responses.config_file.on_written(result, actions),
             Event::Replication(incoming) => self.on_replication(now, incoming, actions),
             Event::EpochsSaved { result } => self.on_epochs_saved(result),
@@ -260,7 +257,8 @@ impl Core {
             Event::ReplicaFileSaved { file, result } => self.on_replica_file_saved(file, result, actions),
             Event::Raft(event) => self.handle_raft_event(now, event, actions),
             Event::StoreFailed { reason } => self.on_store_failed(now, &reason, actions),
-            Event::MetadataFetched(fetched) => self.adopt_table(now, fetched, actions),
+            Event::MetadataFetched(fetched) => self.adopt_table(now, fetched, None, actions),
+            Event::MetadataCompared(fetched, known) => self.adopt_table(now, fetched, Some(known), actions),
             Event::MasterStatus(upstream_status) => self.ha.on_upstream_status(upstream_status),
             Event::MembersUpdated(members) => on_live_members_reported(
                 &mut self.consumption,
@@ -457,7 +455,7 @@ impl Core {
             identity: self.turn.identity.clone(),
             role: self.turn.role,
             config: Arc::clone(&self.turn.config),
-            topics: Arc::new(self.metadata.topics.registration_table(permission)),
+            topics: self.metadata.topics.registration(permission),
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::broker::metadata::snapshot::Differences;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::remoting::ConnectionId;
@@ -142,6 +143,8 @@ pub enum Event {
     },
     /// This slave fetched a metadata table from its master.
     MetadataFetched(Fetched),
+    /// Like `MetadataFetched`, for a large topic or group table that has already been compared with the local one.
+    MetadataCompared(Fetched, Differences),
     /// This slave learned its master's progress, or that the master is unreachable.
     MasterStatus(UpstreamStatus),
     /// The NameServers reported the members of the broker group.

@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::env::Disk;
+use crate::env::{Computation, Disk};
 use crate::protocol::ids::{Moment, Now};
 use crate::raft;
 use crate::remoting::LazyResponse;
@@ -74,8 +74,8 @@ pub trait Host {
     fn poll_event(&mut self) -> Option<Event> {
         None
     }
-    /// Writes a metadata file atomically and reports completion as [`Event::Persisted`].
-    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, pre_persist: Option<PrePersistHook>);
+    /// Computes a metadata file's content, writes it atomically and reports completion as [`Event::Persisted`].
+    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, pre_persist: Option<PrePersistHook>);
     /// Runs a store job (disk work such as a flush or a file deletion) and reports completion as [`Input::Job`].
     fn submit_job(&mut self, job: Job);
 }

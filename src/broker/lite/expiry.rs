@@ -14,6 +14,9 @@ use super::LiteEffect;
 use super::{Lite, LiteContext, ReadOutcome, attributes, journal};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
+use crate::broker::metadata::snapshot::TableSnapshot;
+use crate::env::INLINE_ITEMS_MAX;
+use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, ReadError, ReadMode, View};
 
@@ -41,8 +44,20 @@ pub(super) struct ExpiredQueue {
 #[derive(Debug)]
 struct ExpirySweep {
     generation: u64,
-    /// Parent topics, each with a cutoff: a lite topic expires if its last message was stored before that time.
-    parents: Vec<(Arc<str>, Millis)>,
+    topics: TableSnapshot<TopicConfig>,
+    now: Millis,
+    /// `minLiteTTl`, the minimum time to live of a lite topic.
+    life_millis_min: i64,
+}
+
+impl ExpirySweep {
+    /// Iterates over the parent topics whose lite topics expire, each with a cutoff: a lite topic expires if its last
+    /// message was stored before that time.
+    fn parents(&self) -> impl Iterator<Item = (&Arc<str>, Millis)> {
+        let parents = self.topics.iter().filter(|(_, config)| attributes::is_parent_topic(config));
+        let ttls = parents.map(|(name, config)| (name, attributes::expiration_minutes(config).saturating_mul(60_000)));
+        ttls.filter(|(_, ttl)| *ttl > 0).map(|(name, ttl)| (name, self.now.plus(-ttl.max(self.life_millis_min))))
+    }
 }
 
 impl Scan for ExpirySweep {
@@ -53,13 +68,13 @@ impl Scan for ExpirySweep {
             return Err(ReadError::WouldBlock);
         }
         let mut expired = Vec::new();
-        for (parent, cutoff) in &self.parents {
+        for (parent, cutoff) in self.parents() {
             for queue in view.lite_queues(Some(parent)) {
                 let Some(serial) = view.lite_serial(&queue).filter(|_| expired.len() < EXPIRED_PER_SWEEP_MAX) else {
                     continue;
                 };
                 let end = view.queue_range(&queue, LITE_QUEUE).max;
-                if view.store_time(&queue, LITE_QUEUE, end + -1, read_mode)? < Some(*cutoff) {
+                if view.store_time(&queue, LITE_QUEUE, end + -1, read_mode)? < Some(cutoff) {
                     expired.push(ExpiredQueue { queue, serial, max_offset: end });
                 }
             }
@@ -90,14 +105,12 @@ impl Lite {
             return;
         }
         self.sweeps.next_due = now.steady.plus(options.sweep_millis);
-        let parents = context.catalogue.topics.iter().filter(|(_, config)| attributes::is_parent_topic(config));
-        let ttls = parents.map(|(name, config)| (name, attributes::expiration_minutes(config).saturating_mul(60_000)));
-        let expiring = ttls.filter(|(_, ttl)| *ttl > 0);
-        let parents: Vec<_> =
-            expiring.map(|(name, ttl)| (Arc::clone(name), now.wall.plus(-ttl.max(options.life_millis_min)))).collect();
-        if !parents.is_empty() {
+        let (topics, life_millis_min) = (context.catalogue.topics.snapshot(), options.life_millis_min);
+        let sweep = ExpirySweep { generation: self.generation, topics, now: now.wall, life_millis_min };
+        // Searching a large table for parent topics is left to the sweep.
+        if sweep.topics.entry_count() > INLINE_ITEMS_MAX || sweep.parents().next().is_some() {
             self.sweeps.is_running = true;
-            context.effects.push(LiteEffect::Scan(Arc::new(ExpirySweep { generation: self.generation, parents })));
+            context.effects.push(LiteEffect::Scan(Arc::new(sweep)));
         }
     }
 

@@ -247,7 +247,9 @@ impl Lite {
                 lite::split(&pair.topic)
                     .is_some_and(|(parent, _)| parents.contains(parent) || queues.contains(&pair.topic))
             };
-            context.offsets.retain(now.wall, |pair| !is_deleted(pair));
+            let queue_names: Vec<&str> = queues.iter().map(|queue| &**queue).collect();
+            let parent_names: Vec<&str> = parents.iter().map(|parent| &**parent).collect();
+            context.offsets.remove_lite_topics(now.wall, &queue_names, &parent_names);
             self.leases.revoke_all(is_deleted);
         }
         if next.0 > 0 {

@@ -5,12 +5,16 @@
 //! and committed like any other.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
+use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
+use super::snapshot::{Differences, Entries, TableSnapshot};
 use super::table::{Table, VersionState};
 use super::undo_log::EntryChange;
+use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{SubscriptionGroupConfig, SubscriptionGroupTable};
 use crate::protocol::ids::Millis;
@@ -39,10 +43,35 @@ const UNVERSIONED_SYSTEM_GROUPS: [&str; 2] = ["CID_ONSAPI_OWNER", "CID_RMQ_SYS_T
 /// All groups of a broker.
 #[derive(Debug, Default)]
 pub struct Groups {
-    table: BTreeMap<Arc<str>, Arc<SubscriptionGroupConfig>>,
+    table: Entries<SubscriptionGroupConfig>,
     /// Topics that a group may not read, in Java's layout: group -> topic -> permission bits.
-    forbidden: BTreeMap<String, BTreeMap<String, i32>>,
+    forbidden: ForbiddenTopics,
     versioning: VersionState<GroupEntry>,
+}
+
+/// A persistent map, so that a snapshot can share it.
+type ForbiddenTopics = RedBlackTreeMapSync<String, BTreeMap<String, i32>>;
+
+/// The committed groups at one point in time, for reading on another thread.
+#[derive(Debug)]
+pub struct CommittedGroups {
+    /// The settings of the groups.
+    pub configs: TableSnapshot<SubscriptionGroupConfig>,
+    forbidden: ForbiddenTopics,
+}
+
+impl CommittedGroups {
+    /// Copies the groups at these positions of the name order, or the whole table if `page` is `None`.
+    #[must_use]
+    pub fn to_table(&self, page: Option<Range<usize>>) -> SubscriptionGroupTable {
+        let groups = self.configs.to_map(page.clone().unwrap_or(0..usize::MAX));
+        let forbidden = self.forbidden.iter().filter(|(group, _)| page.is_none() || groups.contains_key(*group));
+        SubscriptionGroupTable {
+            data_version: self.configs.version,
+            forbidden_table: forbidden.map(|(group, topics)| (group.clone(), topics.clone())).collect(),
+            subscription_group_table: groups,
+        }
+    }
 }
 
 /// Everything that the table stores for one group.
@@ -81,12 +110,12 @@ impl Groups {
         let file: GroupsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
         let mut groups = Groups {
             versioning: VersionState::with_version(file.data_version),
-            forbidden: file.forbidden_table,
+            forbidden: file.forbidden_table.into_iter().collect(),
             ..Groups::default()
         };
         for (name, mut group) in file.subscription_group_table {
             group.group_name.clone_from(&name);
-            groups.table.insert(name.into(), Arc::new(group));
+            groups.table.insert_mut(name.into(), Arc::new(group));
         }
         for name in SYSTEM_GROUPS {
             if !groups.table.contains_key(name) {
@@ -102,37 +131,27 @@ impl Groups {
             }
         }
         for name in UNVERSIONED_SYSTEM_GROUPS {
-            groups.table.entry(name.into()).or_insert_with(|| Arc::new(default_config(name)));
+            if !groups.table.contains_key(name) {
+                groups.table.insert_mut(name.into(), Arc::new(default_config(name)));
+            }
         }
         Ok(groups)
     }
 
-    /// Returns the table for a GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201) response, without uncommitted changes.
+    /// Returns a snapshot of the settings of all groups.
     #[must_use]
-    pub fn to_table(&self) -> SubscriptionGroupTable {
-        let mut table = SubscriptionGroupTable {
-            data_version: self.versioning.version,
-            forbidden_table: self.forbidden.clone(),
-            subscription_group_table: self.config_table(),
-        };
-        for EntryChange { name, before, .. } in self.versioning.undo_log.uncommitted() {
-            let name = name.to_string();
-            table.forbidden_table.remove(&name);
-            match before {
-                Some(GroupEntry { config, forbidden }) => {
-                    if !forbidden.is_empty() {
-                        table.forbidden_table.insert(name.clone(), forbidden.clone());
-                    }
-                    table.subscription_group_table.insert(name, (**config).clone());
-                }
-                None => drop(table.subscription_group_table.remove(&name)),
-            }
-        }
-        table
+    pub fn snapshot(&self) -> TableSnapshot<SubscriptionGroupConfig> {
+        self.versioning.snapshot(&self.table)
     }
 
-    fn config_table(&self) -> BTreeMap<String, SubscriptionGroupConfig> {
-        self.table.iter().map(|(name, group)| (name.to_string(), (**group).clone())).collect()
+    /// Returns a snapshot of the whole table without the uncommitted changes.
+    #[must_use]
+    pub fn committed(&self) -> CommittedGroups {
+        let (mut configs, mut forbidden) = (self.snapshot(), self.forbidden.clone());
+        for EntryChange { name, before, .. } in self.versioning.undo_log.uncommitted() {
+            set_entry((&mut configs.entries, &mut forbidden), name, before.clone());
+        }
+        CommittedGroups { configs, forbidden }
     }
 
     /// Returns a group with its interned name.
@@ -150,7 +169,7 @@ impl Groups {
     ) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         if !self.table.contains_key(name) {
             let allowed = auto_create || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
-            if !allowed || topic_name::check_group(name).is_err() || self.table.len() >= GROUPS_MAX {
+            if !allowed || topic_name::check_group(name).is_err() || self.table.size() >= GROUPS_MAX {
                 return None;
             }
             self.put(now, default_config(name));
@@ -172,20 +191,25 @@ impl Groups {
 
     /// Replaces this table with the master's and returns the groups that were removed. An empty table is ignored,
     /// because every broker has at least the system groups.
-    pub fn adopt_from_master(&mut self, master: SubscriptionGroupTable) -> Vec<Arc<str>> {
+    ///
+    /// `known` may hold the result of an earlier comparison, which saves visiting every group.
+    pub fn adopt_from_master(&mut self, master: &SubscriptionGroupTable, known: Option<Differences>) -> Vec<Arc<str>> {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = master;
         if subscription_group_table.is_empty() {
             return Vec::new();
         }
-        let removed =
-            self.table.keys().filter(|name| !subscription_group_table.contains_key(&***name)).cloned().collect();
-        let to_entry = |(name, mut group): (String, SubscriptionGroupConfig)| {
-            group.group_name.clone_from(&name);
-            (Arc::from(name), Arc::new(group))
-        };
-        self.table = subscription_group_table.into_iter().map(to_entry).collect();
-        self.forbidden = forbidden_table;
-        self.versioning.version = data_version;
+        let mut removed = Vec::new();
+        for name in self.snapshot().differing_names(subscription_group_table, known) {
+            if let Some(group) = subscription_group_table.get(&*name) {
+                let group = SubscriptionGroupConfig { group_name: name.to_string(), ..group.clone() };
+                self.table.insert_mut(name, Arc::new(group));
+            } else {
+                self.table.remove_mut(&name);
+                removed.push(name);
+            }
+        }
+        self.forbidden = forbidden_table.clone().into_iter().collect();
+        self.versioning.version = *data_version;
         self.versioning.changes.record_change();
         removed
     }
@@ -194,14 +218,18 @@ impl Groups {
     /// Returns the number of groups that differed.
     pub fn restore_from_slave(&mut self, slave: SubscriptionGroupTable) -> usize {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = slave;
-        let insert = |name, group| self.table.insert(name, group);
+        let insert = |name: Arc<str>, group| {
+            let previous = self.table.get(&name).cloned();
+            self.table.insert_mut(name, group);
+            previous
+        };
         let restored = self.versioning.restore_from_slave(
             (data_version, subscription_group_table),
             |group| &mut group.group_name,
             insert,
         );
         if restored.is_some() {
-            self.forbidden.extend(forbidden_table);
+            forbidden_table.into_iter().for_each(|(group, topics)| self.forbidden.insert_mut(group, topics));
         }
         restored.unwrap_or(0)
     }
@@ -220,7 +248,7 @@ impl Groups {
         }
         let name: Arc<str> = group.group_name.as_str().into();
         let before = self.entry(&name);
-        self.table.insert(Arc::clone(&name), Arc::new(group));
+        self.table.insert_mut(Arc::clone(&name), Arc::new(group));
         self.record_change(name, before);
         if !is_unchanged {
             self.mark_changed(now);
@@ -230,9 +258,9 @@ impl Groups {
     /// Deletes a group. Returns `false` if it did not exist.
     pub fn remove(&mut self, now: Millis, name: &str) -> bool {
         let before = self.entry(name);
-        let removed = self.table.remove(name).is_some();
+        let removed = self.table.remove_mut(name);
         if removed {
-            self.forbidden.remove(name);
+            self.forbidden.remove_mut(name);
         }
         self.record_change(name.into(), before);
         if removed {
@@ -255,15 +283,13 @@ impl Groups {
             return;
         }
         let before = self.entry(group);
-        let topics = self.forbidden.entry(group.to_owned()).or_default();
+        let mut topics = self.forbidden.get(group).cloned().unwrap_or_default();
         let bits = topics.get(topic).copied().unwrap_or(0);
         match if forbidden { bits | perm::READ } else { bits & !perm::READ } {
             0 => topics.remove(topic),
             bits => topics.insert(topic.to_owned(), bits),
         };
-        if topics.is_empty() {
-            self.forbidden.remove(group);
-        }
+        set_forbidden(&mut self.forbidden, group, topics);
         self.record_change(group.into(), before);
         if !is_unchanged {
             self.mark_changed(now);
@@ -278,7 +304,7 @@ impl Groups {
     /// Returns the number of groups.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.table.len()
+        self.table.size()
     }
 
     /// Returns whether the table is empty. A loaded table never is, because it has the system groups.
@@ -316,24 +342,40 @@ impl Table for Groups {
         self.versioning.changes.record_change_if(!self.versioning.undo_log.is_enabled());
     }
 
-    fn to_json(&self) -> Vec<u8> {
-        let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = self.to_table();
-        json::to_java(&GroupsFile { data_version, forbidden_table, subscription_group_table })
+    fn file_content(&self) -> Computation<Vec<u8>> {
+        let groups = self.committed();
+        Computation::new(groups.configs.entry_count(), move || {
+            let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } =
+                groups.to_table(None);
+            json::to_java(&GroupsFile { data_version, forbidden_table, subscription_group_table })
+        })
     }
 
     fn set(&mut self, name: &str, group: Option<GroupEntry>) -> (Arc<str>, Option<GroupEntry>) {
         let (name, before): (Arc<str>, _) = (name.into(), self.entry(name));
-        self.forbidden.remove(&*name);
-        match group {
-            Some(GroupEntry { config, forbidden }) => {
-                if !forbidden.is_empty() {
-                    self.forbidden.insert(name.to_string(), forbidden);
-                }
-                self.table.insert(Arc::clone(&name), config);
-            }
-            None => drop(self.table.remove(&name)),
-        }
+        set_entry((&mut self.table, &mut self.forbidden), &name, group);
         (name, before)
+    }
+}
+
+fn set_forbidden(table: &mut ForbiddenTopics, group: &str, topics: BTreeMap<String, i32>) {
+    match topics.is_empty() {
+        true => _ = table.remove_mut(group),
+        false => table.insert_mut(group.to_owned(), topics),
+    }
+}
+
+/// Sets everything that is stored for a group, or removes it if `entry` is `None`.
+fn set_entry(
+    (configs, forbidden): (&mut Entries<SubscriptionGroupConfig>, &mut ForbiddenTopics),
+    name: &Arc<str>,
+    entry: Option<GroupEntry>,
+) {
+    let (config, topics) = entry.map(|entry| (entry.config, entry.forbidden)).unzip();
+    set_forbidden(forbidden, name, topics.unwrap_or_default());
+    match config {
+        Some(config) => configs.insert_mut(Arc::clone(name), config),
+        None => _ = configs.remove_mut(name),
     }
 }
 
@@ -352,6 +394,6 @@ mod tests {
         let groups = Groups::load(Some(file.as_bytes()), Millis(1)).unwrap();
         assert!(groups.get("CID_ONSAPI_OWNER").is_some() && groups.get("CID_RMQ_SYS_TRANS").is_some());
         assert!(!groups.has_user_groups());
-        assert_eq!(groups.to_table().data_version.counter, 7);
+        assert_eq!(groups.snapshot().version.counter, 7);
     }
 }

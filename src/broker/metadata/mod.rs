@@ -2,6 +2,7 @@
 //!
 //! - `topics.rs` and `groups.rs` hold the two tables. `table.rs` has what they share, and `attributes.rs` their
 //!   attributes.
+//! - `snapshot.rs` lets other threads read a whole table, and `topic_index.rs` stores the entries of the topic table.
 //! - `lookup.rs` looks up entries for requests, and returns the error to send to the client if one is missing.
 //! - `destination.rs` picks the queue for a delayed, timer or half message whose topic has changed since it was sent.
 //! - `undo_log.rs` records the changes that a DLedger group has not committed yet.
@@ -24,9 +25,11 @@ pub mod groups;
 pub mod handler;
 pub mod lookup;
 pub mod persistence;
+pub mod snapshot;
 pub mod table;
 #[cfg(test)]
 mod tests;
+mod topic_index;
 pub mod topics;
 pub mod uncommitted;
 pub mod undo_log;

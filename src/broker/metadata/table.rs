@@ -6,8 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::snapshot::{Entries, TableSnapshot};
 use super::undo_log::{EntryChange, UndoLog};
 use crate::broker::engine::change_counter::ChangeCounter;
+use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
@@ -38,6 +40,11 @@ impl<V: Clone> VersionState<V> {
     #[must_use]
     pub fn with_version(version: DataVersion) -> VersionState<V> {
         VersionState { version, ..VersionState::default() }
+    }
+
+    /// Returns a snapshot of the table that has these entries.
+    pub(super) fn snapshot<C>(&self, entries: &Entries<C>) -> TableSnapshot<C> {
+        TableSnapshot { entries: entries.clone(), change_count: self.changes.count(), version: self.version }
     }
 
     /// Merges a slave's table into that of a returning master. Returns how many entries differed, or `None` if the
@@ -81,8 +88,13 @@ pub trait Table {
     /// Advances the version after a change.
     fn mark_changed(&mut self, now: Millis);
 
-    /// Returns the content of the table's file, without uncommitted changes.
-    fn to_json(&self) -> Vec<u8>;
+    /// Returns the computation of the file's content, from the table as it is now but without uncommitted changes.
+    fn file_content(&self) -> Computation<Vec<u8>>;
+
+    /// Computes the file's content on the calling thread.
+    fn to_json(&self) -> Vec<u8> {
+        self.file_content().run()
+    }
 
     /// Whether the file has to be written.
     fn is_dirty(&self) -> bool {
@@ -94,10 +106,10 @@ pub trait Table {
         self.version_state().changes.count()
     }
 
-    /// Returns the content to write to the file, and records that a write has begun.
-    fn begin_persist(&mut self) -> Vec<u8> {
+    /// Returns the computation of the content to write to the file, and records that a write has begun.
+    fn begin_persist(&mut self) -> Computation<Vec<u8>> {
         self.version_state_mut().changes.begin_save();
-        self.to_json()
+        self.file_content()
     }
 
     /// Switches to DLedger mode, in which changes must be committed. Caps the committed position at `end`, the end of

@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use serde::{Deserialize, Serialize};
 
+use super::snapshot::{Differences, RegisteredTopics, TableSnapshot};
 use super::table::{Table, VersionState};
+use super::topic_index::TopicIndex;
 use super::undo_log::EntryChange;
 use crate::config::{Broker, Role};
+use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::topic::{TopicConfig, TopicConfigTable};
 use crate::protocol::ids::Millis;
@@ -29,8 +31,7 @@ const DEAD_LETTER_QUEUES: i32 = 1;
 /// All topics of a broker.
 #[derive(Debug, Default)]
 pub struct Topics {
-    /// A hash map, because every send looks up its topic and a tree of 10,000 topics would need 14 comparisons.
-    table: HashMap<Arc<str>, Arc<TopicConfig>>,
+    table: TopicIndex,
     system_topic_names: Vec<Arc<str>>,
     versioning: VersionState<Arc<TopicConfig>>,
     /// Whether the table is unchanged since it was last taken for registration with the NameServers.
@@ -38,6 +39,10 @@ pub struct Topics {
     /// Whether the version comes from the master, in which case local changes do not advance it. The flag has no effect
     /// while the undo log is enabled (DLedger mode), because each member then advances its own version.
     follows_master: bool,
+    /// The revision (change count) of the last change that concerned all topics, such as a change of role.
+    table_wide_revision: u64,
+    /// The revision that the file on disk is known to contain.
+    saved_revision: u64,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -68,7 +73,7 @@ impl Topics {
             Topics { versioning: VersionState::with_version(file.data_version), follows_master, ..Topics::default() };
         for (name, mut topic) in file.topic_config_table {
             topic.topic_name.clone_from(&name);
-            topics.table.insert(name.into(), Arc::new(topic));
+            topics.table.insert(name.into(), Arc::new(topic), 0);
         }
         for topic in system_topics(config) {
             let name: Arc<str> = topic.topic_name.as_str().into();
@@ -80,6 +85,7 @@ impl Topics {
                 topics.put_interned(name, topic, now);
             }
         }
+        topics.table_wide_revision = topics.change_count();
         Ok(topics)
     }
 
@@ -88,62 +94,80 @@ impl Topics {
         !std::mem::replace(&mut self.is_registered, true)
     }
 
-    /// Returns the table to register with the NameServers. Each topic's permissions are limited to the broker's.
+    /// Returns the topics to register with the NameServers, for a broker with the permission bits `broker_perm`.
     #[must_use]
-    pub fn registration_table(&self, broker_perm: i32) -> TopicConfigTable {
-        let with_broker_perm = |topic: &Arc<TopicConfig>| {
-            let mut topic = (**topic).clone();
-            if !perm::is_writable(broker_perm) || !perm::is_readable(broker_perm) {
-                topic.perm &= broker_perm;
-            }
-            topic
-        };
-        // An older release may have left a retry topic with an overlong name. Omit it, or older NameServers reject the
-        // whole registration.
-        let routable = self.table.iter().filter(|(name, _)| name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX);
-        // NameServers treat the state version as a term: if a broker id registers from another address with a smaller
-        // state version, they drop that registration. In DLedger mode, the field instead holds the commit log offset of
-        // the last committed change, so members report 0.
-        let state_version =
-            if self.versioning.undo_log.is_enabled() { 0 } else { self.versioning.version.state_version };
-        TopicConfigTable {
-            data_version: DataVersion { state_version, ..self.versioning.version },
-            topic_config_table: routable.map(|(name, topic)| (name.to_string(), with_broker_perm(topic))).collect(),
+    pub fn registration(&self, broker_perm: i32) -> RegisteredTopics {
+        let mut snapshot = self.snapshot();
+        // DLedger members report the state version 0. NameServers treat it as a term: if a broker id registers from
+        // another address with a smaller state version, they drop that registration.
+        if self.versioning.undo_log.is_enabled() {
+            snapshot.version.state_version = 0;
         }
+        RegisteredTopics { snapshot, broker_perm }
     }
 
     /// Returns a topic with its interned name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<TopicConfig>)> {
-        self.table.get_key_value(name)
+        self.table.get(name)
     }
 
     /// Iterates over all topics in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<TopicConfig>)> {
-        let mut topics: Vec<_> = self.table.iter().collect();
-        topics.sort_by_key(|(name, _)| *name);
-        topics.into_iter()
+        self.table.sorted().iter()
     }
 
-    /// Returns all topics in name order, without uncommitted changes.
+    /// Returns a snapshot of all topics.
     #[must_use]
-    pub fn committed(&self) -> Vec<(&Arc<str>, &Arc<TopicConfig>)> {
-        if self.versioning.undo_log.is_fully_committed() {
-            return self.iter().collect();
-        }
-        let mut topics: BTreeMap<&Arc<str>, &Arc<TopicConfig>> = self.table.iter().collect();
+    pub fn snapshot(&self) -> TableSnapshot<TopicConfig> {
+        self.versioning.snapshot(self.table.sorted())
+    }
+
+    /// Returns a snapshot without the uncommitted changes.
+    #[must_use]
+    pub fn committed(&self) -> TableSnapshot<TopicConfig> {
+        let mut snapshot = self.snapshot();
         for EntryChange { name, before, .. } in self.versioning.undo_log.uncommitted() {
             match before {
-                Some(topic) => topics.insert(name, topic),
-                None => topics.remove(name),
-            };
+                Some(topic) => snapshot.entries.insert_mut(Arc::clone(name), Arc::clone(topic)),
+                None => _ = snapshot.entries.remove_mut(name),
+            }
         }
-        topics.into_iter().collect()
+        snapshot
     }
 
     /// Iterates over all topic names in arbitrary order.
     pub fn names(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.table.keys()
+        self.table.names()
+    }
+
+    /// Iterates over the topic names from `first` on, in name order.
+    pub fn names_from(&self, first: Arc<str>) -> impl Iterator<Item = &Arc<str>> {
+        self.table.names_from(first)
+    }
+
+    /// Returns the revision (change count) from which on the table has contained a topic's current settings, or `None`
+    /// if there is no such topic.
+    #[must_use]
+    pub fn revision_of(&self, name: &str) -> Option<u64> {
+        self.table.revision_of(name).map(|revision| revision.max(self.table_wide_revision))
+    }
+
+    /// Returns whether the file on disk contains this revision.
+    #[must_use]
+    pub fn is_revision_saved(&self, revision: u64) -> bool {
+        revision <= self.saved_revision
+    }
+
+    /// Returns whether a write of the file that contains this revision has begun.
+    #[must_use]
+    pub fn has_begun_saving(&self, revision: u64) -> bool {
+        revision <= self.versioning.changes.count_at_last_save()
+    }
+
+    /// Records that the latest write of the file has succeeded.
+    pub fn on_saved(&mut self) {
+        self.saved_revision = self.versioning.changes.count_at_last_save();
     }
 
     /// Returns the number of topics.
@@ -155,7 +179,7 @@ impl Topics {
     /// Returns whether the table is empty. A loaded table never is, because it has the system topics.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.table.is_empty()
+        self.table.len() == 0
     }
 
     /// Returns the names of the system topics that the broker creates at startup.
@@ -178,7 +202,7 @@ impl Topics {
         requested: &NewTopic<'_>,
         auto_create: bool,
     ) -> Option<Arc<str>> {
-        let default = Arc::clone(self.table.get(requested.default_topic)?);
+        let default = Arc::clone(self.table.get(requested.default_topic)?.1);
         let inherits = perm::is_inheritable(default.perm);
         let forbidden = requested.default_topic == topic_name::AUTO_CREATE && !auto_create;
         if !inherits || forbidden || self.table.len() >= TOPICS_MAX {
@@ -236,10 +260,7 @@ impl Topics {
 
     /// Creates or replaces a topic; returns its interned name.
     pub fn put(&mut self, now: Millis, topic: TopicConfig) -> Arc<str> {
-        let name: Arc<str> = match self.table.get_key_value(topic.topic_name.as_str()) {
-            Some((name, _)) => Arc::clone(name),
-            None => topic.topic_name.as_str().into(),
-        };
+        let name = self.table.intern(&topic.topic_name);
         self.put_interned(Arc::clone(&name), topic, now);
         name
     }
@@ -257,33 +278,28 @@ impl Topics {
 
     /// Adopts the master's table and returns the topics that were removed. An empty table is ignored, because every
     /// broker has at least the system topics. If the master's table is older than this one, no topic is deleted,
-    /// because the master must have lost changes.
-    pub fn adopt_from_master(&mut self, master: TopicConfigTable) -> Vec<Arc<str>> {
+    /// because the master must have lost changes. `known` may hold the result of an earlier comparison, which saves visiting every topic.
+    pub fn adopt_from_master(&mut self, master: &TopicConfigTable, known: Option<Differences>) -> Vec<Arc<str>> {
         let TopicConfigTable { data_version, topic_config_table } = master;
         if topic_config_table.is_empty() {
             return Vec::new();
         }
-        let is_removed = |name: &Arc<str>| {
-            !topic_config_table.contains_key(&**name)
-                && !self.system_topic_names.iter().any(|system_topic| system_topic == name)
-        };
         // In a DLedger group, the caller has already compared up to which commit log offset the two tables are
         // committed. The rest of the version is local to each member and cannot be compared.
-        let is_older = !self.versioning.undo_log.is_enabled() && data_version < self.versioning.version;
-        let removed: Vec<Arc<str>> = match is_older {
-            true => Vec::new(),
-            false => self.table.keys().filter(|name| is_removed(name)).cloned().collect(),
-        };
-        for name in &removed {
-            self.table.remove(name);
+        let is_older = !self.versioning.undo_log.is_enabled() && *data_version < self.versioning.version;
+        let mut removed = Vec::new();
+        for name in self.snapshot().differing_names(topic_config_table, known) {
+            if let Some(topic) = topic_config_table.get(&*name) {
+                let topic = TopicConfig { topic_name: name.to_string(), ..topic.clone() };
+                self.table.insert(name, Arc::new(topic), 0);
+            } else if !is_older && !self.system_topic_names.contains(&name) {
+                self.table.remove(&name);
+                removed.push(name);
+            }
         }
-        for (name, mut topic) in topic_config_table {
-            topic.topic_name.clone_from(&name);
-            let interned = self.table.get_key_value(name.as_str()).map(|(name, _)| Arc::clone(name));
-            self.table.insert(interned.unwrap_or_else(|| name.into()), Arc::new(topic));
-        }
-        self.versioning.version = data_version;
+        self.versioning.version = *data_version;
         self.versioning.changes.record_change();
+        self.table_wide_revision = self.change_count();
         self.is_registered = false;
         removed
     }
@@ -291,16 +307,17 @@ impl Topics {
     /// Merges a slave's table if its version is newer, which means that this master has lost changes. Deletes nothing.
     /// Returns the number of topics that differed.
     pub fn restore_from_slave(&mut self, version: DataVersion, topics: BTreeMap<String, TopicConfig>) -> usize {
-        let insert = |name, topic| self.table.insert(name, topic);
+        let insert = |name, topic| self.table.insert(name, topic, 0);
         let restored = self.versioning.restore_from_slave((version, topics), |topic| &mut topic.topic_name, insert);
         self.is_registered &= restored.is_none();
+        self.table_wide_revision = self.change_count();
         restored.unwrap_or(0)
     }
 
     /// Marks the table as that of the master of `epoch`. NameServers prefer it to a table from an earlier epoch.
     pub fn become_master(&mut self, now: Millis, epoch: i64) {
         (self.follows_master, self.versioning.version.state_version) = (false, epoch);
-        self.mark_changed(now);
+        self.bump_version(now);
     }
 
     /// Makes the table's version follow the master's again.
@@ -312,19 +329,20 @@ impl Topics {
     /// example, when the broker's permissions change.
     pub fn bump_version(&mut self, now: Millis) {
         self.mark_changed(now);
+        self.table_wide_revision = self.change_count();
     }
 
     fn put_interned(&mut self, name: Arc<str>, topic: TopicConfig, now: Millis) {
-        let is_unchanged = self.table.get(&name).is_some_and(|old| **old == topic);
+        let is_unchanged = self.table.get(&name).is_some_and(|(_, old)| **old == topic);
         if is_unchanged && !self.versioning.undo_log.is_enabled() {
             return;
         }
         let topic = Arc::new(topic);
-        let before = self.table.insert(Arc::clone(&name), Arc::clone(&topic));
-        self.versioning.undo_log.record(EntryChange { name, before, after: Some(topic) });
         if !is_unchanged {
             self.mark_changed(now);
         }
+        let before = self.table.insert(Arc::clone(&name), Arc::clone(&topic), self.change_count());
+        self.versioning.undo_log.record(EntryChange { name, before, after: Some(topic) });
     }
 }
 
@@ -349,18 +367,20 @@ impl Table for Topics {
         self.is_registered = false;
     }
 
-    fn to_json(&self) -> Vec<u8> {
-        let topics = self.committed().into_iter();
-        json::to_java(&TopicsFile {
-            data_version: self.versioning.version,
-            topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect(),
+    fn file_content(&self) -> Computation<Vec<u8>> {
+        let topics = self.committed();
+        Computation::new(topics.entry_count(), move || {
+            json::to_java(&TopicsFile {
+                data_version: topics.version,
+                topic_config_table: topics.to_map(0..usize::MAX),
+            })
         })
     }
 
     fn set(&mut self, name: &str, topic: Option<Arc<TopicConfig>>) -> (Arc<str>, Option<Arc<TopicConfig>>) {
-        let name = self.table.get_key_value(name).map_or_else(|| Arc::from(name), |(name, _)| Arc::clone(name));
+        let name = self.table.intern(name);
         let before = match topic {
-            Some(topic) => self.table.insert(Arc::clone(&name), topic),
+            Some(topic) => self.table.insert(Arc::clone(&name), topic, self.change_count()),
             None => self.table.remove(&name),
         };
         (name, before)
@@ -469,7 +489,7 @@ mod tests {
         topics.apply_uncommitted(START, "t", Some(topic(3).into()));
         assert_eq!(topics.take_unwritten(), []);
         check(&topics, Some(3), None, 200);
-        assert_eq!(topics.registration_table(6).data_version.state_version, 0);
+        assert_eq!(topics.registration(6).snapshot.version.state_version, 0);
     }
 
     #[test]

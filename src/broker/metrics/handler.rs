@@ -55,12 +55,10 @@ impl Core {
     pub fn begin_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
         let (rates, now) = (self.stats.recent_rates(now.steady), now.wall);
         let with_own_series = self.stats.topics().filter(|(_, stats)| stats.has_own_series());
-        let mut topics: Vec<Arc<str>> = with_own_series.map(|(topic, _)| Arc::clone(topic)).collect();
+        let remaining = with_own_series.map(|(topic, _)| Arc::clone(topic)).collect();
         let changes = Some(self.metadata.topics.change_count());
-        if std::mem::replace(&mut self.metrics_topic_revision, changes) != changes {
-            topics.extend(self.metadata.topics.names().filter(|topic| self.stats.topic(topic).is_none()).cloned());
-        }
-        let cursor = SnapshotCursor::Topics(topics);
+        let has_table_changed = std::mem::replace(&mut self.metrics_topic_revision, changes) != changes;
+        let cursor = SnapshotCursor::Topics { remaining, has_table_changed };
         let timers = self.turn.view.timer_metrics();
         let timers_by_topic = timers
             .iter()
@@ -116,13 +114,25 @@ impl Core {
     pub fn next_chunk(&mut self, cursor: SnapshotCursor) -> (SnapshotChunk, Option<SnapshotCursor>) {
         let mut chunk = SnapshotChunk::default();
         let next = match cursor {
-            SnapshotCursor::Topics(mut topics) => {
-                let batch = topics.split_off(topics.len().saturating_sub(CHUNK_SIZE_MAX));
-                for topic in &batch {
-                    preregister_topic(&self.metadata, &mut self.stats, &self.turn, topic);
+            SnapshotCursor::Topics { mut remaining, has_table_changed } => {
+                for topic in &remaining.split_off(remaining.len().saturating_sub(CHUNK_SIZE_MAX)) {
                     collect_incoming(&self.metadata, &self.stats, topic, &mut chunk.incoming);
                 }
-                if topics.is_empty() { SnapshotCursor::Offsets(None) } else { SnapshotCursor::Topics(topics) }
+                match (remaining.is_empty(), has_table_changed) {
+                    (false, _) => SnapshotCursor::Topics { remaining, has_table_changed },
+                    (true, true) => SnapshotCursor::NewTopics("".into()),
+                    (true, false) => SnapshotCursor::Offsets(None),
+                }
+            }
+            SnapshotCursor::NewTopics(first) => {
+                let mut names = self.metadata.topics.names_from(first);
+                for topic in names.by_ref().take(CHUNK_SIZE_MAX) {
+                    if self.stats.topic(topic).is_none() {
+                        preregister_topic(&self.metadata, &mut self.stats, &self.turn, topic);
+                        collect_incoming(&self.metadata, &self.stats, topic, &mut chunk.incoming);
+                    }
+                }
+                names.next().cloned().map_or(SnapshotCursor::Offsets(None), SnapshotCursor::NewTopics)
             }
             SnapshotCursor::Offsets(after) => match self.collect_progress(after.as_ref(), &mut chunk.progress) {
                 Some(last) => SnapshotCursor::Offsets(Some(last)),

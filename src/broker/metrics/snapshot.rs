@@ -182,7 +182,14 @@ pub struct ConsumerConnections {
 #[derive(Debug)]
 pub enum SnapshotCursor {
     /// The incoming counts of these remaining topics.
-    Topics(Vec<Arc<str>>),
+    Topics {
+        /// The topics.
+        remaining: Vec<Arc<str>>,
+        /// Whether the topic table has changed since the last snapshot. If not, `NewTopics` is skipped.
+        has_table_changed: bool,
+    },
+    /// The topics from this name on that have no counters yet, so that their series can be created at 0.
+    NewTopics(Arc<str>),
     /// The consumption progress (offsets) of the topic-group pairs after this one.
     Offsets(Option<TopicGroup>),
     /// The consumers of the groups after this one.

@@ -4,24 +4,28 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap as _;
+use serde::{Deserialize, Serialize, Serializer};
 
-use super::{ConsumerOffsets, OffsetTable, TopicGroup, entries};
+use super::pair_table::PairTable;
+use super::{ConsumerOffsets, OffsetTable, QueueOffsets, TopicGroup, entries};
 use crate::broker::offsets::resets::Rewinds;
 use crate::protocol::body::data_version::DataVersion;
+use crate::protocol::body::oversized::BODY_BYTES_MAX;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::json;
 
 /// The id of the queue that an entry of `lmqOffsetTable` refers to. A light message queue (LMQ) has only this queue.
-const LMQ_QUEUE: &str = "0";
+const LMQ_QUEUE: QueueId = QueueId(0);
 
+/// The file's content. `Q` holds the offsets of one `topic@group` by queue id.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct OffsetsFile {
+struct OffsetsFile<Q> {
     #[serde(default)]
     data_version: DataVersion,
     /// Required: Java writes this field even when it is empty, so JSON without it is not an offsets file.
-    offset_table: BTreeMap<String, BTreeMap<String, i64>>,
+    offset_table: BTreeMap<String, Q>,
     /// The offsets of consumer groups whose name starts with `%LMQ%`, keyed by `topic@group`. An entry has no queue id,
     /// because a light message queue has only one queue.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -30,12 +34,33 @@ struct OffsetsFile {
     /// extension: Java and older releases ignore it and drop it when they rewrite the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     log_position: Option<i64>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pull_offset_table: BTreeMap<String, BTreeMap<String, i64>>,
+    #[serde(default = "BTreeMap::new", skip_serializing_if = "BTreeMap::is_empty")]
+    pull_offset_table: BTreeMap<String, Q>,
     /// An mqcontainer extension, written outside DLedger groups: for each `topic@group`, the time at which its offsets
     /// were last rewound (moved back) or deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rewinds: Option<BTreeMap<String, i64>>,
+}
+
+/// Serializes offsets as `{"queue":offset}` without copying them.
+struct QueuesInFile<'a> {
+    offsets: &'a QueueOffsets,
+    /// A queue to leave out, because its offset is in `lmqOffsetTable`.
+    omitted: Option<QueueId>,
+}
+
+impl Serialize for QueuesInFile<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        for (queue, offset) in self.offsets.iter().filter(|(queue, _)| Some(**queue) != self.omitted) {
+            map.serialize_entry(itoa::Buffer::new().format(queue.0), &offset.0)?;
+        }
+        map.end()
+    }
+}
+
+fn borrow_for_file(table: &PairTable) -> BTreeMap<String, QueuesInFile<'_>> {
+    table.iter().map(|(key, offsets)| (key.to_string(), QueuesInFile { offsets, omitted: None })).collect()
 }
 
 impl ConsumerOffsets {
@@ -44,13 +69,13 @@ impl ConsumerOffsets {
     /// # Errors
     /// Fails if the content is not JSON in that format.
     pub fn from_json(content: &[u8]) -> Result<ConsumerOffsets, json::JsonError> {
-        let mut file: OffsetsFile = json::from_java(content)?;
+        let mut file: OffsetsFile<BTreeMap<String, i64>> = json::from_java(content)?;
         for (key, offset) in file.lmq_offset_table {
-            file.offset_table.entry(key).or_default().insert(LMQ_QUEUE.to_owned(), offset);
+            file.offset_table.entry(key).or_default().insert(LMQ_QUEUE.to_string(), offset);
         }
         Ok(ConsumerOffsets {
-            committed: table_from_file(file.offset_table),
-            pulled: table_from_file(file.pull_offset_table),
+            committed: table_from_file(file.offset_table).into_iter().collect(),
+            pulled: table_from_file(file.pull_offset_table).into_iter().collect(),
             lacks_rewind_records: file.rewinds.is_none(),
             rewinds: Rewinds::from_file(file.rewinds.unwrap_or_default()),
             version: file.data_version,
@@ -67,16 +92,32 @@ impl ConsumerOffsets {
     /// Serializes the table as `consumerOffset.json`.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
-        let mut offset_table = table_to_file(&self.committed);
+        self.to_json_with(&self.pulled)
+    }
+
+    /// Serializes the table for GET_ALL_CONSUMER_OFFSET. If it would not fit into a frame, the pull offsets are left
+    /// out, because no slave uses them.
+    #[must_use]
+    pub fn to_response_body(&self) -> Vec<u8> {
+        let complete = self.to_json();
+        if complete.len() <= BODY_BYTES_MAX || self.pulled.is_empty() {
+            return complete;
+        }
+        self.to_json_with(&PairTable::default())
+    }
+
+    fn to_json_with(&self, pulled: &PairTable) -> Vec<u8> {
+        let mut offset_table = borrow_for_file(&self.committed);
         let mut lmq_offset_table = BTreeMap::new();
         if self.separate_lmq_table {
             let is_lmq = |key: &str| key.contains("@%LMQ%");
             // Java's `lmqOffsetTable` holds only one offset per topic and `%LMQ%` group, so only the offset of queue 0
             // moves there. The offsets of other queues stay in `offsetTable`.
             offset_table.retain(|key, queues| {
-                let offset = is_lmq(key).then(|| queues.remove(LMQ_QUEUE)).flatten();
-                lmq_offset_table.extend(offset.map(|offset| (key.clone(), offset)));
-                offset.is_none() || !queues.is_empty()
+                let Some(offset) = queues.offsets.get(&LMQ_QUEUE).filter(|_| is_lmq(key)) else { return true };
+                lmq_offset_table.insert(key.clone(), offset.0);
+                queues.omitted = Some(LMQ_QUEUE);
+                queues.offsets.len() > 1
             });
         }
         json::to_java(&OffsetsFile {
@@ -84,7 +125,7 @@ impl ConsumerOffsets {
             offset_table,
             lmq_offset_table,
             log_position: self.log_position.map(|position| position.0),
-            pull_offset_table: table_to_file(&self.pulled),
+            pull_offset_table: borrow_for_file(pulled),
             rewinds: self.log_position.is_none().then(|| self.rewinds.to_file()),
         })
     }
@@ -100,8 +141,8 @@ impl ConsumerOffsets {
             let offset = |table: &ConsumerOffsets| table.committed.get(&key)?.get(&queue).copied();
             Some(offset(self)?.cmp(&offset(other)?) as i64)
         };
-        let queues_ahead_minus_behind: i64 = entries(&self.committed).filter_map(compare_offsets).sum();
-        let count = |table: &ConsumerOffsets| entries(&table.committed).count();
+        let queues_ahead_minus_behind: i64 = entries(self.committed.iter()).filter_map(compare_offsets).sum();
+        let count = |table: &ConsumerOffsets| entries(table.committed.iter()).count();
         version(self)
             .cmp(&version(other))
             .then(queues_ahead_minus_behind.cmp(&0))

@@ -4,8 +4,10 @@
 //! A pair is a topic and a consumer group. A rewind moves a consumer offset back. In a DLedger group, offset changes
 //! are also commit log records, and a table's log position is the commit log offset up to which it reflects them.
 
-use super::{ConsumerOffsets, OffsetTable, PAIRS_MAX};
+use super::pair_table::PairTable;
+use super::{ConsumerOffsets, PAIRS_MAX, TopicGroup};
 use crate::broker::offsets::resets::Rewinds;
+use crate::env::{Computation, INLINE_ITEMS_MAX};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
@@ -17,35 +19,46 @@ impl ConsumerOffsets {
     /// table from the master is ignored.
     ///
     /// A member of a DLedger group instead mirrors its leader's table exactly.
-    pub fn sync_from_master(&mut self, master: ConsumerOffsets) {
-        if self.log_position.is_some() {
-            return self.sync_from_leader(master);
+    ///
+    /// The master's table takes the place of the local one, so the work does not depend on their sizes. Freeing the
+    /// replaced table does, and is left to the returned computation.
+    pub fn sync_from_master(&mut self, master: ConsumerOffsets) -> Computation<()> {
+        let replaced = (self.committed.clone(), self.on_master.clone());
+        match self.log_position {
+            Some(_) => self.sync_from_leader(&master),
+            None => self.adopt_master_table(&master),
         }
-        let ConsumerOffsets { committed, version, rewinds, .. } = master;
-        if committed.is_empty() && rewinds.is_empty() {
+        Computation::new(replaced.0.len() + master.committed.len(), move || drop((replaced, master)))
+    }
+
+    fn adopt_master_table(&mut self, master: &ConsumerOffsets) {
+        if master.committed.is_empty() && master.rewinds.is_empty() {
             return;
         }
-        let deleted = self.apply_deletions(&committed, &rewinds);
+        let deleted = self.apply_deletions(&master.committed, &master.rewinds);
         self.changes.record_change_if(deleted > 0);
-        self.rewinds = rewinds;
-        let before = std::mem::take(&mut self.pairs_on_master);
-        for key in before.into_iter().filter(|key| !committed.contains_key(key)) {
-            self.changes.record_change_if(self.committed.remove(&key).is_some());
-        }
-        // For lite topics, also drop the pairs that only this slave has. An expired lite topic restarts at offset 0, so
-        // a stale consumer offset on this slave would skip its new messages.
+        self.rewinds = master.rewinds.clone();
+        // An expired lite topic restarts at offset 0, so a stale consumer offset on this slave would skip its new
+        // messages.
         let is_lite = |topic: &str| lite::split(topic).is_some() || topic == LITE_JOURNAL;
-        let stale = self.committed.extract_if(.., |key, _| is_lite(&key.topic) && !committed.contains_key(key));
-        self.changes.record_change_if(stale.count() > 0);
-        self.pairs_on_master = committed.keys().cloned().collect();
-        for (key, queues) in committed {
-            if self.committed.get(&key) != Some(&queues) {
-                self.committed.insert(key, queues);
-                self.changes.record_change();
+        let is_local = |key: &TopicGroup| !master.committed.contains_key(key) && !self.on_master.contains_key(key);
+        let mut merged = master.committed.clone();
+        merged.track_additions();
+        for key in self.committed.added_pairs().into_iter().filter(|key| is_local(key) && !is_lite(&key.topic)) {
+            if let Some(queues) = self.committed.get(&key) {
+                merged.insert(key, queues.clone());
             }
         }
-        self.changes.record_change_if(self.version != version);
-        self.version = version;
+        self.on_master = master.committed.clone();
+        self.replace_committed(merged, master);
+    }
+
+    /// Replaces the committed offsets and takes the master's version. Large tables count as changed without being
+    /// compared, which at worst causes an unnecessary save.
+    fn replace_committed(&mut self, committed: PairTable, master: &ConsumerOffsets) {
+        let may_differ = committed.len() > INLINE_ITEMS_MAX || committed != self.committed;
+        self.changes.record_change_if(may_differ || self.version != master.version);
+        (self.committed, self.version) = (committed, master.version);
     }
 
     /// Returns whether the master has rewound or deleted offsets since the last sync. Always false for a DLedger
@@ -58,29 +71,28 @@ impl ConsumerOffsets {
     /// Replaces the table with the DLedger leader's, unless that one is older. A pair that only this member has was
     /// deleted while the member was offline. It must be dropped now, because its deletion record precedes the new log
     /// position and will not be applied.
-    fn sync_from_leader(&mut self, leader: ConsumerOffsets) {
-        let ConsumerOffsets { committed, version, log_position: position, .. } = leader;
+    fn sync_from_leader(&mut self, leader: &ConsumerOffsets) {
+        let position = leader.log_position;
         let is_older = match position {
             Some(_) => position < self.log_position,
             // The leader runs an older release that does not report its log position.
-            None => committed.is_empty(),
+            None => leader.committed.is_empty(),
         };
         if is_older {
             return;
         }
         self.log_position = self.log_position.max(position);
-        self.changes.record_change_if((&self.committed, &self.version) != (&committed, &version));
-        (self.committed, self.version) = (committed, version);
+        self.replace_committed(leader.committed.clone(), leader);
     }
 
     /// Lowers every consumer offset that exceeds its queue's max offset, where that is known, so that new messages are
     /// not skipped. Returns whether any offset changed.
     pub fn clamp_to_max_offsets(&mut self, max_offset_of: impl Fn(&str, QueueId) -> Option<QueueOffset>) -> bool {
         let before = self.changes.count();
-        for (key, queues) in &mut self.committed {
+        for (key, queues) in self.committed.clone().iter() {
             for (queue, offset) in queues {
                 if let Some(end) = max_offset_of(&key.topic, *queue).filter(|end| end < offset) {
-                    *offset = end;
+                    self.committed.update(key, |queues| queues.insert(*queue, end));
                     self.changes.record_change();
                 }
             }
@@ -98,9 +110,9 @@ impl ConsumerOffsets {
     /// Removes the pairs that another table has deleted, unless this table already knows of the deletion. `committed`
     /// and `rewinds` belong to that other table, in which a deleted pair has a rewind record but no offsets. Returns
     /// the number removed.
-    fn apply_deletions(&mut self, committed: &OffsetTable, rewinds: &Rewinds) -> usize {
+    fn apply_deletions(&mut self, committed: &PairTable, rewinds: &Rewinds) -> usize {
         let newly_deleted = rewinds.missing_from(&self.rewinds).filter(|key| !committed.contains_key(key));
-        newly_deleted.filter(|key| self.committed.remove(key).is_some()).count()
+        newly_deleted.filter(|key| self.committed.remove(key)).count()
     }
 
     /// Merges the offsets that consumers committed to a slave while this master was down, and returns the number of
@@ -125,22 +137,23 @@ impl ConsumerOffsets {
         // A Java or older slave records no rewinds. The timestamp of its data version shows when the table that it last
         // replicated was changed, so it knows of every rewind up to that time.
         let slave_synced_at = if is_java_format { Millis(version.timestamp) } else { Millis(0) };
-        for (key, queues) in committed.into_iter().filter(|(key, _)| is_current(&key.topic)) {
-            if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(&key) {
+        for (key, queues) in committed.iter().filter(|(key, _)| is_current(&key.topic)) {
+            if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(key) {
                 continue;
             }
-            let (local_rewind, slave_rewind) = (self.rewinds.last_rewind(&key), rewinds.last_rewind(&key));
+            let (local_rewind, slave_rewind) = (self.rewinds.last_rewind(key), rewinds.last_rewind(key));
             if slave_rewind.max(slave_synced_at) < local_rewind {
                 continue;
             }
-            let local_offsets = self.committed.entry(key).or_default();
-            for (queue, offset) in queues {
-                let local_offset = local_offsets.entry(queue).or_insert(QueueOffset(-1));
-                if *local_offset < offset || local_rewind < slave_rewind && *local_offset != offset {
-                    *local_offset = offset;
-                    changed_count += 1;
+            self.committed.update(key, |local_offsets| {
+                for (&queue, &offset) in queues {
+                    let local_offset = local_offsets.entry(queue).or_insert(QueueOffset(-1));
+                    if *local_offset < offset || local_rewind < slave_rewind && *local_offset != offset {
+                        *local_offset = offset;
+                        changed_count += 1;
+                    }
                 }
-            }
+            });
         }
         self.rewinds.merge(rewinds);
         if changed_count > 0 {

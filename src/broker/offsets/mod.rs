@@ -13,25 +13,29 @@
 mod file;
 pub mod handler;
 mod merge;
+mod pair_table;
 pub mod reset_order;
 pub mod reset_plan;
 pub mod resets;
 #[cfg(test)]
 mod tests;
+mod unlogged;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use crate::broker::engine::change_counter::ChangeCounter;
+use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP, is_lmq};
 use crate::store::LITE_DELETIONS;
+use pair_table::PairTable;
 use resets::Rewinds;
+use unlogged::UnloggedEntries;
 
 pub use file::{table_from_file, table_to_file};
 
@@ -90,15 +94,15 @@ const DELETED_OFFSET: QueueOffset = QueueOffset(-1);
 pub const PAIRS_MAX: usize = 1_000_000;
 
 /// All consumer offsets of a broker.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub struct ConsumerOffsets {
-    committed: BTreeMap<TopicGroup, QueueOffsets>,
+    committed: PairTable,
     /// The offsets up to which messages were delivered, for the in-flight metrics.
-    pulled: BTreeMap<TopicGroup, QueueOffsets>,
+    pulled: PairTable,
     /// Offset resets that the client has not received yet. Commits to these queues are ignored until it has.
-    reset: BTreeMap<TopicGroup, QueueOffsets>,
-    /// On a slave, the pairs that the master had at the last sync.
-    pairs_on_master: Vec<TopicGroup>,
+    reset: PairTable,
+    /// On a slave, the master's table at the last sync.
+    on_master: PairTable,
     /// Recent rewinds and deletions. Unused in a DLedger group, where the commit log orders all changes.
     rewinds: Rewinds,
     /// Whether the table was written by Java or an older release, neither of which records rewinds.
@@ -111,7 +115,7 @@ pub struct ConsumerOffsets {
     /// In a DLedger group, the commit log offset before which all offset records have been applied to this table.
     log_position: Option<PhysicalOffset>,
     /// On a DLedger leader, the entries whose changes have not been written to the commit log yet.
-    unlogged: Option<BTreeSet<(TopicGroup, QueueId)>>,
+    unlogged: Option<UnloggedEntries>,
 }
 
 /// Number of commits after which the data version advances (Java: `consumerOffsetUpdateVersionStep`).
@@ -130,10 +134,30 @@ impl ConsumerOffsets {
         self.changes.count()
     }
 
-    /// Returns the file content to persist and marks the table clean. Later changes make it dirty again.
-    pub fn begin_persist(&mut self) -> Vec<u8> {
+    /// Returns the computation of the file content to persist, and marks the table clean. Later changes make it dirty again.
+    pub fn begin_persist(&mut self) -> Computation<Vec<u8>> {
         self.changes.begin_save();
-        self.to_json()
+        self.compute(ConsumerOffsets::to_json)
+    }
+
+    /// Returns a copy for reading on another thread. It shares the offsets with this table instead of copying them.
+    #[must_use]
+    pub fn snapshot(&self) -> ConsumerOffsets {
+        ConsumerOffsets {
+            committed: self.committed.clone(),
+            pulled: self.pulled.clone(),
+            reset: self.reset.clone(),
+            on_master: PairTable::default(),
+            rewinds: self.rewinds.clone(),
+            unlogged: None,
+            ..*self
+        }
+    }
+
+    /// Returns a computation that reads the whole table as it is now.
+    pub fn compute<T: 'static>(&self, read: impl FnOnce(&ConsumerOffsets) -> T + Send + 'static) -> Computation<T> {
+        let snapshot = self.snapshot();
+        Computation::new(self.committed.len() + self.pulled.len(), move || read(&snapshot))
     }
 
     /// Returns the data version of the table, which Java compares between master and slave.
@@ -152,14 +176,14 @@ impl ConsumerOffsets {
         if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(&key) {
             return false;
         }
-        let before = self.committed.entry(key).or_default().insert(queue, offset);
+        let before = self.committed.update(&key, |queues| queues.insert(queue, offset));
         if before != Some(offset)
             && let Some(unlogged) = &mut self.unlogged
         {
-            unlogged.insert((TopicGroup::key(topic, group), queue));
+            unlogged.extend([(key.clone(), queue)]);
         }
         if before > Some(offset) {
-            self.record_rewind(now, [TopicGroup::key(topic, group)]);
+            self.record_rewind(now, [key]);
         }
         self.mark_changed(now);
         true
@@ -169,7 +193,7 @@ impl ConsumerOffsets {
     pub fn pulled(&mut self, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);
         if self.pulled.len() < PAIRS_MAX || self.pulled.contains_key(&key) {
-            self.pulled.entry(key).or_default().insert(queue, offset);
+            self.pulled.update(&key, |queues| queues.insert(queue, offset));
         }
     }
 
@@ -198,11 +222,11 @@ impl ConsumerOffsets {
     /// Resets a consumer offset for an operator. The next pull on that queue receives the new offset.
     pub fn reset(&mut self, now: Millis, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);
-        self.reset.entry(key.clone()).or_default().insert(queue, offset);
-        let before = self.committed.entry(key.clone()).or_default().insert(queue, offset);
+        self.reset.update(&key, |queues| queues.insert(queue, offset));
+        let before = self.committed.update(&key, |queues| queues.insert(queue, offset));
         self.pulled.remove(&key);
         if let Some(unlogged) = &mut self.unlogged {
-            unlogged.insert((key.clone(), queue));
+            unlogged.extend([(key.clone(), queue)]);
         }
         if before > Some(offset) {
             self.record_rewind(now, [key]);
@@ -216,9 +240,9 @@ impl ConsumerOffsets {
             return None;
         }
         let key = TopicGroup::key(topic, group);
-        let queues = self.reset.get_mut(&key)?;
-        let offset = queues.remove(&queue);
-        if queues.is_empty() {
+        self.reset.get(&key)?;
+        let (offset, was_last) = self.reset.update(&key, |queues| (queues.remove(&queue), queues.is_empty()));
+        if was_last {
             self.reset.remove(&key);
         }
         offset
@@ -226,17 +250,22 @@ impl ConsumerOffsets {
 
     /// Returns the topics for which a group has offsets.
     pub fn topics_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
-        self.committed.keys().filter(move |key| &*key.group == group).map(|key| &key.topic)
+        self.committed.topics_of(group)
     }
 
     /// Returns the groups that have offsets for a topic.
     pub fn groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
-        self.committed.keys().filter(move |key| &*key.topic == topic).map(|key| &key.group)
+        self.of_topic(topic).map(|(key, _)| &key.group)
+    }
+
+    /// Iterates over the pairs of one topic and their committed offsets.
+    pub fn of_topic<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
+        self.committed.of_topic(topic)
     }
 
     /// Returns the groups that have offsets for a topic or have received messages from it. A group may appear twice.
     pub fn readers_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
-        let pulled = self.pulled.keys().filter(move |key| &*key.topic == topic).map(|key| &key.group);
+        let pulled = self.pulled.of_topic(topic).map(|(key, _)| &key.group);
         self.groups_of(topic).chain(pulled)
     }
 
@@ -256,7 +285,7 @@ impl ConsumerOffsets {
         &'a self,
         after: Option<&TopicGroup>,
     ) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets, Option<&'a QueueOffsets>)> {
-        let pairs = self.committed.range((after.map_or(Unbounded, Excluded), Unbounded));
+        let pairs = self.committed.iter_after(after.cloned());
         pairs.map(|(pair, offsets)| (pair, offsets, self.pulled.get(pair)))
     }
 
@@ -285,7 +314,9 @@ impl ConsumerOffsets {
             if let Some(unlogged) = &mut self.unlogged {
                 unlogged.extend(offsets.keys().map(|queue| (key.clone(), *queue)));
             }
-            if self.committed.insert(key.clone(), offsets).is_some() {
+            let had_offsets = self.committed.contains_key(&key);
+            self.committed.insert(key.clone(), offsets);
+            if had_offsets {
                 self.record_rewind(now, [key]);
             }
             self.mark_changed(now);
@@ -294,12 +325,26 @@ impl ConsumerOffsets {
 
     /// Removes the offsets of a deleted group.
     pub fn remove_group(&mut self, now: Millis, group: &str) {
-        self.retain(now, |key| &*key.group != group);
+        let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: group.into() };
+        self.remove_pairs(now, |table| table.topics_of(group).map(pair).collect());
     }
 
     /// Removes the offsets of a deleted topic, including those of its lite topics.
     pub fn remove_topic(&mut self, now: Millis, topic: &str) {
-        self.retain(now, |key| lite::topic_of(&key.topic) != topic);
+        self.remove_pairs(now, |table| {
+            let own = table.of_topic(topic).map(|(key, _)| key);
+            let candidates = own.chain(table.with_topic_prefix(lite::queue_name(topic, "")));
+            candidates.filter(|key| lite::topic_of(&key.topic) == topic).cloned().collect()
+        });
+    }
+
+    /// Removes the offsets of the lite topics with these queue names, and of all lite topics of these parent topics.
+    pub fn remove_lite_topics(&mut self, now: Millis, queues: &[&str], parents: &[&str]) {
+        self.remove_pairs(now, |table| {
+            let named = queues.iter().flat_map(|queue| table.of_topic(queue)).map(|(key, _)| key);
+            let children = parents.iter().flat_map(|parent| table.with_topic_prefix(lite::queue_name(parent, "")));
+            named.chain(children).filter(|key| lite::split(&key.topic).is_some()).cloned().collect()
+        });
     }
 
     /// Applies the topic deletion record at commit log offset `start`. If the table is already past that record, its
@@ -310,17 +355,23 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Removes all pairs for which `keep` returns false.
-    pub fn retain(&mut self, now: Millis, keep: impl Fn(&TopicGroup) -> bool) {
-        if let Some(unlogged) = &mut self.unlogged {
-            unlogged.extend(entries(&self.committed).filter(|(key, _)| !keep(key)));
+    /// Removes the pairs that `select` finds in the committed offsets, the pull offsets and the pending resets.
+    fn remove_pairs(&mut self, now: Millis, select: impl Fn(&PairTable) -> BTreeSet<TopicGroup>) {
+        let removed = select(&self.committed);
+        for key in &removed {
+            if let Some(unlogged) = &mut self.unlogged {
+                unlogged.extend(entries(self.committed.get(key).map(|queues| (key, queues)).into_iter()));
+            }
+            self.committed.remove(key);
         }
-        let removed: Vec<_> = self.committed.extract_if(.., |key, _| !keep(key)).map(|(key, _)| key).collect();
         if !removed.is_empty() {
             self.record_rewind(now, removed);
         }
-        self.pulled.retain(|key, _| keep(key));
-        self.reset.retain(|key, _| keep(key));
+        for table in [&mut self.pulled, &mut self.reset] {
+            for key in select(table) {
+                table.remove(&key);
+            }
+        }
         self.mark_changed(now);
     }
 
@@ -345,7 +396,7 @@ impl ConsumerOffsets {
     /// Starts or stops tracking changes for the commit log when this member gains or loses DLedger leadership. A new
     /// leader first writes the whole table to the commit log, then only changes.
     pub fn set_change_logging(&mut self, is_leader: bool) {
-        self.unlogged = is_leader.then(|| entries(&self.committed).collect());
+        self.unlogged = is_leader.then(|| UnloggedEntries::all_of(&self.committed));
     }
 
     /// Returns whether any change still has to be written to the commit log.
@@ -359,7 +410,7 @@ impl ConsumerOffsets {
         const ENTRY_OVERHEAD_BYTES: usize = 32;
         let (mut table, mut taken) = (OffsetTable::new(), 0);
         while taken < bytes
-            && let Some((key, queue)) = self.unlogged.as_mut().and_then(BTreeSet::pop_first)
+            && let Some((key, queue)) = self.unlogged.as_mut().and_then(UnloggedEntries::pop_first)
         {
             let offset = self.committed.get(&key).and_then(|queues| queues.get(&queue)).copied();
             taken += key.topic.len() + key.group.len() + ENTRY_OVERHEAD_BYTES;
@@ -379,7 +430,7 @@ impl ConsumerOffsets {
     /// Marks entries as unlogged again after their record failed to be written.
     pub fn requeue_unlogged(&mut self, table: &OffsetTable) {
         if let Some(unlogged) = &mut self.unlogged {
-            unlogged.extend(entries(table));
+            unlogged.extend(entries(table.iter()));
         }
     }
 
@@ -395,10 +446,12 @@ impl ConsumerOffsets {
                 let local_count = self.committed(&key, LITE_DELETIONS).unwrap_or(DELETED_OFFSET);
                 queues.entry(LITE_DELETIONS).and_modify(|count| *count = local_count.min(*count));
             }
-            let local_offsets = self.committed.entry(key.clone()).or_default();
-            local_offsets.extend(queues);
-            local_offsets.retain(|_, offset| *offset != DELETED_OFFSET);
-            if local_offsets.is_empty() {
+            let is_empty = self.committed.update(&key, |local_offsets| {
+                local_offsets.extend(queues);
+                local_offsets.retain(|_, offset| *offset != DELETED_OFFSET);
+                local_offsets.is_empty()
+            });
+            if is_empty {
                 self.committed.remove(&key);
             }
         }
@@ -424,8 +477,10 @@ impl ConsumerOffsets {
     }
 }
 
-fn entries(table: &OffsetTable) -> impl Iterator<Item = (TopicGroup, QueueId)> {
-    table.iter().flat_map(|(key, queues)| queues.keys().map(|queue| (key.clone(), *queue)))
+fn entries<'a>(
+    pairs: impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)>,
+) -> impl Iterator<Item = (TopicGroup, QueueId)> {
+    pairs.flat_map(|(key, queues)| queues.keys().map(|queue| (key.clone(), *queue)))
 }
 
 /// The messages of one queue that were delivered to a group but not yet acknowledged.

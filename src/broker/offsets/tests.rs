@@ -239,7 +239,7 @@ fn a_lite_offset_that_was_logged_before_a_deletion_makes_a_newer_copy_replay_it(
     leader.set_change_logging(true);
     leader.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
     let record = leader.take_unlogged(usize::MAX);
-    leader.retain(Millis(2), |_| false);
+    leader.remove_lite_topics(Millis(2), &[], &["t"]);
     leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, QueueOffset(1));
     let mut member = copy(&leader);
     assert_eq!(member.lite_deletions(), QueueOffset(1));

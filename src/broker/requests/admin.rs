@@ -16,7 +16,7 @@ use crate::protocol::ids::Millis;
 
 use super::Outcome;
 use crate::broker::admin::handler::{broker_config, consume_queue, runtime_info, stats};
-use crate::broker::engine::request::{Client, RequestId};
+use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::metadata::handler::{groups, topics};
 use crate::broker::pop;
 use crate::broker::pop::handler::assignment;
@@ -95,14 +95,16 @@ impl Core {
             request::UPDATE_AND_GET_GROUP_FORBIDDEN => {
                 groups::update_and_get_group_forbidden(catalogue, turn, command)?.into()
             }
-            request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => groups::all_groups(catalogue, command)?.into(),
+            request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => {
+                Outcome::whole_table(command, groups::all_groups(catalogue, command)?)
+            }
             request::GET_SUBSCRIPTIONGROUP_CONFIG => groups::group_config(catalogue, turn, command)?.into(),
             request::QUERY_CORRECTION_OFFSET => groups::correction_offsets(consumption, turn, command)?.into(),
-            request::GET_ALL_TOPIC_CONFIG => topics::all_topics(catalogue, command)?.into(),
+            request::GET_ALL_TOPIC_CONFIG => Outcome::whole_table(command, topics::all_topics(catalogue, command)?),
             request::GET_TOPIC_CONFIG => topics::topic_config(catalogue, turn, command)?.into(),
             request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topics::system_topic_list(catalogue).into(),
             request::QUERY_TOPIC_CONSUME_BY_WHO => topics::groups_of_topic(clients, consumption, command)?.into(),
-            request::QUERY_TOPICS_BY_CONSUMER => topics::topics_of_group(consumption, turn, command)?.into(),
+            request::QUERY_TOPICS_BY_CONSUMER => Outcome::Compute(topics::topics_of_group(consumption, turn, command)?),
             request::QUERY_SUBSCRIPTION_BY_CONSUMER => topics::subscription_of_group(clients, command)?.into(),
             request::GET_TOPIC_STATS_INFO => stats::topic_stats(catalogue, stats, turn, command)?.into(),
             request::GET_CONSUME_STATS => {
@@ -118,12 +120,16 @@ impl Core {
             request::VIEW_BROKER_STATS_DATA => stats::broker_stats(stats, command)?.into(),
             request::QUERY_CONSUME_QUEUE => consume_queue::consume_queue(catalogue, clients, turn, command)?.into(),
             request::GET_BROKER_RUNTIME_INFO => runtime_info::runtime_info(schedule, stats, turn).into(),
-            request::GET_ALL_CONSUMER_OFFSET => broker_config::all_consumer_offsets(consumption).into(),
+            request::GET_ALL_CONSUMER_OFFSET => {
+                Outcome::whole_table(command, broker_config::all_consumer_offsets(consumption))
+            }
             request::GET_ALL_DELAY_OFFSET => broker_config::all_delay_offsets(schedule).into(),
-            request::GET_ALL_MESSAGE_REQUEST_MODE => super::ok_json(consumption.request_modes.table()).into(),
+            request::GET_ALL_MESSAGE_REQUEST_MODE => {
+                Outcome::Compute(consumption.request_modes.to_json().map(|body| Command { body: body.into(), ..ok() }))
+            }
             request::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(catalogue, consumption, turn, command)?.into(),
             request::GET_TIMER_CHECK_POINT => handler::checkpoint(turn).into(),
-            request::GET_TIMER_METRICS => handler::metrics(catalogue, turn).into(),
+            request::GET_TIMER_METRICS => Outcome::Compute(handler::metrics(catalogue, turn)),
             code => return Err(crate::broker::requests::unsupported::unsupported_code_error(code)),
         })
     }

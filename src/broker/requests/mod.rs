@@ -22,7 +22,9 @@ pub(crate) mod unsupported;
 use crate::broker::ha::dledger::handler::check_leadership;
 use crate::broker::ha::dledger::handler::deferred_offset_queries::must_defer_query;
 use crate::broker::requests::slave_checks::check_slave;
+use crate::env::Computation;
 use crate::protocol::body::group::SubscriptionGroupConfig;
+use crate::protocol::body::oversized;
 use crate::protocol::codes::{own, request, version};
 use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
@@ -39,7 +41,7 @@ use super::metadata::creation_latency::CreationKind;
 use super::responses::{GatedResponse, PendingResponses};
 use crate::broker::clients::handler::lock::{lock_queues, unlock_queues};
 use crate::broker::clients::handler::{check_client_config, consumer_list, heartbeat, unregister_client};
-use crate::broker::engine::request::{Client, RequestId, ok_json};
+use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::ha::dledger::deferred_queries::defer_query;
 use crate::broker::offsets::handler::{
     max_offset, min_offset, query_consumer_offset, queue_ends, update_consumer_offset,
@@ -56,8 +58,20 @@ pub(crate) enum Outcome {
     Respond(GatedResponse),
     /// A reader task runs this store query and responds.
     Query(Query),
+    /// This computation builds the response from a snapshot of a table.
+    Compute(Computation<Command>),
     /// A later event produces the response.
     Deferred,
+}
+
+impl Outcome {
+    /// Responds to `request` with a whole table, which is compressed if it exceeds a frame and the request allows that.
+    fn whole_table(request: &Command, response: Computation<Command>) -> Outcome {
+        match oversized::accepts_compression(request) {
+            true => Outcome::Compute(response.map(oversized::compress_if_too_long)),
+            false => Outcome::Compute(response),
+        }
+    }
 }
 
 impl From<GatedResponse> for Outcome {
@@ -94,6 +108,10 @@ impl Core {
         match self.dispatch(now, to, client, &mut command, actions) {
             Ok(Outcome::Respond(response)) => self.respond(to, response, actions),
             Ok(Outcome::Query(query)) => actions.push(Action::Query { to, query: Box::new(query) }),
+            Ok(Outcome::Compute(response)) => actions.push(match response.is_short() {
+                true => Action::Reply { to, response: response.run() },
+                false => Action::ComputeResponse { to, response },
+            }),
             Ok(Outcome::Deferred) => {}
             Err(error) => {
                 tracing::debug!(broker = %self.turn.identity, code = command.code, client = %client.remote, %error, "request refused");
@@ -163,7 +181,9 @@ impl Core {
             request::GET_MAX_OFFSET => max_offset(&self.turn, command),
             request::GET_MIN_OFFSET => min_offset(&self.turn, command),
             // A query for the max offsets of all queues.
-            own::QUEUE_ENDS => Ok(queue_ends(&self.turn, command)),
+            own::QUEUE_ENDS => {
+                return Ok(Outcome::Compute(queue_ends(&self.metadata, &self.consumption, &self.turn, command)));
+            }
             own::STEP_DOWN => self.handle_step_down_request(actions),
             request::HEART_BEAT => return heartbeat::handle(self, to, client, command, actions),
             request::UNREGISTER_CLIENT => unregister_client(&mut self.clients, &self.turn, client, command),

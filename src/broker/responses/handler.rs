@@ -12,7 +12,8 @@
 //!
 //! A send waits for the topic table because it may have created its topic. A promoted slave, or this broker after a
 //! crash, could not deliver a message without its topic (Java: `createTopicInSendMessageMethod` persists before it
-//! stores).
+//! stores). A producer's send waits only for the last change of its own topic, because saving or replicating a large
+//! table takes long.
 //!
 //! A `to: RequestId` is the request to respond to. `turn` is the context that all handlers share: time, configuration,
 //! role and a view of the store.
@@ -60,18 +61,13 @@ impl Core {
         let (GatedResponse { response, gate }, now) = (gated, self.turn.time.steady);
         match gate {
             ResponseGate::Immediate => actions.push(Action::Reply { to, response }),
-            ResponseGate::Stored { durability, .. } if durability.is_immediate() => {
-                self.respond_when_slaves_synced(ChangeKind::Message, to, response, actions);
+            ResponseGate::Stored { durability, end } => {
+                self.respond_when_stored(to, response, (durability, end), None, actions)
             }
-            ResponseGate::Stored { durability, end } => self.wait_for_log(
-                durability,
-                end,
-                AwaitingDurability { to, response, appended_at: now, is_best_effort: false },
-            ),
             ResponseGate::BestEffort { durability, end } => self.wait_for_log(
                 durability,
                 end,
-                AwaitingDurability { to, response, appended_at: now, is_best_effort: true },
+                AwaitingDurability { to, response, appended_at: now, is_best_effort: true, topic_revision: None },
             ),
             ResponseGate::MetadataChanged(file) => {
                 self.respond_when_slaves_synced(ChangeKind::Metadata(file), to, response, actions)
@@ -85,20 +81,38 @@ impl Core {
         &mut self,
         to: RequestId,
         response: Box<dyn LazyResponse>,
+        topic: &str,
         (durability, end): (Durability, PhysicalOffset),
         actions: &mut Vec<Action>,
     ) {
+        let topics = &self.metadata.topics;
+        let is_topic_saved = || topics.revision_of(topic).is_some_and(|revision| topics.is_revision_saved(revision));
         if durability.is_immediate()
-            && required_slaves(&self.turn, ChangeKind::Message) == 0
-            && self.is_saved(ConfigFile::Topics)
+            && required_slaves(&self.turn, ChangeKind::Message(None)) == 0
+            && (self.is_saved(ConfigFile::Topics) || is_topic_saved())
         {
             return actions.push(Action::RespondLazily { to, lazy_response: response });
         }
-        self.respond(
-            to,
-            GatedResponse { response: response.build(), gate: ResponseGate::Stored { durability, end } },
-            actions,
-        );
+        let topic_revision = topics.revision_of(topic);
+        self.respond_when_stored(to, response.build(), (durability, end), topic_revision, actions);
+    }
+
+    /// Responds once the commit log is durable up to `end`, and then the topic table up to `topic_revision` (see
+    /// [`ChangeKind::Message`]).
+    pub(crate) fn respond_when_stored(
+        &mut self,
+        to: RequestId,
+        response: Command,
+        (durability, end): (Durability, PhysicalOffset),
+        topic_revision: Option<u64>,
+        actions: &mut Vec<Action>,
+    ) {
+        if durability.is_immediate() {
+            return self.respond_when_slaves_synced(ChangeKind::Message(topic_revision), to, response, actions);
+        }
+        let appended_at = self.turn.time.steady;
+        let waiting = AwaitingDurability { to, response, appended_at, is_best_effort: false, topic_revision };
+        self.wait_for_log(durability, end, waiting);
     }
 
     fn wait_for_log(&mut self, durability: Durability, end: PhysicalOffset, waiting: AwaitingDurability) {
@@ -122,20 +136,20 @@ impl Core {
             DurabilityAdvanced::Replicated if waiters.is_empty() => return,
             DurabilityAdvanced::Replicated => waiters.on_replicated(|replicas| self.ha.replicated_offset(replicas)),
         };
-        for AwaitingDurability { to, response, appended_at, is_best_effort } in released {
+        for AwaitingDurability { to, response, appended_at, is_best_effort, topic_revision } in released {
             if is_best_effort {
                 actions.push(Action::Reply { to, response });
                 continue;
             }
             self.stats.record_put_latency_millis(self.turn.time.steady.since(appended_at));
-            self.respond_when_slaves_synced(ChangeKind::Message, to, response, actions);
+            self.respond_when_slaves_synced(ChangeKind::Message(topic_revision), to, response, actions);
         }
     }
 
     /// Responds to the requests whose records did not become durable in time.
     pub(crate) fn respond_to_timed_out(&mut self, actions: &mut Vec<Action>) {
         let steady = self.turn.time.steady;
-        for (timeout, AwaitingDurability { to, response, appended_at, is_best_effort }) in
+        for (timeout, AwaitingDurability { to, response, appended_at, is_best_effort, .. }) in
             self.responses.waiters.take_expired(steady)
         {
             self.stats.record_put_latency_millis(steady.since(appended_at));
@@ -180,7 +194,7 @@ impl Core {
     ) {
         if self.ha.log.member.is_some() {
             return match change {
-                ChangeKind::Message => actions.push(Action::Reply { to, response }),
+                ChangeKind::Message(_) => actions.push(Action::Reply { to, response }),
                 ChangeKind::Metadata(ConfigFile::Topics | ConfigFile::Groups) => {
                     self.metadata.uncommitted.defer_response(to, response)
                 }
@@ -189,13 +203,19 @@ impl Core {
         }
         let options = &self.turn.config.replication;
         let slaves = required_slaves(&self.turn, change);
-        let revisions = self.revisions();
+        let revisions = match change {
+            ChangeKind::Message(Some(topics)) => Revisions { topics, ..Revisions::default() },
+            _ => self.revisions(),
+        };
         if self.responses.slave_sync.is_synced(self.turn.time.steady, slaves, revisions) {
             return self.respond_when_persisted(change, to, response, actions);
         }
         let timeout = i64::try_from(options.slave_timeout.as_millis()).unwrap_or(i64::MAX);
-        let timeout =
-            if change == ChangeKind::Message { timeout } else { timeout.min(METADATA_SYNC_TIMEOUT_MILLIS_MAX) };
+        let timeout = if matches!(change, ChangeKind::Message(_)) {
+            timeout
+        } else {
+            timeout.min(METADATA_SYNC_TIMEOUT_MILLIS_MAX)
+        };
         self.responses.slave_sync.add_waiter(
             slaves,
             revisions,
@@ -208,7 +228,7 @@ impl Core {
     pub(crate) fn release_synced_responses(&mut self, actions: &mut Vec<Action>) {
         for (is_synced, (to, change, response)) in self.responses.slave_sync.take_completed(self.turn.time.steady) {
             let response = match change {
-                ChangeKind::Message if !is_synced => topic_sync_timeout_response(response),
+                ChangeKind::Message(_) if !is_synced => topic_sync_timeout_response(response),
                 // Report success: the change is applied, and admin tools treat any other code as a failure.
                 ChangeKind::Metadata(file) if !is_synced => {
                     let (broker, file) = (&self.turn.identity, file.file_name());
@@ -216,7 +236,7 @@ impl Core {
                          it later");
                     response
                 }
-                ChangeKind::Message | ChangeKind::Metadata(_) => response,
+                ChangeKind::Message(_) | ChangeKind::Metadata(_) => response,
             };
             self.respond_when_persisted(change, to, response, actions);
         }
@@ -231,8 +251,10 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         let ready = match change {
-            ChangeKind::Message => {
-                let is_dirty = self.metadata.topics.is_dirty();
+            ChangeKind::Message(Some(revision)) if self.metadata.topics.is_revision_saved(revision) => Some(response),
+            ChangeKind::Message(revision) => {
+                let topics = &self.metadata.topics;
+                let is_dirty = !topics.has_begun_saving(revision.unwrap_or(topics.change_count()));
                 self.responses.metadata_writes.respond_when_saved(ConfigFile::Topics, is_dirty, to, response)
             }
             ChangeKind::Metadata(file) if !self.is_saved(file) => {
@@ -306,7 +328,7 @@ fn required_slaves(turn: &Turn, change: ChangeKind) -> usize {
         Role::SyncMaster => (turn.config.replication.in_sync as usize).saturating_sub(1),
         Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
     };
-    slaves_required_for_metadata(turn, change == ChangeKind::Message).unwrap_or(slaves)
+    slaves_required_for_metadata(turn, matches!(change, ChangeKind::Message(_))).unwrap_or(slaves)
 }
 
 /// Turns a successful send into FLUSH_SLAVE_TIMEOUT: the message is stored, but too few slaves confirmed its topic.

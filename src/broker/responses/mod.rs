@@ -33,6 +33,8 @@ pub struct AwaitingDurability {
     pub appended_at: Moment,
     /// Whether the gate is [`ResponseGate::BestEffort`].
     pub is_best_effort: bool,
+    /// See [`ChangeKind::Message`].
+    pub topic_revision: Option<u64>,
 }
 
 /// A response and the condition for sending it.
@@ -88,8 +90,9 @@ impl From<Command> for GatedResponse {
 pub enum ChangeKind {
     /// The request changed this table.
     Metadata(ConfigFile),
-    /// The request was a send, which may have auto-created its topic.
-    Message,
+    /// The request was a send, which may have auto-created its topic. It waits for this revision (change count) of
+    /// the topic table, at which its topic was last changed. With `None`, it waits for all changes made so far.
+    Message(Option<u64>),
 }
 
 /// A response that waits for slaves to have a topic or group.

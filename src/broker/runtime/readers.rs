@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
 use crate::env::mailbox::Sender;
-use crate::env::{PoolShare, TaskKind, Tasks, let_sockets_be_polled};
+use crate::env::{Computation, INLINE_ITEMS_MAX, PoolShare, TaskKind, Tasks, let_sockets_be_polled};
 use crate::protocol::command::Command;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Millis, QueueOffset};
@@ -69,6 +69,9 @@ pub(crate) struct Readers {
     tasks: Tasks,
     io_share: PoolShare,
     cold_read_permits: Arc<Semaphore>,
+    /// Held while a large response is computed. A broker computes one at a time, so that a flood of requests for its
+    /// tables cannot fill the queue of the compute pool, which all brokers need for saving their files.
+    large_response_lock: Arc<tokio::sync::Mutex<()>>,
     results: Sender<Inbound>,
     /// Completed pulls not yet reported to the actor. They only update statistics, so they do not wake it.
     completed_pulls: Arc<Mutex<Vec<PullCompleted>>>,
@@ -86,7 +89,8 @@ impl Readers {
     ) -> Readers {
         let (cold_read_permits, completed_pulls) =
             (Arc::new(Semaphore::new(COLD_READS_PER_IO_WEIGHT * weight)), Arc::default());
-        Readers { view, tasks, io_share, cold_read_permits, results, completed_pulls, owner }
+        let large_response_lock = Arc::default();
+        Readers { view, tasks, io_share, cold_read_permits, large_response_lock, results, completed_pulls, owner }
     }
 
     /// Moves the pulls completed since the last call into `completed`, which must be empty.
@@ -168,8 +172,33 @@ impl Readers {
             if !slot.may_read().await {
                 return;
             }
-            let response = readers.read(move |view, read_mode| query.run(view, read_mode)).await;
+            let response = match query.queue_count() > INLINE_ITEMS_MAX {
+                true => readers.run_large_query(Arc::from(query)).await,
+                false => readers.read(move |view, read_mode| query.run(view, read_mode)).await,
+            };
             slot.respond(response.unwrap_or_else(|error| error.to_response()));
+        });
+    }
+
+    /// Tries a query from the page cache on the compute pool, and repeats it on the I/O pool if it would block.
+    async fn run_large_query(&self, query: Arc<Query>) -> Result<Command, Error> {
+        let _only_one = self.large_response_lock.lock().await;
+        let (view, cached_query) = (self.view.clone(), Arc::clone(&query));
+        let attempt = Computation::new(query.queue_count(), move || cached_query.run(&view, ReadMode::CacheOnly));
+        match self.tasks.compute_pool().run(attempt).await {
+            Err(ReadError::WouldBlock) => self.read_cold(move |view| query.run(view, ReadMode::Blocking)).await,
+            result => result.map_err(|error| Error::Read { reason: error.to_string() }),
+        }
+    }
+
+    /// Spawns a task that computes a large response on the compute pool and sends it.
+    pub(super) fn compute_response(&self, response: Computation<Command>, mut slot: ReplySlot) {
+        let readers = self.clone();
+        self.spawn(async move {
+            if slot.may_read().await {
+                let _only_one = readers.large_response_lock.lock().await;
+                slot.respond(readers.tasks.compute_pool().run(response).await);
+            }
         });
     }
 

@@ -59,7 +59,7 @@ impl ReplicationTasks<'_> {
                 (client, upstream, self.log_state.clone()),
                 (is_acting_master, results),
                 users_synced_with,
-                clock,
+                (clock, self.env.tasks.compute_pool().clone()),
             );
             drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, sync_task.run()));
         }

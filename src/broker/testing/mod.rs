@@ -16,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::config::{Broker, Config, HostEnv};
+use crate::env::Computation;
 use crate::env::{Disk, SystemDisk};
 use crate::protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use crate::protocol::codes::request;
@@ -366,7 +367,7 @@ impl Host for TestHost<'_> {
         (work(), self.append_duration)
     }
 
-    fn persist(&mut self, file: ConfigFile, _: Vec<u8>, _: Option<PrePersistHook>) {
+    fn persist(&mut self, file: ConfigFile, _: Computation<Vec<u8>>, _: Option<PrePersistHook>) {
         let result = if self.metadata_writes_succeed { Ok(()) } else { Err("no space".to_owned()) };
         self.written_files.push(file);
         self.resulting_events.push(Event::Persisted { file, result });
@@ -380,6 +381,7 @@ impl Host for TestHost<'_> {
         self.did_something = true;
         let event = match action {
             Action::Reply { to, response } => return self.reply(to, response),
+            Action::ComputeResponse { to, response } => return self.reply(to, response.run()),
             Action::Query { to, query } => {
                 let response = query.run(&self.view, ReadMode::Blocking).unwrap();
                 return self.reply(to, response);

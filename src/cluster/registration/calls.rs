@@ -6,11 +6,15 @@ use bytes::Bytes;
 
 use super::plan::{CallKind, Outcome};
 use super::{ActingMasterOptions, DuplicateMaster, Registration};
+use crate::broker::metadata::snapshot::RegisteredTopics;
 use crate::broker::{Members, Upstream};
 use crate::protocol::body::data_version::DataVersion;
+use crate::protocol::body::oversized::BODY_BYTES_MAX;
+use crate::protocol::body::register::INFLATED_MAX;
 use crate::protocol::body::route::{BrokerMemberGroupBody, TopicRouteData};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
+use crate::protocol::frame::MAX_FRAME;
 use crate::protocol::headers::namesrv::{
     BrokerHeartbeatRequest, BrokerMemberGroupRequest, BrokerRequest, KnownNetworksResponse, NetworkAddressesRequest,
     QueryDataVersionResponse, RegisterBrokerRequest, RegisterBrokerResponse, RouteRequest, SecondMasterResponse,
@@ -19,22 +23,51 @@ use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::protocol::{json, topic_name};
 
 /// The body of a registration, ready to be sent to every NameServer, with its checksum.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct EncodedBody {
     bytes: Bytes,
     crc32: i32,
+    is_compressed: bool,
 }
 
 impl EncodedBody {
+    /// Encodes the body of a registration, with `topics` instead of its own if they are given.
+    ///
+    /// The body is compressed only if it would exceed a frame, because the compressed form lacks `topicSysFlag`. It is
+    /// never split, because a NameServer with `deleteTopicWithBrokerRegistration` would keep only the last part.
+    ///
+    /// # Errors
+    /// The body is too large even when compressed. The text is meant for the operator.
+    pub(super) fn new(registration: &Registration, topics: Option<&RegisteredTopics>) -> Result<EncodedBody, String> {
+        let mut body = registration.body.clone();
+        if let Some(topics) = topics {
+            body.topic_config_serialize_wrapper.topic_config_table = topics.to_table().topic_config_table;
+        }
+        let json = body.encode();
+        if json.len() <= BODY_BYTES_MAX {
+            return Ok(EncodedBody::with_checksum(json, false));
+        }
+        match body.encode_compressed() {
+            Ok(compressed) if compressed.len() <= BODY_BYTES_MAX => Ok(EncodedBody::with_checksum(compressed, true)),
+            _ => Err(format!(
+                "its {} topics exceed the size limit of a registration, which is {} MiB before compression and {} MiB \
+                 after it (Java: com.rocketmq.remoting.frameMaxLength) and cannot be raised; delete topics or their \
+                 attributes, or move topics to another broker",
+                body.topic_config_serialize_wrapper.topic_config_table.len(),
+                INFLATED_MAX >> 20,
+                MAX_FRAME >> 20,
+            )),
+        }
+    }
+
     #[expect(clippy::cast_possible_wrap, reason = "the highest bit is cleared, as in Java's UtilAll.crc32")]
-    pub(super) fn new(registration: &Registration) -> EncodedBody {
-        let bytes = Bytes::from(registration.body.encode());
+    fn with_checksum(bytes: Vec<u8>, is_compressed: bool) -> EncodedBody {
         let crc32 = (crc32fast::hash(&bytes) & 0x7FFF_FFFF) as i32;
-        EncodedBody { bytes, crc32 }
+        EncodedBody { bytes: bytes.into(), crc32, is_compressed }
     }
 }
 
-/// Builds and signs the request of the given kind.
+/// Builds and signs the request of the given kind. Only a registration uses `body`.
 pub(super) fn command(kind: CallKind, registration: &Registration, body: &EncodedBody) -> Command {
     let mut command = match kind {
         CallKind::Register => register(registration, body),
@@ -103,7 +136,7 @@ fn register(registration: &Registration, body: &EncodedBody) -> Command {
         broker_id: registration.id,
         heartbeat_timeout_millis: not_active_timeout(registration),
         enable_acting_master: Some(registration.acting_master.is_some()),
-        compressed: false,
+        compressed: body.is_compressed,
         body_crc32: body.crc32,
         zone_name: registration.zone.as_deref(),
     };
@@ -244,7 +277,7 @@ mod tests {
         // GET_BROKER_MEMBER_GROUP and 904 BROKER_HEARTBEAT.
         let check = |kind, old_name_server, code, fields: &[(&str, &str)], has_body| {
             let registration = registration(old_name_server);
-            let command = command(kind, &registration, &EncodedBody::new(&registration));
+            let command = command(kind, &registration, &EncodedBody::new(&registration, None).unwrap());
             let mut actual: Vec<_> = command.ext.iter().collect();
             actual.sort_unstable();
             let actual: Vec<_> = actual.into_iter().filter(|(name, _)| *name != "bodyCrc32").collect();
@@ -271,7 +304,7 @@ mod tests {
     fn a_broker_registers_under_the_id_of_its_role() {
         let check = |id: i64| {
             let registration = Registration { id: BrokerId(id), ..registration(true) };
-            let body = EncodedBody::new(&registration);
+            let body = EncodedBody::new(&registration, None).unwrap();
             for kind in [CallKind::Register, CallKind::Query, CallKind::Heartbeat, CallKind::Unregister] {
                 let command = command(kind, &registration, &body);
                 let found = command.ext.iter().find(|(name, _)| *name == "brokerId");

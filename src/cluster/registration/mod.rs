@@ -9,8 +9,8 @@
 //! Invariants: per NameServer and broker, at most one registration, one heartbeat and one member query are in flight,
 //! and none waits for another. No NameServer delays another. When a connection closes, the NameServer drops its
 //! brokers, so they register again immediately. A pre-online broker (one that is still catching up) is not registered
-//! anywhere. Every body is the full JSON of all topics, as Java 5.5 sends it, because Java refuses a single-topic
-//! increment from an unknown broker. This module does not depend on the internals of a broker.
+//! anywhere. Every body has all topics, because Java refuses a single-topic increment from an unknown broker. It is
+//! JSON, or in Java's compressed form if the JSON would exceed a frame.
 
 mod calls;
 mod dns_lookup;
@@ -22,6 +22,7 @@ mod tests;
 use std::time::Duration;
 
 use crate::auth::Credentials;
+use crate::broker::metadata::snapshot::RegisteredTopics;
 use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
 use crate::protocol::networks::NetworkAddresses;
@@ -58,6 +59,21 @@ pub struct Registration {
     pub credentials: Option<Credentials>,
     /// All topics with their version.
     pub body: RegisterBrokerBody,
+}
+
+/// A new or changed registration. Its topics may be a snapshot of the broker's table, which is copied only if this
+/// update is sent before the next one replaces it.
+#[derive(Clone, Debug)]
+pub struct RegistrationUpdate {
+    pub(crate) registration: Registration,
+    /// The topics to send instead of those in `registration.body`.
+    pub(crate) topics: Option<RegisteredTopics>,
+}
+
+impl From<Registration> for RegistrationUpdate {
+    fn from(registration: Registration) -> RegistrationUpdate {
+        RegistrationUpdate { registration, topics: None }
+    }
 }
 
 /// Settings of a broker with `enableSlaveActingMaster`: its heartbeats to the NameServers, and its queries for the

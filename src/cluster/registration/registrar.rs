@@ -8,16 +8,18 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 
-use super::calls;
+use super::calls::{self, EncodedBody};
 use super::dns_lookup::NameServerNames;
-use super::plan::{Call, CallKind, LogEvent, Outcome, RegistrationPlan, Timestamps};
-use super::{DuplicateMaster, NameServerStatus, Registration};
+use super::plan::{Call, CallKind, LogEvent, Outcome, RegistrationPayload, RegistrationPlan, Timestamps};
+use super::{DuplicateMaster, NameServerStatus, RegistrationUpdate};
 use crate::broker::{Members, Upstream};
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender, oneshot};
 use crate::env::sleep_or_pending;
-use crate::env::{Clock, Env, TaskKind, Tasks};
+use crate::env::{Clock, Computation, ComputePool, Env, TaskKind, Tasks};
+use crate::namesrv::TABLE_FULL;
 use crate::protocol::codes::response;
+use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerIdentity, Millis};
 use crate::remoting::{Client, Connection, ConnectionId, Request, Service, Transport};
 
@@ -31,6 +33,9 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for asking a NameServer for the members of a broker group, the brokers that share a name (Java: 3 s).
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The reason why a registration exceeds a size limit, by broker and NameServer address.
+type SizeFailures = BTreeMap<(BrokerIdentity, String), String>;
+
 /// Handle to the registrar; clones share the same task.
 #[derive(Clone)]
 pub struct Registrar {
@@ -39,13 +44,14 @@ pub struct Registrar {
     masters: watch::Receiver<BTreeMap<BrokerIdentity, Upstream>>,
     members: watch::Receiver<BTreeMap<BrokerIdentity, Members>>,
     duplicate_masters: watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>>,
+    size_failures: watch::Receiver<SizeFailures>,
     /// With `fetchNameSrvAddrByDnsLookup`, the names that the lookup task expands into the list of NameServers.
     names_to_resolve: Option<Arc<watch::Sender<Vec<String>>>>,
     tasks: Tasks,
 }
 
 enum Event {
-    Update(Box<Registration>, oneshot::Sender<()>),
+    Update(Box<RegistrationUpdate>, oneshot::Sender<()>),
     Remove(BrokerIdentity, oneshot::Sender<()>),
     AbandonUnregister(BrokerIdentity),
     QueryMembers(BrokerIdentity),
@@ -61,6 +67,8 @@ struct CallResult {
     connection: Option<Connection>,
     /// The networks in an accepted registration that the NameServer does not define.
     undefined_networks: Vec<String>,
+    /// If a registration failed because of a size limit, the text that names the limit.
+    size_failure: Option<String>,
 }
 
 impl Registrar {
@@ -79,6 +87,7 @@ impl Registrar {
         let (masters_sender, masters) = watch::channel(BTreeMap::new());
         let (members_sender, members) = watch::channel(BTreeMap::new());
         let (duplicates_sender, duplicates) = watch::channel(BTreeMap::new());
+        let (size_failures_sender, size_failures) = watch::channel(BTreeMap::new());
         let actor = RegistrarActor {
             plan,
             clock: Arc::clone(&env.clock),
@@ -94,11 +103,21 @@ impl Registrar {
             masters_sender,
             members_sender,
             duplicates_sender,
+            size_failures: size_failures_sender,
             tasks: tasks.clone(),
             owner: Arc::clone(&owner),
         };
         tasks.spawn(TaskKind::Registration, &owner, actor.run());
-        Registrar { events, status, masters, members, duplicate_masters: duplicates, names_to_resolve: None, tasks }
+        Registrar {
+            events,
+            status,
+            masters,
+            members,
+            duplicate_masters: duplicates,
+            size_failures,
+            names_to_resolve: None,
+            tasks,
+        }
     }
 
     /// Starts the registrar for the NameServers of `config`, without brokers. With `fetchNameSrvAddrByDnsLookup`, their
@@ -134,16 +153,16 @@ impl Registrar {
 
     /// Adds a broker or updates its topics. The registration is sent in the background, and several changes may be
     /// coalesced.
-    pub async fn update(&self, registration: Registration) {
+    pub async fn update(&self, registration: impl Into<RegistrationUpdate>) {
         let (done, _receiver) = oneshot::channel();
-        self.send(Event::Update(Box::new(registration), done)).await;
+        self.send(Event::Update(Box::new(registration.into()), done)).await;
     }
 
     /// Like [`Registrar::update`], but waits up to 3 s until every responsive NameServer has the registration. Call it
     /// before telling a client that a new topic is usable.
-    pub async fn update_and_wait(&self, registration: Registration) {
+    pub async fn update_and_wait(&self, registration: impl Into<RegistrationUpdate>) {
         let (done, settled) = oneshot::channel();
-        self.send(Event::Update(Box::new(registration), done)).await;
+        self.send(Event::Update(Box::new(registration.into()), done)).await;
         // The caller continues after success and after a timeout alike.
         let _outcome = tokio::time::timeout(UPDATE_TIMEOUT, settled).await;
     }
@@ -171,6 +190,15 @@ impl Registrar {
     #[must_use]
     pub fn status(&self) -> Vec<NameServerStatus> {
         self.status.borrow().clone()
+    }
+
+    /// Returns why a broker cannot register with a NameServer, if the cause is a size limit. Unlike an outage, such a
+    /// failure lasts until an operator acts.
+    #[must_use]
+    pub fn size_failure(&self, identity: &BrokerIdentity) -> Option<String> {
+        let failures = self.size_failures.borrow();
+        let ((_, server), reason) = failures.iter().find(|((broker, _), _)| broker == identity)?;
+        Some(format!("cannot register with the NameServer {server}: {reason}"))
     }
 
     /// Returns a function that yields the current NameServer addresses, reachable ones first.
@@ -278,6 +306,7 @@ struct RegistrarActor {
     masters_sender: watch::Sender<BTreeMap<BrokerIdentity, Upstream>>,
     members_sender: watch::Sender<BTreeMap<BrokerIdentity, Members>>,
     duplicates_sender: watch::Sender<BTreeMap<BrokerIdentity, DuplicateMaster>>,
+    size_failures: watch::Sender<SizeFailures>,
     tasks: Tasks,
     owner: Arc<str>,
 }
@@ -313,13 +342,14 @@ impl RegistrarActor {
     fn handle(&mut self, event: Event) {
         let now = now(&*self.clock);
         match event {
-            Event::Update(registration, done) => {
-                let identity = registration.identity.clone();
-                let revision = self.plan.update(*registration, now);
+            Event::Update(update, done) => {
+                let identity = update.registration.identity.clone();
+                let revision = self.plan.update(*update, now);
                 self.update_waiters.push((identity, revision, done));
             }
             Event::Remove(identity, done) => {
                 self.plan.remove(&identity);
+                self.size_failures.send_modify(|failures| failures.retain(|(broker, _), _| *broker != identity));
                 self.removal_waiters.push((vec![identity], done));
             }
             Event::AbandonUnregister(identity) => self.plan.abandon_unregister(&identity),
@@ -335,6 +365,7 @@ impl RegistrarActor {
             Event::SetNameServers(list) => {
                 self.connections.retain(|server, _| list.contains(server));
                 self.warned_networks.retain(|(server, _)| list.contains(server));
+                self.size_failures.send_modify(|failures| failures.retain(|(_, server), _| list.contains(server)));
                 self.plan.set_name_servers(&list, now);
             }
             Event::CallCompleted { call, result } => self.complete_call(&call, result, now),
@@ -342,7 +373,8 @@ impl RegistrarActor {
     }
 
     fn complete_call(&mut self, call: &Call, result: CallResult, now: Timestamps) {
-        let CallResult { outcome, connection, undefined_networks } = result;
+        let CallResult { outcome, connection, undefined_networks, size_failure } = result;
+        self.update_size_failure(call, &outcome, size_failure);
         let identity = &call.payload.registration.identity;
         for network in undefined_networks {
             if self.warned_networks.insert((call.server.clone(), network.clone())) {
@@ -370,6 +402,25 @@ impl RegistrarActor {
         }
     }
 
+    /// Records and logs a registration that failed because of a size limit, until a later one succeeds.
+    fn update_size_failure(&self, call: &Call, outcome: &Outcome, size_failure: Option<String>) {
+        let key = (call.payload.registration.identity.clone(), call.server.clone());
+        let Some(reason) = size_failure else {
+            if call.kind == CallKind::Register && matches!(outcome, Outcome::Done | Outcome::Master(_)) {
+                self.size_failures.send_modify(|failures| drop(failures.remove(&key)));
+            }
+            return;
+        };
+        // The broker or the NameServer may have been removed during the call.
+        if !self.plan.brokers().contains(&key.0) || self.plan.status().iter().all(|server| server.address != key.1) {
+            return;
+        }
+        if !self.size_failures.borrow().contains_key(&key) {
+            tracing::error!(broker = %key.0, name_server = key.1, reason, "the broker cannot register, so its new topics have no routes");
+        }
+        self.size_failures.send_modify(|failures| drop(failures.insert(key, reason)));
+    }
+
     fn handle_closed(&mut self) {
         let closed = std::mem::take(&mut *self.closed.connections.lock().unwrap_or_else(PoisonError::into_inner));
         let now = now(&*self.clock);
@@ -385,8 +436,9 @@ impl RegistrarActor {
 
     fn spawn_call(&self, call: Call) {
         let (client, events) = (self.client.clone(), self.events.clone());
+        let compute_pool = self.tasks.compute_pool().clone();
         let task = async move {
-            let result = execute_call(&client, &call).await;
+            let result = execute_call(&client, &compute_pool, &call).await;
             if events.send(Event::CallCompleted { call, result }).await.is_err() {
                 tracing::debug!("a NameServer call completed after the registrar had stopped");
             }
@@ -413,36 +465,64 @@ impl RegistrarActor {
     }
 }
 
-async fn execute_call(client: &Client, call: &Call) -> CallResult {
-    let mut undefined_networks = Vec::new();
+/// Builds the request of a call. The body of a registration is encoded once, and on the compute pool if it is large.
+///
+/// # Errors
+/// The registration exceeds the size limit.
+async fn build_command(compute_pool: &ComputePool, call: &Call) -> Result<Command, String> {
+    let RegistrationPayload { registration, topics, body } = &*call.payload;
+    if call.kind != CallKind::Register {
+        return Ok(calls::command(call.kind, registration, &EncodedBody::default()));
+    }
+    let own_topics = &registration.body.topic_config_serialize_wrapper.topic_config_table;
+    let items = topics.as_ref().map_or(own_topics.len(), |topics| topics.snapshot.entry_count());
+    let payload = Arc::clone(&call.payload);
+    let encode = Computation::new(items, move || EncodedBody::new(&payload.registration, payload.topics.as_ref()));
+    let body = body.get_or_init(|| compute_pool.run(encode)).await.clone()?;
+    // A signature covers the whole body.
+    let (items, payload) = (if registration.credentials.is_some() { items } else { 0 }, Arc::clone(&call.payload));
+    let sign = Computation::new(items, move || calls::command(CallKind::Register, &payload.registration, &body));
+    Ok(compute_pool.run(sign).await)
+}
+
+async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) -> CallResult {
+    let (mut undefined_networks, mut size_failure) = (Vec::new(), None);
     let unreachable = |error: &dyn std::fmt::Display| Outcome::Unreachable(error.to_string());
     let connection = match client.connect(&call.server).await {
         Ok(connection) => connection,
-        Err(error) => return CallResult { outcome: unreachable(&error), connection: None, undefined_networks },
+        Err(error) => {
+            return CallResult { outcome: unreachable(&error), connection: None, undefined_networks, size_failure };
+        }
     };
     let registration = &call.payload.registration;
-    let command = calls::command(call.kind, registration, call.payload.body());
     let timeout = match call.kind {
         CallKind::Unregister => UNREGISTER_TIMEOUT,
         CallKind::Members => MEMBERS_TIMEOUT,
         _ => registration.timeout,
     };
-    let outcome = match call.kind {
-        CallKind::Heartbeat => match connection.push(command) {
+    let outcome = match build_command(compute_pool, call).await {
+        Err(reason) => Outcome::Failed(size_failure.insert(reason).clone()),
+        Ok(command) if call.kind == CallKind::Heartbeat => match connection.push(command) {
             Ok(()) => Outcome::Done,
             Err(error) => unreachable(&error),
         },
-        _ => match connection.call(command, timeout).await {
+        Ok(command) => match connection.call(command, timeout).await {
             Ok(response) => {
                 if call.kind == CallKind::Register && response.code == response::SUCCESS {
                     undefined_networks = calls::undefined_networks(registration, &response);
                 }
+                size_failure = response.remark.clone().filter(|remark| remark.starts_with(TABLE_FULL));
                 calls::parse_response(call.kind, registration, &response)
             }
             Err(error) => unreachable(&error),
         },
     };
-    CallResult { outcome, connection: Some(connection), undefined_networks }
+    if size_failure.is_some() {
+        // A NameServer treats a version query as a heartbeat, so it keeps the routes of the last accepted registration.
+        // If the query is lost, the next attempt sends another.
+        let _lost = connection.push(calls::command(CallKind::Query, registration, &EncodedBody::default()));
+    }
+    CallResult { outcome, connection: Some(connection), undefined_networks, size_failure }
 }
 
 /// Publishes a value, waking the watchers only if it has changed.

@@ -84,7 +84,7 @@ impl ContainerRoutes {
 
     /// Handles `/readyz`, with one line for each broker, the Controller and each NameServer. An unreachable NameServer
     /// does not affect readiness, because a broker can serve its clients without it. `broker_filter` selects brokers by
-    /// name or by full identity.
+    /// name or by full identity. A broker whose registration exceeds a size limit is not ready.
     fn readyz(&self, broker_filter: Option<&str>) -> HttpResponse {
         let mut brokers = self.supervisor.brokers();
         if let Some(broker_filter) = broker_filter {
@@ -102,6 +102,10 @@ impl ContainerRoutes {
             let detail = broker.detail(now);
             let separator = if detail.is_empty() { "" } else { ": " };
             write_line(&mut body, &format!("{} {}{separator}{detail}", broker.display_name(), broker.state.name()));
+            if let Some(failure) = self.registrar.size_failure(&broker.identity) {
+                all_ready = false;
+                write_line(&mut body, &format!("{} {failure}", broker.display_name()));
+            }
         }
         if let Some(controller) = &self.scraper.controller {
             let (is_ready, line) = controller.readiness();

@@ -12,7 +12,7 @@ use crate::protocol::body::topic::TopicConfigAndMapping;
 use crate::protocol::ids::BrokerIdentity;
 
 use super::ports::BrokerPorts;
-use crate::cluster::registration::{ActingMasterOptions, Registrar, Registration};
+use crate::cluster::registration::{ActingMasterOptions, Registrar, Registration, RegistrationUpdate};
 
 /// Builds the registration that is sent to the NameServers for a broker. `is_online` is false while the broker is
 /// pre-online, which means that it still waits for the other brokers of its group.
@@ -21,7 +21,7 @@ pub(crate) fn registration(
     config: &config::Broker,
     started: &StartedBroker,
     is_online: bool,
-) -> Registration {
+) -> RegistrationUpdate {
     let info: RegistrationInfo = started.registrations.borrow().clone();
     let acting_master_options = ActingMasterOptions {
         is_pre_online: !is_online,
@@ -30,12 +30,9 @@ pub(crate) fn registration(
         member_query_interval: config.group.member_period,
         uses_legacy_requests: config.group.old_name_servers,
     };
-    let topics = TopicConfigAndMapping {
-        data_version: info.topics.data_version,
-        topic_config_table: info.topics.topic_config_table.clone(),
-        ..TopicConfigAndMapping::default()
-    };
-    Registration {
+    let topics =
+        TopicConfigAndMapping { data_version: info.topics.snapshot.version, ..TopicConfigAndMapping::default() };
+    let registration = Registration {
         identity: config.identity.clone(),
         id: info.identity.id,
         address: config.client_endpoint(),
@@ -49,7 +46,8 @@ pub(crate) fn registration(
         force_register: config.registration.force,
         credentials: shared.security.credentials_for_servers(&config.access),
         body: RegisterBrokerBody { topic_config_serialize_wrapper: topics, ..RegisterBrokerBody::default() },
-    }
+    };
+    RegistrationUpdate { registration, topics: Some(info.topics) }
 }
 
 /// Applies a run-time change of a broker's advertised address or NameServers, before the broker registers again.

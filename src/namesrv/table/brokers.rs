@@ -18,6 +18,9 @@ use crate::protocol::sys_flag::perm;
 /// The heartbeat timeout of a broker that sends none (`RouteInfoManager.DEFAULT_BROKER_CHANNEL_EXPIRED_TIME`).
 pub(super) const DEFAULT_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The start of the error text when a registration is refused because the table is full. Brokers match on it.
+pub const TABLE_FULL: &str = "register broker failed: this NameServer";
+
 /// The data that a broker registers (`RegisterBrokerRequestHeader` and its body).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Registration {
@@ -93,13 +96,13 @@ pub enum Refused {
         id: BrokerId,
     },
     /// The table has reached its limit of brokers.
-    #[error("register broker failed: this NameServer holds {limit} brokers and takes no more")]
+    #[error("{TABLE_FULL} holds {limit} brokers and takes no more")]
     TooManyBrokers {
         /// The limit.
         limit: usize,
     },
     /// The table has reached its limit of queue entries. It has one entry for each pair of topic and broker name.
-    #[error("register broker failed: this NameServer would hold more than {limit} pairs of topic and broker")]
+    #[error("{TABLE_FULL} would hold more than {limit} pairs of topic and broker")]
     TooManyQueues {
         /// The limit.
         limit: usize,

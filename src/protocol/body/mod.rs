@@ -16,6 +16,7 @@ pub mod group;
 pub mod heartbeat;
 pub mod lite;
 pub mod lock;
+pub mod oversized;
 pub mod pop;
 pub mod progress;
 pub mod queue_ends;

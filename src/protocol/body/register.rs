@@ -92,10 +92,10 @@ impl RegisterBrokerBody {
     /// Encodes the compressed form, which omits each topic's `order` and `topicSysFlag`.
     ///
     /// # Errors
-    /// A part is longer than 2 GiB.
+    /// The body is longer than [`INFLATED_MAX`] before compression.
     pub fn encode_compressed(&self) -> Result<Vec<u8>, RegisterError> {
         let wrapper = &self.topic_config_serialize_wrapper;
-        let mut out = ZlibEncoder::new(Vec::new(), Compression::best());
+        let mut out = ZlibEncoder::new(Vec::new(), Compression::default());
         let mut write = |bytes: &[u8]| out.write_all(bytes).map_err(RegisterError::Inflate);
         write(&length_prefixed("data version", &json::to_java(&wrapper.data_version))?)?;
         write(&encode_length("topics", wrapper.topic_config_table.len())?)?;
@@ -106,6 +106,9 @@ impl RegisterBrokerBody {
         write(&encode_length("mappings", wrapper.topic_queue_mapping_info_map.len())?)?;
         for info in wrapper.topic_queue_mapping_info_map.values() {
             write(&length_prefixed("mapping", &json::to_java(info))?)?;
+        }
+        if out.total_in() > INFLATED_MAX {
+            return Err(RegisterError::TooLong { limit: INFLATED_MAX });
         }
         out.finish().map_err(RegisterError::Inflate)
     }

@@ -66,7 +66,8 @@ impl WheelMetrics {
         &self,
         topics: impl Iterator<Item = &'t Arc<str>>,
     ) -> impl Iterator<Item = (Arc<str>, TimerCounts)> {
-        topics.filter_map(|topic| {
+        // Most brokers have no timers, and need not hash the name of every topic.
+        topics.take_while(|_| !self.topics.is_empty()).filter_map(|topic| {
             let counts = self.topics.get(&java_hash::string_hash(topic))?;
             Some((Arc::clone(topic), TimerCounts { waiting: counts.waiting.max(0), ..*counts }))
         })

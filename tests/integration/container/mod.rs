@@ -17,6 +17,7 @@ mod fault_isolation;
 pub mod faulty_disk;
 mod fleet;
 mod http_endpoints;
+mod large_tables;
 mod light_queues;
 mod limits;
 mod live_settings;

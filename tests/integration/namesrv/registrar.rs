@@ -221,3 +221,21 @@ async fn members_discover_each_other_with_old_and_new_name_servers() {
         registrar.stop().await;
     }
 }
+
+#[tokio::test]
+async fn a_registration_that_exceeds_a_frame_is_compressed() {
+    let home = tempfile::tempdir().unwrap();
+    let harness = Harness::new();
+    let server = harness.start_name_server(home.path(), 0, Settings::default()).await;
+    let registrar = Registrar::start(&[server.address.to_string()], &harness.env, &harness.transport);
+    // Long attributes reach the size of 92,000 topics with less work.
+    let mut large = Registration { timeout: DEADLINE, ..registration("a", 1, &["T", "U"]) };
+    for topic in large.body.topic_config_serialize_wrapper.topic_config_table.values_mut() {
+        topic.attributes.insert("padding".to_owned(), "x".repeat(mqcontainer::protocol::frame::MAX_FRAME / 2));
+    }
+    registrar.update(large).await;
+    wait_for_registered(&registrar, &[(&server, 1)]).await;
+    assert_eq!(topic_list(&harness, &server).await, r#"0 | {"topicList":["T","U"]}"#);
+    registrar.stop().await;
+    server.stop().await;
+}

@@ -15,6 +15,7 @@ use mqcontainer::protocol::ids::{PhysicalOffset, QueueOffset};
 use mqcontainer::store::{Job, ReadError, ReadMode, View};
 
 use crate::brokers::member::member_at;
+use mqcontainer::env::Computation;
 
 /// The kind of metadata file to write.
 #[derive(Clone, Copy)]
@@ -114,7 +115,8 @@ impl Host for TurnEffects {
         (result, Duration::ZERO)
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, before: Option<PrePersistHook>) {
+    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, before: Option<PrePersistHook>) {
+        let content = content.run();
         self.files.push(FileWrite { kind: FileKind::Table(file), content, before });
     }
 
@@ -126,6 +128,7 @@ impl Host for TurnEffects {
         let file = |kind, content: String| FileWrite { kind, content: content.into_bytes(), before: None };
         match action {
             Action::Reply { to, response } => self.replies.push((to, response)),
+            Action::ComputeResponse { to, response } => self.replies.push((to, response.run())),
             Action::NotifyClient { command, .. } | Action::CheckTransaction { command, .. } => {
                 self.pushes.push(command)
             }

@@ -13,6 +13,7 @@ use crate::broker::error::Error;
 use crate::broker::metadata::broker_config_file::Remarks;
 use crate::broker::scheduled::Schedule;
 use crate::config::{Change, Errors};
+use crate::env::Computation;
 use crate::protocol::command::Command;
 use crate::protocol::headers::broker_admin::BrokerConfigResponse;
 use crate::protocol::ids::Millis;
@@ -84,8 +85,8 @@ impl Core {
 }
 
 /// Handles GET_ALL_CONSUMER_OFFSET, which a Java slave uses to replicate the consumer offsets.
-pub(crate) fn all_consumer_offsets(consumption: &Consumption) -> Command {
-    Command { body: consumption.offsets.to_json().into(), ..ok() }
+pub(crate) fn all_consumer_offsets(consumption: &Consumption) -> Computation<Command> {
+    consumption.offsets.compute(|offsets| Command { body: offsets.to_response_body().into(), ..ok() })
 }
 
 /// Handles GET_ALL_DELAY_OFFSET, which a Java slave uses to replicate the progress of the delay levels.

@@ -116,6 +116,12 @@ fn key_lookup(turn: &Turn, header: &QueryMessageRequest<'_>) -> KeyLookup {
 }
 
 impl Query {
+    /// Returns the number of queues that the lookup reads, to which its duration is proportional.
+    #[must_use]
+    pub fn queue_count(&self) -> usize {
+        if let Query::Stats(query) = self { query.queue_count() } else { 1 }
+    }
+
     /// Runs the lookup and builds the response.
     ///
     /// # Errors

@@ -7,7 +7,8 @@
 //! `catalogue` holds the topic and group tables, `consumption` the consumer offsets, and `turn` the context that all
 //! handlers share: time, configuration and a view of the store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::broker::clients::Clients;
 use crate::broker::clients::registry::{Member, Members};
@@ -21,7 +22,6 @@ use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::{
     Connection, ConsumerConnection, ProducerConnection, ProducerInfo, ProducerTable,
 };
-use crate::protocol::body::progress::{ConsumeStats, ConsumeStatsList, OffsetWrapper};
 use crate::protocol::body::stats::KvTable;
 use crate::protocol::body::topic::{ConsumeTimeSpan, QueueTimeSpan, TopicOffset, TopicStatsTable};
 use crate::protocol::command::Command;
@@ -32,6 +32,7 @@ use crate::protocol::headers::topic_admin::{ConsumeTimeSpanRequest, TopicRequest
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::store::{ReadError, ReadMode, View};
 
+use super::consume_progress::{GroupTopics, ProgressSource, ReportedTopic};
 use super::consume_queue::ConsumeQueueQuery;
 use super::query_message::Query;
 use crate::broker::engine::request::ok_json;
@@ -42,9 +43,9 @@ pub enum StatsQuery {
     /// GET_TOPIC_STATS_INFO, which needs the store time of each queue's last message.
     Topic(TopicStatsTable),
     /// GET_CONSUME_STATS, which needs the store time of the last consumed message in each queue.
-    Group(ConsumeStats),
+    Group(ProgressSource, GroupTopics),
     /// GET_BROKER_CONSUME_STATS, which needs the store time of the last consumed message for every group and queue.
-    AllGroups(ConsumeStatsList),
+    AllGroups(ProgressSource, Vec<GroupTopics>),
     /// QUERY_CONSUME_TIME_SPAN.
     TimeSpan {
         /// The time of the request.
@@ -59,6 +60,18 @@ pub enum StatsQuery {
 }
 
 impl StatsQuery {
+    /// Returns the number of queues that the query reads.
+    #[must_use]
+    pub fn queue_count(&self) -> usize {
+        match self {
+            StatsQuery::Topic(body) => body.offset_table.len(),
+            StatsQuery::Group(_, group) => group.queue_count(),
+            StatsQuery::AllGroups(_, groups) => groups.iter().map(|group| group.queue_count().max(1)).sum(),
+            StatsQuery::TimeSpan { queues, .. } => queues.len(),
+            StatsQuery::ConsumeQueue(_) | StatsQuery::RuntimeInfo(_) => 1,
+        }
+    }
+
     /// Reads the missing data from the store and builds the response.
     ///
     /// # Errors
@@ -73,18 +86,8 @@ impl StatsQuery {
                 }
                 Ok(ok_json(&body))
             }
-            StatsQuery::Group(body) => {
-                let mut body = body.clone();
-                fill_last_timestamps(view, &mut body, read_mode)?;
-                Ok(ok_json(&body))
-            }
-            StatsQuery::AllGroups(body) => {
-                let mut body = body.clone();
-                for stats in body.consume_stats_list.iter_mut().flat_map(BTreeMap::values_mut).flatten() {
-                    fill_last_timestamps(view, stats, read_mode)?;
-                }
-                Ok(ok_json(&body))
-            }
+            StatsQuery::Group(source, group) => Ok(ok_json(&source.read_group(view, group, read_mode)?)),
+            StatsQuery::AllGroups(source, groups) => Ok(ok_json(&source.read_all_groups(view, groups, read_mode)?)),
             StatsQuery::TimeSpan { now, queues } => {
                 let span = |(queue, range, consumed): &(MessageQueue, TopicOffset, QueueOffset)| {
                     time_span(view, *now, queue, *range, *consumed, read_mode)
@@ -103,17 +106,7 @@ impl StatsQuery {
     }
 }
 
-/// Fills in the store time of the last consumed message in each queue, or 0 if none was consumed or it has been
-/// deleted.
-fn fill_last_timestamps(view: &View, stats: &mut ConsumeStats, read_mode: ReadMode) -> Result<(), ReadError> {
-    for (queue, offset) in &mut stats.offset_table {
-        let time = store_time_at(view, queue, offset.consumer_offset - 1, read_mode)?;
-        offset.last_timestamp = time.unwrap_or(0);
-    }
-    Ok(())
-}
-
-fn store_time_at(
+pub(super) fn store_time_at(
     view: &View,
     queue: &MessageQueue,
     offset: i64,
@@ -181,13 +174,12 @@ pub(crate) fn consume_stats(
 ) -> Result<Query, Error> {
     let header = ConsumeStatsRequest::decode(&command.ext)?;
     let group = header.consumer_group;
-    let mut body = ConsumeStats::default();
-    for topic in topics_to_report(clients, consumption, &header) {
-        if let Ok((_, config)) = catalogue.topic_or_light_queue(turn, &topic) {
-            add_progress(&mut body, (consumption, stats, turn), group, &topic, config.read_queue_nums);
-        }
-    }
-    Ok(Query::Stats(StatsQuery::Group(body)))
+    let topics = topics_to_report(clients, consumption, &header).into_iter().filter_map(|topic| {
+        let (topic, config) = catalogue.topic_or_light_queue(turn, &topic).ok()?;
+        Some(reported_topic(stats, group, topic, config.read_queue_nums))
+    });
+    let group = GroupTopics { group: group.into(), topics: topics.collect() };
+    Ok(Query::Stats(StatsQuery::Group(ProgressSource::new(&consumption.offsets, turn), group)))
 }
 
 fn topics_to_report(
@@ -221,48 +213,21 @@ pub(crate) fn broker_consume_stats(
     command: &Command,
 ) -> Result<Query, Error> {
     let header = BrokerConsumeStatsRequest::decode(&command.ext)?;
-    let mut body = ConsumeStatsList { broker_addr: turn.store_host().to_string(), ..ConsumeStatsList::default() };
-    for (group, _) in catalogue.groups.iter() {
-        let mut per_topic = Vec::new();
-        for topic in consumption.offsets.topics_of(group) {
-            let Ok((_, config)) = catalogue.topic_or_light_queue(turn, topic) else { continue };
-            if header.is_order && !config.order
-                || !crate::broker::metadata::handler::groups::may_consume(clients, group, topic)
-            {
-                continue;
-            }
-            let mut progress = ConsumeStats::default();
-            add_progress(&mut progress, (consumption, stats, turn), group, topic, config.write_queue_nums);
-            for offset in progress.offset_table.values() {
-                body.total_diff += offset.broker_offset - offset.consumer_offset;
-                body.total_inflight_diff += offset.pull_offset - offset.consumer_offset;
-            }
-            per_topic.push(progress);
-        }
-        body.consume_stats_list.push(BTreeMap::from([(group.to_string(), per_topic)]));
-    }
-    Ok(Query::Stats(StatsQuery::AllGroups(body)))
+    let groups = catalogue.groups.iter().map(|(group, _)| {
+        let topics = consumption.offsets.topics_of(group).filter_map(|topic| {
+            let (topic, config) = catalogue.topic_or_light_queue(turn, topic).ok()?;
+            let is_reported = (config.order || !header.is_order)
+                && crate::broker::metadata::handler::groups::may_consume(clients, group, &topic);
+            is_reported.then(|| reported_topic(stats, group, topic, config.write_queue_nums))
+        });
+        GroupTopics { group: Arc::clone(group), topics: topics.collect() }
+    });
+    Ok(Query::Stats(StatsQuery::AllGroups(ProgressSource::new(&consumption.offsets, turn), groups.collect())))
 }
 
-fn add_progress(
-    progress: &mut ConsumeStats,
-    (consumption, stats, turn): (&Consumption, &Stats, &Turn),
-    group: &str,
-    topic: &str,
-    queues: i32,
-) {
-    for queue_id in 0..queues {
-        let committed = consumption.offsets.get(topic, group, QueueId(queue_id)).unwrap_or_default();
-        let pulled = consumption.offsets.pull_offset(topic, group, QueueId(queue_id)).unwrap_or_default();
-        let offsets = OffsetWrapper {
-            broker_offset: turn.view.queue_range(topic, QueueId(queue_id)).max.0,
-            consumer_offset: committed.0,
-            last_timestamp: 0,
-            pull_offset: pulled.max(committed).0,
-        };
-        progress.offset_table.insert(queue(turn, topic, queue_id), offsets);
-    }
-    progress.consume_tps += tps_over_last_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"));
+fn reported_topic(stats: &Stats, group: &str, topic: Arc<str>, queues: i32) -> ReportedTopic {
+    let consume_tps = tps_over_last_minute(stats, name::GROUP_GET_NUMS, &format!("{topic}@{group}"));
+    ReportedTopic { topic, queues, consume_tps }
 }
 
 /// Handles QUERY_CONSUME_TIME_SPAN.

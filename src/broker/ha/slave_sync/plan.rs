@@ -15,6 +15,7 @@ use crate::broker::metadata::topics::TOPICS_MAX;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::SubscriptionGroupTable;
+use crate::protocol::body::oversized;
 use crate::protocol::body::topic::{TopicConfigAndMapping, TopicConfigTable};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -236,7 +237,7 @@ enum PageResult {
 
 impl TableProgress {
     fn add_page(&mut self, table: Table, response: &Command) -> Result<PageResult, String> {
-        let body = response.body.to_bytes();
+        let body = oversized::body_of(response)?;
         self.pages.bytes += body.len();
         match table {
             Table::Topics => {
@@ -326,7 +327,9 @@ fn build_request(table: Table, pages: &Pages) -> Command {
             .encode(&mut command.ext),
         Table::Groups => AllGroupConfigRequest { group_seq: seq, data_version: version, max_group_num: size }
             .encode(&mut command.ext),
-        Table::ConsumerOffsets | Table::DelayOffsets => {}
+        // The offsets have no pages.
+        Table::ConsumerOffsets => oversized::accept_compression(&mut command),
+        Table::DelayOffsets => {}
     }
     command
 }

@@ -16,8 +16,9 @@ use crate::broker::Upstream;
 use crate::broker::engine::event::Event;
 use crate::broker::runtime::actor::Inbound;
 use crate::config::Broker;
-use crate::env::Clock;
 use crate::env::mailbox::{Sender, oneshot};
+use crate::env::{Clock, Computation, ComputePool, INLINE_ITEMS_MAX};
+use crate::protocol::body::oversized;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
@@ -35,6 +36,9 @@ const USERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The poll interval for the message request modes of groups, which operators rarely change.
 const REQUEST_MODES_PERIOD: Duration = Duration::from_secs(3);
 
+/// The approximate size of one table entry in JSON, from which the work of parsing a response is estimated.
+const ENTRY_BYTES: usize = 128;
+
 /// Fetches metadata from the master of one slave until the slave's actor ends.
 pub(crate) struct SlaveSyncTask {
     client: Client,
@@ -48,6 +52,8 @@ pub(crate) struct SlaveSyncTask {
     users_synced_with: Option<watch::Receiver<Option<String>>>,
     actor_mailbox: Sender<Inbound>,
     clock: Arc<dyn Clock>,
+    /// Parses large tables and compares them with the local ones.
+    compute_pool: ComputePool,
     /// The slave's own address, from which the task never fetches. A NameServer may report it as the master's address
     /// for a moment after this broker has changed its id.
     own_address: String,
@@ -61,7 +67,7 @@ impl SlaveSyncTask {
         (client, upstream, log): (Client, watch::Receiver<Upstream>, watch::Receiver<LogState>),
         (is_acting, actor_mailbox): (watch::Receiver<bool>, Sender<Inbound>),
         users_synced_with: Option<watch::Receiver<Option<String>>>,
-        clock: Arc<dyn Clock>,
+        (clock, compute_pool): (Arc<dyn Clock>, ComputePool),
     ) -> SlaveSyncTask {
         let own_address = config.client_endpoint();
         let broker_label = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
@@ -73,6 +79,7 @@ impl SlaveSyncTask {
             users_synced_with,
             actor_mailbox,
             clock,
+            compute_pool,
             own_address,
             id,
             broker_label,
@@ -106,7 +113,10 @@ impl SlaveSyncTask {
             let is_following = is_log_replicating(&self.log.borrow(), 0);
             if is_following
                 && let Ok(response) = self.client.call(master, request, RESPONSE_TIMEOUT).await
-                && let Ok(table) = json::from_java(&response.body.to_bytes())
+                && let Ok(table) = self
+                    .compute_pool
+                    .run(Computation::new(entry_count(&response), move || json::from_java(&response.body.to_bytes())))
+                    .await
                 && self
                     .actor_mailbox
                     .send(Inbound::Event(Event::MetadataFetched(Fetched::RequestModes(table))))
@@ -132,6 +142,33 @@ impl SlaveSyncTask {
             let synced = synced_with.wait_for(|address| address.as_deref() == Some(master));
             drop(tokio::time::timeout(USERS_TIMEOUT, synced).await);
         }
+    }
+
+    /// Passes a fetched table to the actor. A large topic or group table is first compared with the local one, so that
+    /// the actor visits only the entries that differ. Returns `None` if the actor has ended.
+    async fn pass_to_actor(&self, fetched: Fetched) -> Option<()> {
+        let items = match &fetched {
+            Fetched::Topics(table) => table.topic_config_table.len(),
+            Fetched::Groups(table) => table.subscription_group_table.len(),
+            _ => 0,
+        };
+        let event = if items > INLINE_ITEMS_MAX {
+            let (sender, snapshots) = oneshot::channel();
+            self.actor_mailbox.send(Inbound::SnapshotTables(sender)).await.ok()?;
+            let (topics, groups) = snapshots.await.ok()?;
+            let compare = move || {
+                let differences = match &fetched {
+                    Fetched::Topics(table) => topics.compare(&table.topic_config_table),
+                    Fetched::Groups(table) => groups.compare(&table.subscription_group_table),
+                    _ => return Event::MetadataFetched(fetched),
+                };
+                Event::MetadataCompared(fetched, differences)
+            };
+            self.compute_pool.run(Computation::new(items, compare)).await
+        } else {
+            Event::MetadataFetched(fetched)
+        };
+        self.actor_mailbox.send(Inbound::Event(event)).await.ok()
     }
 
     /// Fetches the tables of one master until the actor ends.
@@ -180,11 +217,15 @@ impl SlaveSyncTask {
             let response = self.client.call(master, request, RESPONSE_TIMEOUT).await;
             contacts_at_failure = contact_count_at_failure(&response, &log, contacts_at_failure);
             let response = response.map_err(|error| error.to_string());
-            match plan.on_response(self.clock.monotonic(), table, response) {
+            let (now, items) = (self.clock.monotonic(), response.as_ref().map_or(0, entry_count));
+            let parse = Computation::new(items, move || (plan.on_response(now, table, response), plan));
+            let outcome;
+            (outcome, plan) = self.compute_pool.run(parse).await;
+            match outcome {
                 Outcome::Continue => {}
                 Outcome::Fetched(fetched) => {
                     has_unsaved |= matches!(fetched, Fetched::Topics(_) | Fetched::Groups(_));
-                    if self.actor_mailbox.send(Inbound::Event(Event::MetadataFetched(fetched))).await.is_err() {
+                    if self.pass_to_actor(fetched).await.is_none() {
                         return;
                     }
                 }
@@ -197,6 +238,11 @@ impl SlaveSyncTask {
             }
         }
     }
+}
+
+/// Estimates the number of table entries in a response. Only the largest responses are compressed.
+fn entry_count(response: &Command) -> usize {
+    if oversized::is_compressed(response) { usize::MAX } else { response.body.len() / ENTRY_BYTES }
 }
 
 /// Returns whether the local log matches the master's, and the replication link has been active since the last failed

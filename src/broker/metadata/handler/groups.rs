@@ -19,9 +19,8 @@ use crate::broker::offsets::TopicGroup;
 use crate::broker::offsets::reset_plan::ResetTarget;
 use crate::broker::responses::GatedResponse;
 use crate::broker::retry::handler::admin::RetryTopics;
-use crate::protocol::body::group::{
-    GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList, SubscriptionGroupTable,
-};
+use crate::env::Computation;
+use crate::protocol::body::group::{GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
 use crate::protocol::body::progress::CorrectionOffsets;
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::{
@@ -111,22 +110,17 @@ pub(crate) fn delete_group(
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: returns all groups, or one page if the client uses pagination.
-pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
+pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Computation<Command>, Error> {
     let header = AllGroupConfigRequest::decode(&command.ext)?;
-    let mut table = catalogue.groups.to_table();
-    let group_count = table.subscription_group_table.len();
-    let page =
-        requested_page(table.data_version, group_count, header.data_version, header.group_seq, header.max_group_num);
-    if page.size != usize::MAX {
-        let groups = std::mem::take(&mut table.subscription_group_table);
-        table.subscription_group_table = groups.into_iter().skip(page.first).take(page.size).collect();
-        let SubscriptionGroupTable { forbidden_table, subscription_group_table, .. } = &mut table;
-        forbidden_table.retain(|group, _| subscription_group_table.contains_key(group));
-    }
-    let mut response = ok_json(&table);
-    let total = i32::try_from(group_count).unwrap_or(i32::MAX);
-    AllGroupConfigResponse { total_group_num: Some(total) }.encode(&mut response.ext);
-    Ok(response)
+    let groups = catalogue.groups.committed();
+    let (version, group_count) = (groups.configs.version, groups.configs.entry_count());
+    let page = requested_page(version, group_count, header.data_version, header.group_seq, header.max_group_num);
+    Ok(Computation::new(page.as_ref().map_or(group_count, |page| page.end.min(group_count)), move || {
+        let mut response = ok_json(&groups.to_table(page));
+        let total = i32::try_from(group_count).unwrap_or(i32::MAX);
+        AllGroupConfigResponse { total_group_num: Some(total) }.encode(&mut response.ext);
+        response
+    }))
 }
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG. As in Java, the query creates an unknown group if automatic creation is allowed. Java's
@@ -220,7 +214,7 @@ pub(crate) fn correction_offsets(consumption: &Consumption, turn: &Turn, command
     let header = CorrectionOffsetRequest::decode(&command.ext)?;
     let filtered: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();
     let mut smallest: BTreeMap<i32, i64> = BTreeMap::new();
-    let topic_offsets = || consumption.offsets.iter().filter(|(key, _)| &*key.topic == header.topic);
+    let topic_offsets = || consumption.offsets.of_topic(header.topic);
     for (key, queues) in topic_offsets() {
         if filtered.contains(&&*key.group) {
             continue;

@@ -8,6 +8,7 @@ use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metadata::table::Table as _;
+use crate::env::Computation;
 use crate::protocol::ids::{Moment, millis};
 
 impl Core {
@@ -38,7 +39,7 @@ impl Core {
             && is_due(now, self.responses.metadata_writes.delays_write_started_at, interval_millis);
         if self.responses.metadata_writes.try_start_write(ConfigFile::DelayOffsets, due) {
             self.responses.metadata_writes.delays_write_started_at = now;
-            let content = self.schedule.delays.begin_persist(self.turn.time.wall);
+            let content = Computation::ready(self.schedule.delays.begin_persist(self.turn.time.wall));
             actions.push(Action::Persist { file: ConfigFile::DelayOffsets, content });
         }
     }
@@ -66,6 +67,15 @@ impl Core {
         }
     }
 
+    /// Handles the end of a file's write.
+    pub(crate) fn on_persisted(&mut self, file: ConfigFile, result: Result<(), String>, actions: &mut Vec<Action>) {
+        if file == ConfigFile::Topics && result.is_ok() {
+            self.metadata.topics.on_saved();
+        }
+        self.metadata.uncommitted.on_write_finished(file, result.is_ok());
+        self.responses.metadata_writes.on_persisted(self.turn.time.steady, file, result, actions);
+    }
+
     /// Returns whether topic or group changes are waiting to reach the disk. Returns false while writes fail, so that
     /// callers do not wait for them.
     pub(crate) fn is_persisting_tables(&self) -> bool {
@@ -77,14 +87,15 @@ impl Core {
 
     /// Returns the final content of the metadata files, to be written at shutdown. All earlier writes have finished by
     /// then. The file of request modes is not included; it is written only when it changes.
-    pub(crate) fn files_for_shutdown(&mut self) -> Vec<(ConfigFile, Vec<u8>)> {
+    pub(crate) fn files_for_shutdown(&mut self) -> Vec<(ConfigFile, Computation<Vec<u8>>)> {
         let mut files = vec![
             (ConfigFile::Topics, self.metadata.topics.begin_persist()),
             (ConfigFile::Groups, self.metadata.groups.begin_persist()),
             (ConfigFile::offsets(&self.turn.config.store), self.consumption.offsets.begin_persist()),
-            (ConfigFile::DelayOffsets, self.schedule.delays.begin_persist(self.turn.time.wall)),
+            (ConfigFile::DelayOffsets, Computation::ready(self.schedule.delays.begin_persist(self.turn.time.wall))),
         ];
-        files.extend(self.pop.order_file(self.turn.time.wall).map(|content| (ConfigFile::OrderInfo, content)));
+        let order_info = self.pop.order_file(self.turn.time.wall);
+        files.extend(order_info.map(|content| (ConfigFile::OrderInfo, Computation::ready(content))));
         files
     }
 }

@@ -6,6 +6,7 @@
 //! on a member of a DLedger group. These handlers append no tombstone there, because the leader appends it together
 //! with the change of the topic table (`broker/ha/dledger/handler/metadata.rs`).
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::broker::clients::Clients;
@@ -22,6 +23,7 @@ use crate::broker::pull::handler::not_found_response;
 use crate::broker::requests::Outcome;
 use crate::broker::responses::GatedResponse;
 use crate::broker::retry::handler::admin::RetryTopics;
+use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::group::{GroupList, QuerySubscription};
 use crate::protocol::body::topic::{
@@ -212,21 +214,22 @@ fn check_topic_capacity<'t>(
 }
 
 /// GET_ALL_TOPIC_CONFIG: returns all topics, or one page if the client uses pagination.
-pub(crate) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Command, Error> {
+pub(crate) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Computation<Command>, Error> {
     let header = AllTopicConfigRequest::decode(&command.ext)?;
-    let version = *catalogue.topics.version();
     let topics = catalogue.topics.committed();
-    let topic_count = topics.len();
-    let range = requested_page(version, topic_count, header.data_version, header.topic_seq, header.max_topic_num);
-    let topics = topics.into_iter().skip(range.first).take(range.size);
-    let mut response = ok_json(&TopicConfigAndMapping {
-        data_version: version,
-        topic_config_table: topics.map(|(name, topic)| (name.to_string(), (**topic).clone())).collect(),
-        ..TopicConfigAndMapping::default()
-    });
-    let total = i32::try_from(topic_count).unwrap_or(i32::MAX);
-    AllTopicConfigResponse { total_topic_num: Some(total) }.encode(&mut response.ext);
-    Ok(response)
+    let topic_count = topics.entry_count();
+    let page = requested_page(topics.version, topic_count, header.data_version, header.topic_seq, header.max_topic_num);
+    let positions = page.unwrap_or(0..topic_count);
+    Ok(Computation::new(positions.end.min(topic_count), move || {
+        let mut response = ok_json(&TopicConfigAndMapping {
+            data_version: topics.version,
+            topic_config_table: topics.to_map(positions),
+            ..TopicConfigAndMapping::default()
+        });
+        let total = i32::try_from(topic_count).unwrap_or(i32::MAX);
+        AllTopicConfigResponse { total_topic_num: Some(total) }.encode(&mut response.ext);
+        response
+    }))
 }
 
 /// GET_TOPIC_CONFIG.
@@ -255,10 +258,16 @@ pub(crate) fn groups_of_topic(
 }
 
 /// QUERY_TOPICS_BY_CONSUMER: returns the topics for which the group has consumer offsets.
-pub(crate) fn topics_of_group(consumption: &Consumption, turn: &Turn, command: &Command) -> Result<Command, Error> {
-    let group = GroupRequest::decode(&command.ext)?.group;
-    let topic_list = consumption.offsets.topics_of(group).map(ToString::to_string).collect();
-    Ok(ok_json(&TopicList { broker_addr: Some(turn.store_host().to_string()), topic_list }))
+pub(crate) fn topics_of_group(
+    consumption: &Consumption,
+    turn: &Turn,
+    command: &Command,
+) -> Result<Computation<Command>, Error> {
+    let group = GroupRequest::decode(&command.ext)?.group.to_owned();
+    let broker_addr = Some(turn.store_host().to_string());
+    Ok(consumption.offsets.compute(move |offsets| {
+        ok_json(&TopicList { broker_addr, topic_list: offsets.topics_of(&group).map(ToString::to_string).collect() })
+    }))
 }
 
 /// QUERY_SUBSCRIPTION_BY_CONSUMER.
@@ -273,17 +282,11 @@ pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Res
     }))
 }
 
-/// One page of the topic or group table.
-pub(crate) struct PageRange {
-    /// Index of the first entry.
-    pub(crate) first: usize,
-    /// Maximum number of entries.
-    pub(crate) size: usize,
-}
-
-/// Returns the page of a table that a client requests (`TopicConfigManager.subTopicConfigTable`).
+/// Returns the positions of the entries that a client requests (`TopicConfigManager.subTopicConfigTable`).
 ///
-/// A client without pagination gets the whole table. If the table has changed since the client's first page, paging
+/// The result is `None` for a client without pagination, which gets the whole table.
+///
+/// If the table has changed since the client's first page, paging
 /// restarts from the beginning. If only one entry would remain, it is added to this page, because the Java client stops
 /// one entry before the end.
 pub(crate) fn requested_page(
@@ -292,9 +295,9 @@ pub(crate) fn requested_page(
     client_version: Option<&str>,
     first: Option<i32>,
     size: Option<i32>,
-) -> PageRange {
+) -> Option<Range<usize>> {
     if client_version.is_none() && first.is_none() && size.is_none() {
-        return PageRange { first: 0, size: usize::MAX };
+        return None;
     }
     let is_same_version = client_version
         .and_then(|text| json::from_java::<DataVersion>(text.as_bytes()).ok())
@@ -302,5 +305,5 @@ pub(crate) fn requested_page(
     let first = first.filter(|_| is_same_version).and_then(|first| usize::try_from(first).ok()).unwrap_or(0);
     let size = size.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_SIZE_MAX).min(PAGE_SIZE_MAX);
     let size = if first + size + 1 == entry_count { size + 1 } else { size };
-    PageRange { first, size }
+    Some(first..first + size)
 }

@@ -10,6 +10,7 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
+use crate::env::Computation;
 use crate::protocol::body::queue_ends::{AFTER_TOPIC_FIELD, PAGE_BYTES_FIELD, PAGE_BYTES_MAX};
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::{
@@ -78,15 +79,22 @@ pub(crate) fn min_offset(turn: &Turn, command: &Command) -> Result<Command, Erro
 }
 
 /// Handles QUEUE_ENDS: returns the max offsets of all queues, or one page of them if the request sets a page size.
-pub(crate) fn queue_ends(turn: &Turn, command: &Command) -> Command {
-    let Some(page_bytes) = command.ext.get(PAGE_BYTES_FIELD).and_then(|text| text.parse::<usize>().ok()) else {
-        return ok_json(&turn.view.queue_ends());
-    };
-    let after = command.ext.get(AFTER_TOPIC_FIELD).unwrap_or_default();
-    let (page, next_after) = turn.view.queue_ends_page(after, page_bytes.min(PAGE_BYTES_MAX));
-    let mut response = ok_json(&page);
-    response.ext.set_some(AFTER_TOPIC_FIELD, next_after);
-    response
+pub(crate) fn queue_ends(
+    catalogue: &Catalogue,
+    consumption: &Consumption,
+    turn: &Turn,
+    command: &Command,
+) -> Computation<Command> {
+    let page_bytes = command.ext.get(PAGE_BYTES_FIELD).and_then(|text| text.parse::<usize>().ok());
+    let (view, after) = (turn.view.clone(), command.ext.get(AFTER_TOPIC_FIELD).unwrap_or_default().to_owned());
+    // Light message queues are not in the topic table, but most of them have a consumer offset.
+    Computation::new(catalogue.topics.len() + consumption.offsets.pair_count(), move || {
+        let Some(page_bytes) = page_bytes else { return ok_json(&view.queue_ends()) };
+        let (page, next_after) = view.queue_ends_page(&after, page_bytes.min(PAGE_BYTES_MAX));
+        let mut response = ok_json(&page);
+        response.ext.set_some(AFTER_TOPIC_FIELD, next_after);
+        response
+    })
 }
 
 fn offset_response(offset: QueueOffset) -> Command {

@@ -117,7 +117,7 @@ fn a_too_long_name_in_an_older_store_is_not_registered() {
         .metadata
         .topics
         .put(test_broker.now.wall, TopicConfig { topic_name, ..TopicConfig::default() });
-    let registered = test_broker.machine.core.registration_info().topics;
+    let registered = test_broker.machine.core.registration_info().topics.to_table();
     assert_eq!(registered.topic_config_table.len() + 1, test_broker.machine.core.metadata.topics.len());
 }
 

@@ -141,7 +141,8 @@ impl<'a> RetryTopics<'a> {
         for group in &groups {
             self.discard(&topic_name::retry_topic(group), RetryOwner::Pull(Some(Arc::clone(topic))), None);
         }
-        let mut topic_groups = self.topic_groups_with_retry_topic(|(_, owner_topic)| *owner_topic == **topic);
+        let mut topic_groups =
+            self.topic_groups_with_retry_topic(RETRY_PREFIX, |(_, owner_topic)| *owner_topic == **topic);
         topic_groups.extend(groups.into_iter().map(|group| TopicGroup { topic: Arc::clone(topic), group }));
         [vec![Arc::clone(topic)], self.remove_pop_retries(&topic_groups)].concat()
     }
@@ -160,7 +161,8 @@ impl<'a> RetryTopics<'a> {
             return Vec::new();
         }
         self.discard(&pull_retry_topic, RetryOwner::Pull(None), None);
-        let mut topic_groups = self.topic_groups_with_retry_topic(|(owner_group, _)| *owner_group == **group);
+        let mut topic_groups =
+            self.topic_groups_with_retry_topic(&pull_retry_topic, |(owner_group, _)| *owner_group == **group);
         let topics = self.offsets.topics_of(group);
         topic_groups.extend(topics.map(|topic| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) }));
         self.remove_pop_retries(&topic_groups)
@@ -168,9 +170,14 @@ impl<'a> RetryTopics<'a> {
 
     /// Returns the pairs of topic and group that `is_wanted` accepts, derived from the names of existing retry topics.
     /// The offset table does not list them all, because older releases left retry topics behind when they deleted a
-    /// group.
-    fn topic_groups_with_retry_topic(&self, is_wanted: impl Fn((&str, &str)) -> bool) -> BTreeSet<TopicGroup> {
-        let all = self.catalogue.topics.names().flat_map(|name| possible_owners(name));
+    /// group. Only the names that start with `prefix` are visited.
+    fn topic_groups_with_retry_topic(
+        &self,
+        prefix: &str,
+        is_wanted: impl Fn((&str, &str)) -> bool,
+    ) -> BTreeSet<TopicGroup> {
+        let names = self.catalogue.topics.names_from(prefix.into()).take_while(|name| name.starts_with(prefix));
+        let all = names.flat_map(|name| possible_owners(name));
         all.filter(|owner| is_wanted(*owner)).map(to_topic_group).collect()
     }
 

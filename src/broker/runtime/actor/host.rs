@@ -14,6 +14,7 @@ use crate::broker::engine::event::Event;
 use crate::broker::engine::machine::{Host, LogWrite, PrePersistHook};
 use crate::broker::engine::request::RequestId;
 use crate::broker::metadata::persistence::ConfigFile;
+use crate::env::Computation;
 use crate::protocol::command::Command;
 use crate::remoting::{ConnectionId, LazyResponse};
 
@@ -40,8 +41,8 @@ impl Host for ActorHost {
         (result, elapsed)
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, pre_persist: Option<PrePersistHook>) {
-        self.write_metadata_file(file, content, pre_persist);
+    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, pre_persist: Option<PrePersistHook>) {
+        self.save_metadata_file(file, content, pre_persist);
     }
 
     fn submit_job(&mut self, job: crate::store::Job) {
@@ -75,6 +76,12 @@ impl Host for ActorHost {
                     self.resources.readers.query(query, slot);
                 }
             }
+            Action::ComputeResponse { to, response } => {
+                if let Some(slot) = self.reply_slots.remove(&to) {
+                    self.resources.readers.compute_response(response, slot);
+                }
+            }
+            Action::Free(table) => self.free(table),
             Action::QueryAssignment { to, assignment } => self.query_assignment(to, assignment),
             Action::ReadRecord { at, then } => self.resources.readers.read_record(at, then),
             Action::ReadDelayed { level, from } => self.resources.readers.read_delayed(level, from),

@@ -4,8 +4,11 @@
 //! the result of a write into the event that the actor receives.
 
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use futures_util::FutureExt as _;
 
 use super::{ActorHost, Inbound};
 use crate::broker::engine::event::Event;
@@ -13,9 +16,39 @@ use crate::broker::engine::machine::PrePersistHook;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::config::Change;
 use crate::env::mailbox::Sender;
-use crate::env::{Disk, Job};
+use crate::env::{Computation, Disk, Job, TaskKind};
 
 impl ActorHost {
+    /// Computes the content of a metadata file and then writes it. A large table is serialized on the compute pool,
+    /// which counts as a job in flight until `Inbound::FileEncoded` arrives.
+    pub(super) fn save_metadata_file(
+        &mut self,
+        file: ConfigFile,
+        content: Computation<Vec<u8>>,
+        pre_persist: Option<PrePersistHook>,
+    ) {
+        if content.is_short() {
+            return self.write_metadata_file(file, content.run(), pre_persist);
+        }
+        self.jobs_in_flight += 1;
+        let (tasks, results) = (&self.resources.env.tasks, self.resources.results.clone());
+        let pool = tasks.compute_pool().clone();
+        let encode = async move {
+            let encoded = AssertUnwindSafe(pool.run(content)).catch_unwind().await;
+            let inbound =
+                encoded.map_or(Inbound::JobLost, |content| Inbound::FileEncoded { file, content, pre_persist });
+            let _ended = results.send(inbound).await;
+        };
+        drop(tasks.spawn(TaskKind::Compute, &self.resources.owner, encode));
+    }
+
+    /// Runs a computation that frees a large table on the compute pool.
+    pub(super) fn free(&self, table: Computation<()>) {
+        let tasks = &self.resources.env.tasks;
+        let pool = tasks.compute_pool().clone();
+        drop(tasks.spawn(TaskKind::Compute, &self.resources.owner, async move { pool.run(table).await }));
+    }
+
     /// Writes a metadata file and keeps its previous version as `.bak`. `pre_persist` is a disk write that must succeed
     /// first.
     pub(super) fn write_metadata_file(

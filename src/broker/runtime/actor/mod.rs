@@ -37,6 +37,8 @@ use tokio::sync::watch;
 
 use crate::env::mailbox::{Receiver, Sender, oneshot};
 use crate::env::{Device, Env, Job, PoolShare, let_others_run};
+use crate::protocol::body::group::SubscriptionGroupConfig;
+use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{Moment, Now};
 use crate::protocol::raft::Envelope;
 use crate::remoting::{Client, Connection, ConnectionId, OutboundCharge, ReadPermit, ReplySlot};
@@ -53,7 +55,7 @@ use crate::broker::access::handler::group_view;
 use crate::broker::engine::action::RegistrationInfo;
 use crate::broker::engine::core;
 use crate::broker::engine::event::{Event, PullCompleted};
-use crate::broker::engine::machine::{Input, Inputs, Machine};
+use crate::broker::engine::machine::{Input, Inputs, Machine, PrePersistHook};
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::ha::acting_master::escape::EscapeRequest;
 use crate::broker::ha::controller_mode::ReplicaStatus;
@@ -61,6 +63,8 @@ use crate::broker::ha::dledger::RaftStatus;
 use crate::broker::ha::member_group::{Members, Presence};
 use crate::broker::ha::replication::catch_up::CatchUpStatus;
 use crate::broker::ha::upstream::Upstream;
+use crate::broker::metadata::persistence::ConfigFile;
+use crate::broker::metadata::snapshot::TableSnapshot;
 use crate::broker::metrics::collector::SnapshotStart;
 use crate::broker::metrics::handler::topic_group_count;
 use crate::broker::metrics::stages::StageMetrics;
@@ -81,6 +85,9 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// The interval at which `cached_local_day` is recomputed.
 const DAY_REFRESH_MILLIS: i64 = 1_000;
 
+/// Snapshots of the topic table and the group table.
+type TableSnapshots = (TableSnapshot<TopicConfig>, TableSnapshot<SubscriptionGroupConfig>);
+
 /// A result sent to the actor by a reader, an I/O job or another task.
 pub(crate) enum Inbound {
     /// An event for the core.
@@ -96,6 +103,10 @@ pub(crate) enum Inbound {
     PullEmpty { pull: Box<Pull>, read: ReadResult, slot: ReplySlot },
     /// A job of the store has ended.
     Job(JobDone),
+    /// The content of a large metadata file is ready to be written. `pre_persist` is a disk write that must precede it.
+    FileEncoded { file: ConfigFile, content: Vec<u8>, pre_persist: Option<PrePersistHook> },
+    /// The task that fetches metadata from the master asks for the local topics and groups, to compare them.
+    SnapshotTables(oneshot::Sender<TableSnapshots>),
     /// A job panicked and has no result.
     JobLost,
     /// The task that fetches metadata from the master asks to be notified when the topics and groups that it fetched
@@ -200,6 +211,8 @@ struct ActorHost {
     handover_waiter: Option<oneshot::Sender<()>>,
     /// Notified when topics and groups are on disk.
     metadata_save_waiter: Option<oneshot::Sender<()>>,
+    /// Receives snapshots of the tables at the end of the next turn.
+    snapshot_waiter: Option<oneshot::Sender<TableSnapshots>>,
     /// The number of the current day in the local time zone. It increases by one at each local midnight.
     cached_local_day: i64,
     day_refreshed_at: Option<Moment>,
@@ -226,6 +239,7 @@ impl Actor {
             followed_leader: FollowedLeader::default(),
             handover_waiter: None,
             metadata_save_waiter: None,
+            snapshot_waiter: None,
             resources,
             reply_slots: HashMap::new(),
             connections: HashMap::new(),
@@ -373,6 +387,10 @@ impl Actor {
         if let Some(done) = self.host.metadata_save_waiter.take_if(|_| !self.machine.core.is_persisting_tables()) {
             let _waiter_gone = done.send(());
         }
+        if let Some(waiter) = self.host.snapshot_waiter.take() {
+            let tables = &self.machine.core.metadata;
+            let _waiter_gone = waiter.send((tables.topics.snapshot(), tables.groups.snapshot()));
+        }
         self.host.backpressure.end_turn();
         self.host.low_load.end_turn();
     }
@@ -491,6 +509,15 @@ impl ActorHost {
             Inbound::Job(done) => {
                 self.jobs_in_flight -= 1;
                 Some(Input::Job(done))
+            }
+            Inbound::FileEncoded { file, content, pre_persist } => {
+                self.jobs_in_flight -= 1;
+                self.write_metadata_file(file, content, pre_persist);
+                None
+            }
+            Inbound::SnapshotTables(response) => {
+                self.snapshot_waiter = Some(response);
+                None
             }
             Inbound::JobLost => {
                 self.jobs_in_flight -= 1;

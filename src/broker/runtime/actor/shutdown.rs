@@ -49,7 +49,9 @@ impl Actor {
         // The final job fsyncs everything, saves the checkpoint and releases the store's lock.
         let final_job = self.machine.store.stopping(now);
         let mut errors = Vec::new();
+        let compute_pool = self.host.resources.env.tasks.compute_pool().clone();
         for (file, content) in files {
+            let content = compute_pool.run(content).await;
             let (disk, dir) = (Arc::clone(&self.host.resources.env.disk), self.host.resources.config_dir.clone());
             errors.extend(save_file(&self.host.resources.io_share, disk, dir, (file.file_name(), content)).await.err());
         }
@@ -94,7 +96,7 @@ impl Actor {
         // Running jobs still hold the store's files, so they must finish before the broker restarts.
         while self.host.jobs_in_flight > 0 {
             match self.host.resources.inbound.recv().await {
-                Some(Inbound::Job(_) | Inbound::JobLost) => self.host.jobs_in_flight -= 1,
+                Some(Inbound::Job(_) | Inbound::JobLost | Inbound::FileEncoded { .. }) => self.host.jobs_in_flight -= 1,
                 Some(Inbound::Event(event)) if is_write_completion(&event) => self.host.jobs_in_flight -= 1,
                 Some(_) => {}
                 None => break,

@@ -229,6 +229,6 @@ impl Core {
         // Frees the request's memory, since the messages are stored.
         send.messages.release();
         send.append_fields = AppendResponseFields::new(&self.turn, appended);
-        self.respond_to_send(to, send, (durability, end), actions);
+        self.respond_to_send(to, send, &topic, (durability, end), actions);
     }
 }

@@ -30,7 +30,6 @@ use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::topics::NewTopic;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::responses::waiters::Durability;
-use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::broker::scheduled::Schedule;
 use crate::broker::scheduled::timer::enqueue;
 use crate::broker::send::unique_ids::UniqueIds;
@@ -65,6 +64,8 @@ pub struct PendingSend {
     response_draft: SendResponseDraft,
     /// The durability that must be reached before the response is sent.
     durability: Durability,
+    /// The revision (change count) of the topic table that must be durable too, or `None` for all changes so far.
+    topic_revision: Option<u64>,
 }
 
 impl Core {
@@ -162,7 +163,11 @@ impl Core {
         let topic = Arc::clone(&message.topic);
         let response_draft =
             SendResponseDraft { recall_handle, ..SendResponseDraft::new(reported_queue, Some(unique_key)) };
-        let pending = PendingSend { to, topic, batch_topics: Vec::new(), kind, half, response_draft, durability };
+        // A retry may have been redirected to a new dead letter topic, so it waits for the whole topic table.
+        let topic_revision =
+            self.metadata.topics.revision_of(header.topic).filter(|_| !topic_name::is_retry(header.topic));
+        let pending =
+            PendingSend { to, topic, batch_topics: Vec::new(), kind, half, response_draft, durability, topic_revision };
         Ok((Append { messages: smallvec![message] }, pending))
     }
 
@@ -218,8 +223,9 @@ impl Core {
             false => messages.iter().map(|message| Arc::clone(&message.topic)).collect(),
         };
         let response_draft = SendResponseDraft::new(queue, None);
+        let (kind, topic_revision) = (MessageKind::Normal, self.metadata.topics.revision_of(&topic));
         let pending =
-            PendingSend { to, topic, batch_topics, kind: MessageKind::Normal, half: None, response_draft, durability };
+            PendingSend { to, topic, batch_topics, kind, half: None, response_draft, durability, topic_revision };
         Ok((Append { messages }, pending))
     }
 
@@ -267,7 +273,7 @@ impl Core {
         if durability.is_immediate() {
             self.stats.record_put_latency(elapsed);
         }
-        self.respond(to, GatedResponse { response, gate: ResponseGate::Stored { durability, end } }, actions);
+        self.respond_when_stored(to, response, (durability, end), pending.topic_revision, actions);
     }
 
     /// Picks a queue for a producer that leaves the choice to the broker. It uses round robin so that the broker's

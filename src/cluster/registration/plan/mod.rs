@@ -19,12 +19,15 @@ mod members;
 mod state;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::sync::OnceCell;
 
 use self::state::RegistrationState;
 use super::calls::EncodedBody;
-use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration};
+use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration, RegistrationUpdate};
+use crate::broker::metadata::snapshot::RegisteredTopics;
 use crate::broker::{Members, Upstream};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 
@@ -49,13 +52,10 @@ pub(super) struct Call {
 #[derive(Debug)]
 pub(super) struct RegistrationPayload {
     pub registration: Registration,
-    body: OnceLock<EncodedBody>,
-}
-
-impl RegistrationPayload {
-    pub fn body(&self) -> &EncodedBody {
-        self.body.get_or_init(|| EncodedBody::new(&self.registration))
-    }
+    /// The topics to send instead of those in `registration.body`.
+    pub topics: Option<RegisteredTopics>,
+    /// The encoded body, or the explanation of the size limit that it exceeds.
+    pub body: OnceCell<Result<EncodedBody, String>>,
 }
 
 /// The kind of a request.
@@ -182,9 +182,10 @@ impl Health {
 impl RegistrationPlan {
     /// Adds a broker or updates its registration. Returns the update's revision, which the caller can pass to
     /// `is_settled`.
-    pub fn update(&mut self, registration: Registration, now: Timestamps) -> u64 {
+    pub fn update(&mut self, update: impl Into<RegistrationUpdate>, now: Timestamps) -> u64 {
+        let RegistrationUpdate { registration, topics } = update.into();
         let identity = registration.identity.clone();
-        let payload = Arc::new(RegistrationPayload { registration, body: OnceLock::new() });
+        let payload = Arc::new(RegistrationPayload { registration, topics, body: OnceCell::new() });
         self.last_revision += 1;
         let revision = self.last_revision;
         let is_master_lost = self.brokers.get(&identity).is_some_and(|known| known.is_master_lost);

@@ -14,7 +14,7 @@ use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, Input, Inputs, LogWrite, Machine, PrePersistHook};
 use mqcontainer::broker::ha::controller_mode::Replica;
 use mqcontainer::config;
-use mqcontainer::env::Disk;
+use mqcontainer::env::{Computation, Disk};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::remoting::ConnectionId;
 use mqcontainer::store::{Job, Progress};
@@ -109,11 +109,12 @@ impl Host for TurnEffects {
     fn execute(&mut self, _: &Core, action: Action) {
         self.actions.push(match action {
             Action::FindOffsets { search } => Action::Scan(offset_search(*search)),
+            Action::ComputeResponse { to, response } => Action::Reply { to, response: response.run() },
             action => action,
         });
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, before: Option<PrePersistHook>) {
+    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, before: Option<PrePersistHook>) {
         self.before_persist.extend(before);
         self.actions.push(Action::Persist { file, content });
     }
@@ -217,7 +218,7 @@ impl World {
             }
             Action::Persist { file, content } => {
                 let path = config.store.config_dir().join(file.file_name());
-                self.write_file(broker, path, Some(content), move |result| Event::Persisted { file, result });
+                self.write_file(broker, path, Some(content.run()), move |result| Event::Persisted { file, result });
             }
             Action::CheckTransaction { command, .. } => self.on_transaction_check(&command),
             Action::Scan(scan) => {

@@ -14,7 +14,7 @@ use mqcontainer::broker::engine::machine::{Host, Input, LogWrite, PrePersistHook
 use mqcontainer::broker::engine::scan::Scan;
 use mqcontainer::broker::pull::long_poll::Pull;
 use mqcontainer::config::Broker;
-use mqcontainer::env::Disk;
+use mqcontainer::env::{Computation, Disk};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Now, PhysicalOffset, QueueOffset};
 use mqcontainer::protocol::raft::{MemberId, Message};
@@ -124,6 +124,7 @@ impl Host for TurnEffects {
         );
         match action {
             Action::Reply { to, response } => self.replies.push((to, response)),
+            Action::ComputeResponse { to, response } => self.replies.push((to, response.run())),
             Action::SaveEpochs { content } => {
                 let write = replace_file(self.config.store.epoch_file(), content.into_bytes(), KEEP_BACKUP);
                 let then = Box::new(|result| Event::EpochsSaved { result });
@@ -147,7 +148,8 @@ impl Host for TurnEffects {
         }
     }
 
-    fn persist(&mut self, file: ConfigFile, content: Vec<u8>, before: Option<PrePersistHook>) {
+    fn persist(&mut self, file: ConfigFile, content: Computation<Vec<u8>>, before: Option<PrePersistHook>) {
+        let content = content.run();
         let write = replace_file(self.config.store.config_dir().join(file.file_name()), content, KEEP_BACKUP);
         let write = Box::new(move |disk: &dyn Disk| {
             before.map_or(Ok(()), |before| before(disk)).map_err(|error| error.to_string())?;

@@ -24,6 +24,7 @@ use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::scheduled::Schedule;
 use crate::broker::scheduled::timer::handler::dequeue::on_checkpoint_response;
 use crate::protocol::body::epochs::{EpochEntry, EpochEntryCache};
+use crate::protocol::body::oversized;
 use crate::protocol::body::topic::TopicConfigAndMapping;
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
@@ -90,12 +91,12 @@ impl Core {
             PreOnlineQuery::Exchange => {}
             PreOnlineQuery::Topics => {
                 let table: TopicConfigAndMapping =
-                    json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
+                    json::from_java(&oversized::body_of(response)?).map_err(|error| error.to_string())?;
                 let changed = self.metadata.topics.restore_from_slave(table.data_version, table.topic_config_table);
                 tracing::info!(broker = %self.turn.identity, changed, "merged the topics of a slave");
             }
             PreOnlineQuery::Groups => {
-                let table = json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
+                let table = json::from_java(&oversized::body_of(response)?).map_err(|error| error.to_string())?;
                 let changed = self.metadata.groups.restore_from_slave(table);
                 tracing::info!(broker = %self.turn.identity, changed, "merged the consumer groups of a slave");
             }
@@ -109,7 +110,7 @@ impl Core {
             PreOnlineQuery::Timers => on_checkpoint_response(&mut self.schedule, response),
             PreOnlineQuery::ConsumerOffsets => {
                 let offsets =
-                    ConsumerOffsets::from_json(&response.body.to_bytes()).map_err(|error| error.to_string())?;
+                    ConsumerOffsets::from_json(&oversized::body_of(response)?).map_err(|error| error.to_string())?;
                 let topics = &self.metadata.topics;
                 let version = *offsets.version();
                 self.pop.record_slave_offsets(&self.ha.group.queried_address, &offsets);
@@ -229,6 +230,9 @@ impl Leadership {
         let mut command = Command { code, ..Command::default() };
         if query == PreOnlineQuery::Exchange && !turn.is_slave() {
             self.encode_ha_info(turn, &mut command);
+        }
+        if matches!(query, PreOnlineQuery::Topics | PreOnlineQuery::Groups | PreOnlineQuery::ConsumerOffsets) {
+            oversized::accept_compression(&mut command);
         }
         command
     }

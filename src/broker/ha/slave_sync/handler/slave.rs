@@ -8,7 +8,11 @@ use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::ha::Leadership;
 use crate::broker::metadata::Catalogue;
+use crate::broker::metadata::snapshot::Differences;
 use crate::broker::metadata::table::Table as _;
+use crate::env::Computation;
+use crate::protocol::body::group::SubscriptionGroupTable;
+use crate::protocol::body::topic::TopicConfigTable;
 use crate::protocol::ids::Millis;
 
 use crate::broker::ha::slave_sync::Fetched;
@@ -16,50 +20,25 @@ use crate::broker::metadata::persistence::ConfigFile;
 
 impl Core {
     /// Adopts a table fetched from the master. Does nothing if this broker has become a master in the meantime.
-    pub(in crate::broker) fn adopt_table(&mut self, now: Millis, fetched: Fetched, actions: &mut Vec<Action>) {
+    /// `known` may hold the differences between a topic or group table and the local one.
+    pub(in crate::broker) fn adopt_table(
+        &mut self,
+        now: Millis,
+        fetched: Fetched,
+        known: Option<Differences>,
+        actions: &mut Vec<Action>,
+    ) {
         if !self.turn.is_slave() {
             return;
         }
-        // The first two arms discard a table in DLedger mode if it is older than the local one, or if this member is
-        // not a follower.
         match fetched {
-            Fetched::Topics(table)
-                if !self
-                    .ha
-                    .may_adopt_table(table.data_version.state_version, self.metadata.topics.committed_position()) => {}
-            Fetched::Groups(table)
-                if !self
-                    .ha
-                    .may_adopt_table(table.data_version.state_version, self.metadata.groups.committed_position()) => {}
-            // In DLedger mode, a deleted topic's queues are removed when its record is dispatched, not here.
-            Fetched::Topics(table) if self.ha.log.member.is_some() => {
-                self.metadata.topics.adopt_from_master(table);
-                self.metadata.uncommitted.copied(ConfigFile::Topics);
-            }
-            // In Controller mode, the master may lack a topic because it was elected before it learned of that topic.
-            // Its commit log still has the topic's messages, so this slave removes the topic but keeps the messages
-            // too.
-            Fetched::Topics(table)
-                if master_may_have_missed_topics(&self.metadata, &self.ha, table.data_version.state_version) =>
-            {
-                for topic in self.metadata.topics.adopt_from_master(table) {
-                    tracing::info!(broker = %self.turn.identity, %topic, "removed a topic that the master does not have; its messages are kept");
-                    self.clear_topic_state(&topic, None, actions);
-                }
-            }
             Fetched::Topics(table) => {
-                for topic in self.metadata.topics.adopt_from_master(table) {
-                    tracing::info!(broker = %self.turn.identity, %topic, "topic deleted, as on the master");
-                    self.purge_topic(now, topic, actions);
-                }
+                self.adopt_topics(now, &table, known, actions);
+                free(Computation::new(table.topic_config_table.len(), move || drop(table)), actions);
             }
             Fetched::Groups(table) => {
-                self.metadata.uncommitted.copied(ConfigFile::Groups);
-                for group in self.metadata.groups.adopt_from_master(table) {
-                    tracing::info!(broker = %self.turn.identity, %group, "group deleted, as on the master");
-                    self.clients.consumers.remove_offline_group(&group);
-                    self.stats.remove_group(&group);
-                }
+                self.adopt_groups(&table, known);
+                free(Computation::new(table.subscription_group_table.len(), move || drop(table)), actions);
             }
             Fetched::RequestModes(table) => self.consumption.request_modes.adopt(table),
             // The consumer and delay offsets of a slave that acts as master are ahead of the master's. The master
@@ -71,7 +50,7 @@ impl Core {
                 if self.consumption.offsets.is_missing_rewinds_from(&offsets) {
                     self.responses.metadata_writes.make_offsets_due(self.turn.time.steady, &self.turn.config);
                 }
-                self.consumption.offsets.sync_from_master(*offsets);
+                free(self.consumption.offsets.sync_from_master(*offsets), actions);
             }
             // This broker is still delivering delayed messages itself, so it keeps its own delay offsets.
             Fetched::DelayOffsets(_) if !self.schedule.delays.is_idle() => {}
@@ -81,6 +60,58 @@ impl Core {
                 }
             }
         }
+    }
+
+    fn adopt_topics(
+        &mut self,
+        now: Millis,
+        table: &TopicConfigTable,
+        known: Option<Differences>,
+        actions: &mut Vec<Action>,
+    ) {
+        let state_version = table.data_version.state_version;
+        // In DLedger mode, a table is discarded if it is older than the local one, or if this member is not a follower.
+        if !self.ha.may_adopt_table(state_version, self.metadata.topics.committed_position()) {
+            return;
+        }
+        let keeps_messages = master_may_have_missed_topics(&self.metadata, &self.ha, state_version);
+        let removed = self.metadata.topics.adopt_from_master(table, known);
+        // In DLedger mode, a deleted topic's queues are removed when its record is dispatched, not here.
+        if self.ha.log.member.is_some() {
+            return self.metadata.uncommitted.copied(ConfigFile::Topics);
+        }
+        for topic in removed {
+            // In Controller mode, the master may lack a topic because it was elected before it learned of that topic.
+            // Its commit log still has the topic's messages, so this slave removes the topic but keeps the messages
+            // too.
+            if keeps_messages {
+                tracing::info!(broker = %self.turn.identity, %topic, "removed a topic that the master does not have; its messages are kept");
+                self.clear_topic_state(&topic, None, actions);
+            } else {
+                tracing::info!(broker = %self.turn.identity, %topic, "topic deleted, as on the master");
+                self.purge_topic(now, topic, actions);
+            }
+        }
+    }
+
+    fn adopt_groups(&mut self, table: &SubscriptionGroupTable, known: Option<Differences>) {
+        if !self.ha.may_adopt_table(table.data_version.state_version, self.metadata.groups.committed_position()) {
+            return;
+        }
+        self.metadata.uncommitted.copied(ConfigFile::Groups);
+        for group in self.metadata.groups.adopt_from_master(table, known) {
+            tracing::info!(broker = %self.turn.identity, %group, "group deleted, as on the master");
+            self.clients.consumers.remove_offline_group(&group);
+            self.stats.remove_group(&group);
+        }
+    }
+}
+
+/// Frees the table that a computation owns: at once if it is small, and otherwise outside the broker's actor.
+fn free(table: Computation<()>, actions: &mut Vec<Action>) {
+    match table.is_short() {
+        true => table.run(),
+        false => actions.push(Action::Free(table)),
     }
 }
 

@@ -9,6 +9,7 @@ pub mod recall;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::metadata::Catalogue;
+use crate::env::Computation;
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::timer::{TimerCheckpoint, TimerCount, TimerMetrics};
 use crate::protocol::command::Command;
@@ -31,15 +32,17 @@ pub(crate) fn checkpoint(turn: &Turn) -> Command {
 }
 
 /// Handles GET_TIMER_METRICS, with which a Java slave copies the number of waiting timers per topic.
-pub(crate) fn metrics(catalogue: &Catalogue, turn: &Turn) -> Command {
-    let mut metrics = TimerMetrics { data_version: UNVERSIONED, ..TimerMetrics::default() };
-    if let Some(wheel) = turn.view.timer_metrics() {
-        metrics.data_version = DataVersion::new(wheel.sampled_at.wall);
-        for (topic, timers) in wheel.for_topics(catalogue.topics.names()) {
-            metrics
-                .timing_count
-                .insert(topic.to_string(), TimerCount { count: timers.waiting, time_stamp: wheel.sampled_at.wall.0 });
+pub(crate) fn metrics(catalogue: &Catalogue, turn: &Turn) -> Computation<Command> {
+    let (wheel, topics) = (turn.view.timer_metrics(), catalogue.topics.snapshot());
+    Computation::new(topics.entry_count(), move || {
+        let mut metrics = TimerMetrics { data_version: UNVERSIONED, ..TimerMetrics::default() };
+        if let Some(wheel) = wheel {
+            metrics.data_version = DataVersion::new(wheel.sampled_at.wall);
+            for (topic, timers) in wheel.for_topics(topics.iter().map(|(name, _)| name)) {
+                let count = TimerCount { count: timers.waiting, time_stamp: wheel.sampled_at.wall.0 };
+                metrics.timing_count.insert(topic.to_string(), count);
+            }
         }
-    }
-    ok_json(&metrics)
+        ok_json(&metrics)
+    })
 }

@@ -1,0 +1,99 @@
+//! Snapshots of the topic and group tables. Taking one copies no entries, so the broker can hand a table of any size to
+//! another thread, which serializes it or compares it with the master's.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use rpds::RedBlackTreeMapSync;
+
+use crate::protocol::body::data_version::DataVersion;
+use crate::protocol::body::topic::{TopicConfig, TopicConfigTable};
+use crate::protocol::sys_flag::perm;
+use crate::protocol::topic_name;
+
+/// The settings `C` of topics or groups, sorted by name. This is a persistent map: a clone shares all entries with the
+/// original, and a later change copies only the path to its entry.
+pub(super) type Entries<C> = RedBlackTreeMapSync<Arc<str>, Arc<C>>;
+
+/// The change count and version of a table. Every change of the table alters at least one of them.
+pub(super) type Stamp = (u64, DataVersion);
+
+/// The topic table or the group table at one point in time. `C` is the type of one entry's settings.
+#[derive(Clone, Debug)]
+pub struct TableSnapshot<C> {
+    pub(super) entries: Entries<C>,
+    pub(super) change_count: u64,
+    /// The table's version.
+    pub version: DataVersion,
+}
+
+/// The names that were added, changed or removed in a master's table, compared with a snapshot of the local one.
+#[derive(Debug)]
+pub struct Differences {
+    /// Identifies the state of the local table for which `names` is valid.
+    pub(super) local: Stamp,
+    pub(super) names: Vec<Arc<str>>,
+}
+
+impl<C: Clone + PartialEq> TableSnapshot<C> {
+    /// Returns the number of entries.
+    #[must_use]
+    pub fn entry_count(&self) -> usize {
+        self.entries.size()
+    }
+
+    /// Iterates over all entries in name order.
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<C>)> {
+        self.entries.iter()
+    }
+
+    /// Copies the entries at these positions of the name order.
+    #[must_use]
+    pub fn to_map(&self, positions: Range<usize>) -> BTreeMap<String, C> {
+        let entries = self.iter().skip(positions.start).take(positions.len());
+        entries.map(|(name, config)| (name.to_string(), (**config).clone())).collect()
+    }
+
+    /// Compares every entry with the master's table.
+    #[must_use]
+    pub fn compare(&self, master: &BTreeMap<String, C>) -> Differences {
+        let removed = self.entries.keys().filter(|name| !master.contains_key(&***name)).cloned();
+        let changed = master.iter().filter_map(|(name, config)| match self.entries.get_key_value(name.as_str()) {
+            Some((name, local)) => (**local != *config).then(|| Arc::clone(name)),
+            None => Some(name.as_str().into()),
+        });
+        Differences { local: (self.change_count, self.version), names: removed.chain(changed).collect() }
+    }
+
+    /// Returns the names whose entries differ from the master's. They are taken from `known`, an earlier comparison,
+    /// unless the table has changed since.
+    pub(super) fn differing_names(&self, master: &BTreeMap<String, C>, known: Option<Differences>) -> Vec<Arc<str>> {
+        let current = known.filter(|known| known.local == (self.change_count, self.version));
+        current.unwrap_or_else(|| self.compare(master)).names
+    }
+}
+
+/// The topics that a broker registers with the NameServers.
+#[derive(Clone, Debug)]
+pub struct RegisteredTopics {
+    /// The topic table, with the version to register.
+    pub snapshot: TableSnapshot<TopicConfig>,
+    /// `brokerPermission`.
+    pub(super) broker_perm: i32,
+}
+
+impl RegisteredTopics {
+    /// Copies the topics. Each topic's permissions are limited to the broker's.
+    #[must_use]
+    pub fn to_table(&self) -> TopicConfigTable {
+        let mut topics = self.snapshot.to_map(0..usize::MAX);
+        // An older release may have left a retry topic with an overlong name. Omit it, or older NameServers reject the
+        // whole registration.
+        topics.retain(|name, _| name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX);
+        if !perm::is_writable(self.broker_perm) || !perm::is_readable(self.broker_perm) {
+            topics.values_mut().for_each(|topic| topic.perm &= self.broker_perm);
+        }
+        TopicConfigTable { data_version: self.snapshot.version, topic_config_table: topics }
+    }
+}

@@ -1,0 +1,74 @@
+//! The entries of the topic table, indexed both by hash and in name order.
+//!
+//! A revision is the number of changes that the topic table has had since the broker started.
+
+use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+
+use super::snapshot::Entries;
+use crate::protocol::body::topic::TopicConfig;
+
+/// Two indexes that always hold the same topics.
+#[derive(Debug, Default)]
+pub(super) struct TopicIndex {
+    /// Each topic with the revision of its last change. Every send looks up its topic, and a tree of 10,000 topics
+    /// would need 14 comparisons.
+    by_hash: HashMap<Arc<str>, (Arc<TopicConfig>, u64)>,
+    sorted: Entries<TopicConfig>,
+}
+
+impl TopicIndex {
+    pub(super) fn len(&self) -> usize {
+        self.by_hash.len()
+    }
+
+    pub(super) fn contains_key(&self, name: &str) -> bool {
+        self.by_hash.contains_key(name)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<TopicConfig>)> {
+        self.by_hash.get_key_value(name).map(|(name, (topic, _))| (name, topic))
+    }
+
+    /// Returns the revision at which a topic was created or last changed.
+    pub(super) fn revision_of(&self, name: &str) -> Option<u64> {
+        self.by_hash.get(name).map(|(_, revision)| *revision)
+    }
+
+    /// Returns the table's own copy of a name, or a new one if there is no such topic.
+    pub(super) fn intern(&self, name: &str) -> Arc<str> {
+        self.get(name).map_or_else(|| name.into(), |(name, _)| Arc::clone(name))
+    }
+
+    pub(super) fn sorted(&self) -> &Entries<TopicConfig> {
+        &self.sorted
+    }
+
+    /// Iterates over all names in arbitrary order.
+    pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.by_hash.keys()
+    }
+
+    /// Iterates over the names from `first` on, in name order.
+    pub(super) fn names_from(&self, first: Arc<str>) -> impl Iterator<Item = &Arc<str>> {
+        self.sorted.range::<Arc<str>, _>((Included(first), Unbounded)).map(|(name, _)| name)
+    }
+
+    /// Adds or replaces a topic, and returns the previous settings.
+    pub(super) fn insert(
+        &mut self,
+        name: Arc<str>,
+        topic: Arc<TopicConfig>,
+        revision: u64,
+    ) -> Option<Arc<TopicConfig>> {
+        self.sorted.insert_mut(Arc::clone(&name), Arc::clone(&topic));
+        self.by_hash.insert(name, (topic, revision)).map(|(previous, _)| previous)
+    }
+
+    pub(super) fn remove(&mut self, name: &str) -> Option<Arc<TopicConfig>> {
+        self.sorted.remove_mut(name);
+        self.by_hash.remove(name).map(|(previous, _)| previous)
+    }
+}

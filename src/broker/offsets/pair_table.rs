@@ -1,0 +1,124 @@
+//! A table of queue offsets by topic and consumer group. One topic with one group is called a pair.
+//!
+//! The table is a persistent map: a clone shares all entries with the original, and a later change copies only the
+//! path to its entry. A clone can therefore be serialized on another thread while the original keeps changing.
+
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+
+use super::{QueueOffsets, TopicGroup};
+
+/// Queue offsets by pair, which can be listed by topic or by group without visiting other pairs.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PairTable {
+    offsets: RedBlackTreeMapSync<TopicGroup, QueueOffsets>,
+    /// The keys of `offsets` as (group, topic).
+    by_group: RedBlackTreeSetSync<(Arc<str>, Arc<str>)>,
+    /// The pairs that were added since `track_additions` was called, if it was.
+    added: Option<RedBlackTreeSetSync<TopicGroup>>,
+}
+
+impl PartialEq for PairTable {
+    fn eq(&self, other: &PairTable) -> bool {
+        self.offsets == other.offsets
+    }
+}
+
+impl FromIterator<(TopicGroup, QueueOffsets)> for PairTable {
+    fn from_iter<I: IntoIterator<Item = (TopicGroup, QueueOffsets)>>(pairs: I) -> PairTable {
+        let mut table = PairTable::default();
+        pairs.into_iter().for_each(|(pair, queues)| table.insert(pair, queues));
+        table
+    }
+}
+
+impl PairTable {
+    pub(super) fn len(&self) -> usize {
+        self.offsets.size()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.offsets.is_empty()
+    }
+
+    pub(super) fn get(&self, pair: &TopicGroup) -> Option<&QueueOffsets> {
+        self.offsets.get(pair)
+    }
+
+    pub(super) fn contains_key(&self, pair: &TopicGroup) -> bool {
+        self.offsets.contains_key(pair)
+    }
+
+    /// Iterates over all pairs, sorted by topic and then by group.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&TopicGroup, &QueueOffsets)> {
+        self.offsets.iter()
+    }
+
+    /// Iterates over the pairs that sort after `after`, or over all if it is `None`.
+    pub(super) fn iter_after(&self, after: Option<TopicGroup>) -> impl Iterator<Item = (&TopicGroup, &QueueOffsets)> {
+        self.offsets.range::<TopicGroup, _>((after.map_or(Unbounded, Excluded), Unbounded))
+    }
+
+    /// Iterates over the pairs of one topic.
+    pub(super) fn of_topic<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
+        self.offsets.range(TopicGroup::key(topic, "")..).take_while(move |(pair, _)| *pair.topic == *topic)
+    }
+
+    /// Iterates over the pairs whose topic starts with `prefix`.
+    pub(super) fn with_topic_prefix(&self, prefix: String) -> impl Iterator<Item = &TopicGroup> {
+        let pairs = self.offsets.range(TopicGroup::key(&prefix, "")..).map(|(pair, _)| pair);
+        pairs.take_while(move |pair| pair.topic.starts_with(&prefix))
+    }
+
+    /// Iterates over the topics that form a pair with `group`, in name order.
+    pub(super) fn topics_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
+        let first: (Arc<str>, Arc<str>) = (group.into(), "".into());
+        self.by_group.range(first..).take_while(move |(other, _)| **other == *group).map(|(_, topic)| topic)
+    }
+
+    /// Adds a pair or replaces its offsets.
+    pub(super) fn insert(&mut self, pair: TopicGroup, queues: QueueOffsets) {
+        if !self.offsets.contains_key(&pair) {
+            self.by_group.insert_mut((Arc::clone(&pair.group), Arc::clone(&pair.topic)));
+            if let Some(added) = &mut self.added {
+                added.insert_mut(pair.clone());
+            }
+        }
+        self.offsets.insert_mut(pair, queues);
+    }
+
+    /// Changes the offsets of a pair, which is added without offsets if it is missing.
+    pub(super) fn update<T>(&mut self, pair: &TopicGroup, change: impl FnOnce(&mut QueueOffsets) -> T) -> T {
+        if let Some(queues) = self.offsets.get_mut(pair) {
+            return change(queues);
+        }
+        let mut queues = QueueOffsets::new();
+        let result = change(&mut queues);
+        self.insert(pair.clone(), queues);
+        result
+    }
+
+    /// Removes a pair. Returns `false` if it did not exist.
+    pub(super) fn remove(&mut self, pair: &TopicGroup) -> bool {
+        if let Some(added) = &mut self.added {
+            added.remove_mut(pair);
+        }
+        self.by_group.remove_mut(&(Arc::clone(&pair.group), Arc::clone(&pair.topic)));
+        self.offsets.remove_mut(pair)
+    }
+
+    /// Starts to remember which pairs are added from now on.
+    pub(super) fn track_additions(&mut self) {
+        self.added = Some(RedBlackTreeSetSync::default());
+    }
+
+    /// Returns the pairs that were added since `track_additions`, or all pairs if that was never called.
+    pub(super) fn added_pairs(&self) -> Vec<TopicGroup> {
+        match &self.added {
+            Some(added) => added.iter().cloned().collect(),
+            None => self.offsets.keys().cloned().collect(),
+        }
+    }
+}

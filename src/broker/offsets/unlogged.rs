@@ -1,0 +1,42 @@
+//! The consumer offsets that a DLedger leader still has to write to the commit log. An entry is one queue of a topic
+//! and consumer group.
+
+use std::collections::BTreeSet;
+
+use super::TopicGroup;
+use super::pair_table::PairTable;
+use crate::protocol::ids::QueueId;
+
+/// A sorted set of entries. It starts with all entries of a table, without copying them.
+#[derive(Debug, PartialEq)]
+pub(super) struct UnloggedEntries {
+    entries: BTreeSet<(TopicGroup, QueueId)>,
+    /// The part of the initial table that has not been moved to `entries` yet.
+    initial: PairTable,
+}
+
+impl UnloggedEntries {
+    pub(super) fn all_of(table: &PairTable) -> UnloggedEntries {
+        UnloggedEntries { entries: BTreeSet::new(), initial: table.clone() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.initial.iter().all(|(_, queues)| queues.is_empty())
+    }
+
+    pub(super) fn extend(&mut self, entries: impl IntoIterator<Item = (TopicGroup, QueueId)>) {
+        self.entries.extend(entries);
+    }
+
+    /// Removes and returns the smallest entry.
+    pub(super) fn pop_first(&mut self) -> Option<(TopicGroup, QueueId)> {
+        loop {
+            let next = self.initial.iter().next();
+            let next = next.filter(|(pair, _)| self.entries.first().is_none_or(|(first, _)| *pair <= first));
+            let Some((pair, queues)) = next else { return self.entries.pop_first() };
+            let pair = pair.clone();
+            self.entries.extend(queues.keys().map(|queue| (pair.clone(), *queue)));
+            self.initial.remove(&pair);
+        }
+    }
+}
