@@ -41,6 +41,9 @@ const FIXED_BY_THE_STORE: [&str; 14] = [
 /// covers the keys that only Java implements, so that a request never appears to have secured a broker.
 const PROTECTED_NAME_PARTS: [&str; 7] = ["path", "auth", "acl", "tls", "secret", "security", "quota."];
 
+/// Java's keys that contain one of those substrings only across two words, as `DataClean` contains `acl`.
+const ACCIDENTAL_MATCHES: [&str; 1] = ["filterDataCleanTimeSpan"];
+
 /// Keys with which a standalone broker's file opens the HTTP endpoint of the process.
 const METRICS_KEYS: [&str; 3] = ["metricsExporterType", "metricsPromExporterHost", "metricsPromExporterPort"];
 
@@ -192,7 +195,8 @@ impl Broker {
 
     fn is_protected(&self, name: &str) -> bool {
         let lower_case = name.to_lowercase();
-        is_blacklisted(&self.values, name) || PROTECTED_NAME_PARTS.iter().any(|part| lower_case.contains(part))
+        let has_protected_part = PROTECTED_NAME_PARTS.iter().any(|part| lower_case.contains(part));
+        is_blacklisted(&self.values, name) || (has_protected_part && !ACCIDENTAL_MATCHES.contains(&name))
     }
 
     fn treatment(&self, name: &str, value: &str, has_known_key: bool) -> Treatment {

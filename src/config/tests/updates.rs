@@ -139,6 +139,13 @@ fn a_request_is_split_into_applied_saved_and_skipped_keys() {
 }
 
 #[test]
+fn a_key_that_only_resembles_a_protected_one_is_skipped() {
+    let (remark, lines) = apply_requests(&["traceOn=false\nfilterDataCleanTimeSpan=1000"]).unwrap();
+    assert_eq!(remark, "skipped, without effect in mqcontainer: filterDataCleanTimeSpan");
+    assert_eq!(lines, "traceOn=false\n");
+}
+
+#[test]
 fn a_request_cannot_save_what_is_protected_or_would_prevent_the_next_start() {
     for (line, reason) in [
         ("storePathRootDir=/x", "cannot be changed while"),
