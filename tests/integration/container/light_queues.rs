@@ -143,6 +143,27 @@ async fn offsets_survive_a_restart_without_entries_in_the_topic_and_group_tables
     Ok(())
 }
 
+/// rocketmq-mqtt sends such a pop for the shared subscription `$share/workers/home/door`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_pop_from_the_max_offset_gets_the_message_that_creates_its_queue() -> TestResult<()> {
+    let (broker, queue) = (Fixture::start(CONFIG_LINES).await?, "%LMQ%$share%workers%home%door%");
+    let fields = [("initMode", "1"), ("expType", "TAG"), ("exp", "*")];
+    let pop = with_fields(lmq::pop(queue, "workers", 60_000, 50_000), &fields);
+    let is_held = || async {
+        let query = command(request::POLLING_INFO, &[("consumerGroup", "workers"), ("topic", queue), ("queueId", "0")]);
+        broker.call(query).await.is_ok_and(|info| info.ext.get("pollingNum") == Some("1"))
+    };
+    let send = async {
+        until("the pop is held", is_held).await;
+        broker.call(lmq::send("home", &format!("{queue},%LMQ%$share%others%home%door%"), "", "m")).await
+    };
+    let (popped, sent) = tokio::join!(broker.call(pop), send);
+    sent?;
+    assert_eq!(popped?.ext.get("msgOffsetInfo"), Some("0 0 0"));
+    broker.running.stop().await;
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pop_uses_the_offsets_of_the_light_queue_and_redelivers_what_is_not_acknowledged() -> TestResult<()> {
     let broker = Fixture::start(CONFIG_LINES).await?;
