@@ -17,6 +17,7 @@ mod proxy_remoting;
 mod quotas;
 mod replicated_users;
 mod revocation;
+mod rolling_closure;
 mod secure_command;
 mod setup;
 mod stored_users;

@@ -24,7 +24,7 @@ fn program(dir: &Path, arguments: &[&str]) -> Program {
 }
 
 /// Runs the program, which must succeed, and returns its stdout and stderr.
-fn run(dir: &Path, arguments: &[&str]) -> TestResult<(String, String)> {
+pub fn run(dir: &Path, arguments: &[&str]) -> TestResult<(String, String)> {
     let Output { status, stdout, stderr } = program(dir, arguments).output()?;
     let stderr = String::from_utf8(stderr)?;
     assert!(status.success(), "{stderr}");
@@ -43,7 +43,7 @@ fn read_files(dir: &Path) -> TestResult<BTreeMap<String, String>> {
 }
 
 /// Adds the keys of each printed table to the same table of `config`, as the instructions say.
-fn merge(config: &str, printed: &str) -> TestResult<String> {
+pub fn merge(config: &str, printed: &str) -> TestResult<String> {
     let mut config: Table = config.parse()?;
     for (name, keys) in printed.parse::<Table>()? {
         let table = config.entry(name).or_insert(Table::new().into());
