@@ -4,6 +4,7 @@ mod acl_v1;
 mod audit;
 mod certificates;
 mod checkpoint;
+mod client_certificates;
 mod closed_cluster;
 mod every_request;
 mod explain;
