@@ -187,3 +187,23 @@ fn a_time_zone_that_is_not_installed_is_reported() -> TestResult<()> {
         Ok(())
     })
 }
+
+#[test]
+fn a_start_beyond_loopback_without_authentication_warns() -> TestResult<()> {
+    in_sandbox("a_start_beyond_loopback_without_authentication_warns", async |dir| {
+        let warns = |arguments: &str, banner: &str| -> TestResult<bool> {
+            let mut command = shell(dir, &format!("exec \"$MQ\" {arguments} 2>stderr.log"));
+            Process::start_until_output(command.env("RUST_LOG", "warn"), banner)?.0.stop()?;
+            Ok(fs::read_to_string(dir.join("stderr.log"))?.contains("run `mqcontainer secure`"))
+        };
+        assert!(warns("", " brokers serve after ")?);
+
+        fs::write(dir.join("b.conf"), "brokerName=java\nmappedFileSizeCommitLog=16777216\n")?;
+        assert!(warns("mqbroker -c b.conf", "boot success")?);
+
+        let on_loopback = format!("[container]\nbindAddress = \"127.0.0.1\"\n[namesrv]\n{DEFAULTS}{BROKER}");
+        fs::write(dir.join("container.toml"), on_loopback)?;
+        assert!(!warns("", " brokers serve after ")?);
+        Ok(())
+    })
+}
