@@ -300,7 +300,7 @@ fn write_accounts(dir: &Path, users: &[User]) {
 }
 
 /// Creates or renews the certificate in the way that docs/security/README.md describes.
-fn generate_certificate(dir: &Path) {
+pub fn generate_certificate(dir: &Path) {
     for file in ["secrets/server.crt", "secrets/server.key"].map(|file| dir.join(file)) {
         if file.exists() {
             fs::remove_file(file).unwrap();

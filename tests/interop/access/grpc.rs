@@ -4,18 +4,22 @@
 //! Each language has a user whose rights cover only the topics and groups that start with the language's name.
 
 use std::path::Path;
-use std::{fs, thread};
+use std::thread;
 
 use mqcontainer::Credentials;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
+use mqcontainer::remoting::{Limits, TlsClient, TlsClientOptions, Transport};
 use serde_json::json;
+use tokio::runtime::Runtime;
 
+use super::closed_cluster::generate_certificate;
 use crate::grpc::client::{ClientProcess, LONG_INVISIBLE_SECS};
 use crate::grpc::deployment::{AccessSettings, Deployment, Layout, eventually};
 use crate::grpc::is_chosen;
 use crate::grpc::language::Language;
 use crate::grpc::scenarios::{SCENARIOS, ScenarioContext};
+use crate::support::{TestClient, until};
 
 /// The admin's access key and secret key.
 const ADMIN: (&str, &str) = ("admin", "secret-of-admin");
@@ -53,7 +57,7 @@ fn run(layout: Layout, uses_tls: bool) {
         let user = format!("{language:?}");
         create_user(deployment, &user);
         // Make the Proxy's certificate trusted, because the Python and Node libraries verify it.
-        command.env("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", certificates.path().join("proxy.crt"));
+        command.env("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", certificates.path().join("secrets/ca.crt"));
         let defaults = [("user", &*user), ("secret", SECRET), ("tls", &uses_tls.to_string())];
         ClientProcess::start(language, command, deployment).with_defaults(&defaults)
     };
@@ -75,6 +79,12 @@ fn run(layout: Layout, uses_tls: bool) {
             }
         }
     });
+    if uses_tls && is_chosen("INTEROP_SCENARIOS", "renewed") {
+        // The languages take turns, because they share the certificate.
+        for program in &programs {
+            ScenarioContext::new(deployment, program, "renewed").run(|context| renewed(context, certificates.path()));
+        }
+    }
 }
 
 /// Returns the access control settings of the brokers and the Proxy, written as in the Java RocketMQ manual.
@@ -96,11 +106,12 @@ fn access_settings(tls_config: &str) -> AccessSettings {
 
 /// Writes a certificate for 127.0.0.1 into `dir`, and returns the settings of a Proxy that accepts only TLS.
 fn tls_config(dir: &Path) -> String {
-    let generated = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let (chain, key) = (dir.join("proxy.crt"), dir.join("proxy.key"));
-    fs::write(&chain, generated.cert.pem()).unwrap();
-    fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
-    format!("tls.mode = \"enforcing\"\ntlsTestModeEnable = false\ntlsCertPath = {chain:?}\ntlsKeyPath = {key:?}")
+    generate_certificate(dir);
+    let (chain, key) = (dir.join("secrets/server.crt"), dir.join("secrets/server.key"));
+    format!(
+        "tls.mode = \"enforcing\"\ntlsTestModeEnable = false\ntlsCertPath = {chain:?}\ntlsKeyPath = {key:?}\n\
+         tlsCertWatchIntervalMs = 100"
+    )
 }
 
 fn send_admin_request(deployment: &Deployment, code: i32, field: (&str, &str), body: &serde_json::Value) {
@@ -161,4 +172,26 @@ fn revoked(context: &ScenarioContext) {
     let receive = || consumer.try_run("receive", &[("invisible", LONG_INVISIBLE_SECS)]).err();
     assert_contains(&eventually("a refused receive", receive), "no permission");
     assert_contains(&producer.try_run("send", &[("body", "after")]).err().expect("a refused send"), "no permission");
+}
+
+/// Renews the certificate in `dir`. Connected clients must continue, and a new client must be able to send.
+fn renewed(context: &ScenarioContext, dir: &Path) {
+    let (producer, consumer) = (context.producer("NORMAL"), context.consumer("simple", "simple", &[]));
+    producer.send("before", &[]);
+    assert_eq!(&consumer.consume(1)[0]["body"], "before");
+
+    generate_certificate(dir);
+    // This client trusts only the new certificate, and not its issuer.
+    let mut options = TlsClientOptions::default();
+    options.trusted = Some(dir.join("secrets/server.crt"));
+    Runtime::new().unwrap().block_on(until("the new certificate is served", || async {
+        let client = TestClient::over(&Transport::with_tls(Limits::default(), Some(TlsClient::new(&options).unwrap())));
+        client.call_any_code(&context.deployment.remoting, Command::default()).await.is_ok()
+    }));
+
+    let new_producer = context.program.client("producer", &context.name, &[]);
+    for (sender, body) in [(&producer, "connected"), (&new_producer, "new")] {
+        sender.send(body, &[]);
+        assert_eq!(&consumer.consume(1)[0]["body"], body);
+    }
 }
