@@ -1,0 +1,37 @@
+//! Fuzz target for the settings of access control, quotas and TLS: `cargo +nightly fuzz run access_config`. Loading a
+//! configuration must not panic, whatever its values, JAVA_OPT and the files that it refers to contain.
+#![no_main]
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use libfuzzer_sys::fuzz_target;
+use mqcontainer::config::{Config, HostEnv};
+
+/// Keys whose values have a syntax of their own, or name a file that has one.
+const KEYS: [&str; 8] = [
+    "initAuthenticationUser",
+    "innerClientAuthenticationCredentials",
+    "authenticationWhitelist",
+    "quota.user.send_messages_per_second",
+    "quota.topic.receive_bytes_per_second",
+    "security.secret_key",
+    "security.trusted_proxies",
+    "tls.config.file",
+];
+
+fuzz_target!(|input: (u8, String, String, Vec<u8>)| {
+    let (key_index, value, java_options, file_content) = input;
+    let host_env = HostEnv {
+        read: Box::new(move |_| Ok(file_content.clone())),
+        var: Box::new(move |name| (name == "JAVA_OPT").then(|| java_options.clone())),
+        local_address: Ipv4Addr::LOCALHOST.into(),
+        current_dir: "/".into(),
+        cores: 1,
+    };
+    let key = KEYS[usize::from(key_index) % KEYS.len()];
+    let text = format!("brokerName=a\nauthenticationEnabled=true\n{key}={value}\n");
+    if let Err(errors) = Config::load(Path::new("broker.conf"), text.as_bytes(), &host_env) {
+        assert!(!errors.to_string().is_empty());
+    }
+});
