@@ -88,7 +88,7 @@ impl Broker {
             "brokerClusterName=DefaultCluster\nbrokerName={}\nbrokerId={}\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nlistenPort={}\n\
              namesrvAddr={namesrv}\nstorePathRootDir={store}\nstorePathCommitLog={store}/commitlog\n\
              mappedFileSizeCommitLog=16777216\nwaitTimeMillsInSendQueue=10000\nosPageCacheBusyTimeOutMills=10000\n\
-             enablePropertyFilter=true\n{MESSAGE_DELAY_LEVEL}\n{}\n",
+             cleanFileForciblyEnable=false\nenablePropertyFilter=true\n{MESSAGE_DELAY_LEVEL}\n{}\n",
             self.name, self.id, self.port, self.extra_config
         )
     }

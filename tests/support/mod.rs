@@ -163,13 +163,15 @@ impl TestContainer {
 
 /// Returns the configuration of a container that keeps all its data in the given directory. `admin` and `namesrv` are
 /// the ports of the container and its NameServer, and `brokers` holds `[[broker]]` tables.
+///
+/// Forced cleanup is off, because it would delete a test's messages on a machine whose disk is 85% full.
 pub fn configuration(dir: &Path, admin: u16, namesrv: u16, brokers: &str) -> String {
     let dir = dir.display();
     format!(
         "[container]\nlistenPort = {admin}\nbindAddress = \"127.0.0.1\"\n\
          [http]\nlisten = \"127.0.0.1:0\"\n\
          [namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{dir}/kvConfig.json\"\n\
-         [defaults]\nbrokerIP1 = \"127.0.0.1\"\nmappedFileSizeCommitLog = \"16MiB\"\n\
+         [defaults]\nbrokerIP1 = \"127.0.0.1\"\nmappedFileSizeCommitLog = \"16MiB\"\ncleanFileForciblyEnable = false\n\
          storePathRootDir = \"{dir}/${{brokerName}}\"\n{brokers}"
     )
 }

@@ -26,7 +26,7 @@ impl Program {
             let table = broker_table(&format!("b{index}"), *port);
             format!(
                 "{table}flushDiskType = \"{flush_disk_type}\"\nmappedFileSizeCommitLog = \"2MiB\"\nmessageDelayLevel = \"1s 2s\"\n\
-                 cleanFileForciblyEnable = false\nsyncFlushTimeout = \"1h\"\n{NO_FAST_FAILURE}"
+                 syncFlushTimeout = \"1h\"\n{NO_FAST_FAILURE}"
             )
         };
         let tables: String = ports.iter().enumerate().map(table).collect();

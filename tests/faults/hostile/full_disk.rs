@@ -20,8 +20,8 @@ const READ_MESSAGES: usize = 32;
 const SENDS_PER_ROUND: usize = 40;
 const BODY_BYTES: usize = 64 << 10;
 
-/// Disables forced cleanup, which would delete the oldest messages that the consumer keeps reading.
-const DEFAULTS: &str = "cleanFileForciblyEnable = false\ncleanResourceInterval = 500\n";
+/// Makes the brokers check the disk usage twice a second.
+const DEFAULTS: &str = "cleanResourceInterval = 500\n";
 
 #[test]
 fn log_and_data_fill_one_disk() -> TestResult<()> {
