@@ -16,10 +16,10 @@ use super::keys::{Kind, Section};
 use super::load::{INCLUDE, document_from_properties, read_conf, resolve_relative_to};
 use super::raw::{Document, PropertiesEntryInfo, RawEntry, RawTable, RawValue, line_number_at};
 use super::resolve::{Diagnostics, resolve};
-use super::tls::mode_name;
+use super::tls::{PLAINTEXT_WARNING, mode_name};
 use super::values::{Value, Values};
 use super::{access, secrets, security};
-use crate::env::ClientAuth;
+use crate::env::{ClientAuth, TlsMode};
 
 /// The default of `tlsCertWatchIntervalMs` in Java.
 const HOUR_MILLIS: i64 = 3_600_000;
@@ -117,6 +117,10 @@ pub fn build(
                                here too, set tls.server.need.client.auth";
         proxy.grpc_on_remoting_port = false;
         diagnostics.warnings.push(&proxy.values.location("remotingListenPort"), "remotingListenPort", WARNING);
+    }
+    // If the mode of `[tls]` is not enforcing either, that table already has this warning.
+    if (grpc || remoting) && proxy.tls_mode != TlsMode::Enforcing && tls.mode == TlsMode::Enforcing {
+        diagnostics.warnings.push(&proxy.values.location("tls.mode"), "tls.mode", PLAINTEXT_WARNING);
     }
     if proxy.namesrv_addrs.is_empty() && container.namesrv_addrs.is_empty() {
         let message = "the Proxy has no NameServer: name one in namesrvAddr or in NAMESRV_ADDR of the environment";

@@ -21,6 +21,8 @@ const DEFAULT_CONFIG_FILE: &str = "/etc/rocketmq/tls.properties";
 const TEST_MODE_KEY: &str = "test.mode.enable";
 const CERTIFICATE_FILE_KEYS: [&str; 4] =
     ["server.certPath", "server.trustCertPath", "client.certPath", "client.trustCertPath"];
+/// The warning for a port that requires client certificates but also accepts plaintext.
+pub(super) const PLAINTEXT_WARNING: &str = "plaintext clients need no certificate; refuse them with the mode enforcing";
 
 /// `[tls]`: the TLS settings of the whole process (Java: `TlsSystemConfig`).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -257,7 +259,7 @@ fn check(tls: &Tls, values: &Values, Diagnostics { errors, warnings }: &mut Diag
         if values.text(key) != "none" && tls.server.trusted.is_none() {
             warn(key, "any certificate is accepted; verify them with tls.server.trustCertPath and authClient");
         } else if values.text(key) == "require" && mode != TlsMode::Enforcing {
-            warn(key, "plaintext clients need no certificate; refuse them with the mode enforcing");
+            warn(key, PLAINTEXT_WARNING);
         }
     }
     if tls.mode == TlsMode::Enforcing && !values.is_set("ha.mode") {

@@ -60,3 +60,11 @@ fn the_proxy_inherits_what_it_does_not_set() {
     assert_eq!(own.remoting_tls.identity.unwrap().key, Path::new("own.key"));
     assert_eq!(proxy("tlsTestModeEnable = true").grpc_tls.identity, None);
 }
+
+#[test]
+fn a_proxy_that_requires_certificates_but_accepts_plaintext_is_reported() {
+    let shared = "[namesrv]\n[tls]\nserver.mode = \"enforcing\"\ngrpc.need.client.auth = \"require\"\n[proxy]\n";
+    let warns = |own: &str| load("container.toml", &format!("{shared}{own}")).1.contains("plaintext clients need no");
+    assert!(warns("tls.mode = \"permissive\""));
+    assert!(!warns(""));
+}
