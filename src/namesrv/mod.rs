@@ -23,6 +23,7 @@ mod core;
 mod duplicate_master;
 mod error;
 mod files;
+mod parse_queues;
 mod push;
 mod request;
 mod service;

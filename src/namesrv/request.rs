@@ -144,6 +144,15 @@ pub struct BrokerAddress {
     pub address: String,
 }
 
+/// Returns the broker name of a registration or unregistration, and `None` for other requests.
+#[must_use]
+pub fn registrant_name(command: &Command) -> Option<&str> {
+    match command.code {
+        code::REGISTER_BROKER | code::UNREGISTER_BROKER => command.ext.get("brokerName"),
+        _ => None,
+    }
+}
+
 /// Estimates the number of topics in a registration from the size of its body. Returns 0 for other requests.
 #[must_use]
 pub fn estimate_topic_count(command: &Command) -> usize {

@@ -19,6 +19,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 use super::core::{Core, Effects, Response};
 use super::duplicate_master::{self, ConflictDecision};
 use super::files::{File, Files};
+use super::parse_queues::ParseQueues;
 use super::push::{self, BrokerNotifier};
 use super::request::{self, BrokerRequest};
 use super::settings::Settings;
@@ -86,6 +87,7 @@ impl From<&config::Namesrv> for Options {
 pub struct Handle {
     /// The request queue of the owner task.
     mailbox: Sender<QueuedRequest>,
+    parse_queues: Arc<ParseQueues>,
     closed: Arc<ClosedConnections>,
     counts: Arc<SharedCounts>,
     effective_config: watch::Receiver<BTreeMap<String, String>>,
@@ -189,7 +191,8 @@ pub async fn start_with_credentials(
         current_write: None,
     };
     tasks.spawn(TaskKind::NameServer, &owner, task.run(tasks.clone()));
-    Ok(Handle { mailbox, closed, counts, effective_config, networks: Arc::default(), tasks })
+    let parse_queues = Arc::default();
+    Ok(Handle { mailbox, parse_queues, closed, counts, effective_config, networks: Arc::default(), tasks })
 }
 
 impl Handle {
@@ -256,13 +259,12 @@ impl Handle {
 
 impl Service for Handle {
     fn request(&self, request: Request) {
-        let topic_count = request::estimate_topic_count(&request.command);
-        if topic_count <= INLINE_ITEMS_MAX {
+        let Some(broker_name) = request::registrant_name(&request.command).map(str::to_owned) else {
             return self.parse_and_queue(request);
-        }
-        let (handle, pool) = (self.clone(), self.tasks.compute_pool().clone());
+        };
+        let (handle, topic_count) = (self.clone(), request::estimate_topic_count(&request.command));
         let parse = Computation::new(topic_count, move || handle.parse_and_queue(request));
-        drop(self.tasks.spawn(TaskKind::Compute, &"namesrv".into(), async move { pool.run(parse).await }));
+        self.parse_queues.submit(&self.tasks, broker_name, parse);
     }
 
     fn closed(&self, connection: &Connection) {

@@ -1,0 +1,91 @@
+//! Keeps the registrations and unregistrations of one broker name in order of arrival.
+//!
+//! A large registration is parsed on the compute pool. If a later request overtook it, the registration would restore
+//! outdated topics, a former master or a broker that has unregistered. Requests are queued by broker name and not by
+//! connection, because a broker may reconnect, and because the brokers of a container share one connection.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures_util::FutureExt as _;
+
+use crate::env::{Computation, ComputePool, TaskKind, Tasks};
+
+/// The requests that wait to be parsed. The transport's limits on unanswered requests bound their number.
+#[derive(Debug, Default)]
+pub(super) struct ParseQueues {
+    /// A broker name has an entry exactly while a task works through its queue.
+    by_broker_name: Mutex<BTreeMap<String, VecDeque<Computation<()>>>>,
+}
+
+impl ParseQueues {
+    /// Runs `parse` after all earlier computations for this broker name. If there are none, a short one runs at once.
+    pub(super) fn submit(self: &Arc<Self>, tasks: &Tasks, broker_name: String, parse: Computation<()>) {
+        let mut queues = self.by_broker_name.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(queue) = queues.get_mut(&broker_name) {
+            return queue.push_back(parse);
+        }
+        if parse.is_short() {
+            drop(queues);
+            return parse.run();
+        }
+        queues.insert(broker_name.clone(), VecDeque::from([parse]));
+        drop(queues);
+        let task = Arc::clone(self).run_queue(tasks.compute_pool().clone(), broker_name);
+        drop(tasks.spawn(TaskKind::Compute, &"namesrv".into(), task));
+    }
+
+    async fn run_queue(self: Arc<Self>, pool: ComputePool, broker_name: String) {
+        while let Some(parse) = self.take_next(&broker_name) {
+            // A panic must not leave the queue without a task, or the broker could never register again.
+            if AssertUnwindSafe(pool.run(parse)).catch_unwind().await.is_err() {
+                tracing::error!(name = %broker_name, "parsing a broker's request panicked, so the request has failed");
+            }
+        }
+    }
+
+    /// Returns the next computation for a broker name, or removes its queue if that is empty.
+    fn take_next(&self, broker_name: &str) -> Option<Computation<()>> {
+        let mut queues = self.by_broker_name.lock().unwrap_or_else(PoisonError::into_inner);
+        let next = queues.get_mut(broker_name)?.pop_front();
+        if next.is_none() {
+            queues.remove(broker_name);
+        }
+        next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::INLINE_ITEMS_MAX;
+
+    #[tokio::test]
+    async fn a_request_waits_only_for_earlier_ones_of_its_broker_name() {
+        let (queues, tasks) = (Arc::new(ParseQueues::default()), Tasks::new());
+        let parsed = Arc::new(Mutex::new(Vec::<&str>::new()));
+        let submit = |broker_name: &str, items: usize, label: &'static str| {
+            let parsed = Arc::clone(&parsed);
+            let parse = Computation::new(items, move || parsed.lock().unwrap().push(label));
+            queues.submit(&tasks, broker_name.to_owned(), parse);
+        };
+        // The runtime has one thread, so the queue's task does not start before the first await.
+        submit("a", INLINE_ITEMS_MAX + 1, "register a");
+        submit("a", 0, "unregister a");
+        submit("b", 1, "register b");
+        tasks.ended().await;
+        submit("a", 1, "register a again");
+        assert_eq!(*parsed.lock().unwrap(), ["register b", "register a", "unregister a", "register a again"]);
+    }
+
+    #[tokio::test]
+    async fn a_panic_does_not_block_later_requests_of_the_broker_name() {
+        let (queues, tasks) = (Arc::new(ParseQueues::default()), Tasks::new());
+        let (sender, mut parsed) = crate::env::mailbox::oneshot::channel();
+        queues.submit(&tasks, "a".to_owned(), Computation::new(INLINE_ITEMS_MAX + 1, || panic!("injected")));
+        queues.submit(&tasks, "a".to_owned(), Computation::new(0, move || sender.send(()).unwrap()));
+        tasks.ended().await;
+        assert_eq!(parsed.try_recv(), Ok(()));
+    }
+}
