@@ -172,21 +172,30 @@ impl Readers {
             if !slot.may_read().await {
                 return;
             }
-            let response = match query.queue_count() > INLINE_ITEMS_MAX {
-                true => readers.run_large_query(Arc::from(query)).await,
+            let queue_count = query.queue_count();
+            let response = match queue_count > INLINE_ITEMS_MAX {
+                true => readers.read_large(queue_count, move |view, read_mode| query.run(view, read_mode)).await,
                 false => readers.read(move |view, read_mode| query.run(view, read_mode)).await,
             };
             slot.respond(response.unwrap_or_else(|error| error.to_response()));
         });
     }
 
-    /// Tries a query from the page cache on the compute pool, and repeats it on the I/O pool if it would block.
-    async fn run_large_query(&self, query: Arc<Query>) -> Result<Command, Error> {
-        let _only_one = self.large_response_lock.lock().await;
-        let (view, cached_query) = (self.view.clone(), Arc::clone(&query));
-        let attempt = Computation::new(query.queue_count(), move || cached_query.run(&view, ReadMode::CacheOnly));
-        match self.tasks.compute_pool().run(attempt).await {
-            Err(ReadError::WouldBlock) => self.read_cold(move |view| query.run(view, ReadMode::Blocking)).await,
+    /// Tries a read of many queues from the page cache on the compute pool, and repeats it on the I/O pool if it would
+    /// block.
+    async fn read_large<F>(&self, queue_count: usize, read: F) -> Result<Command, Error>
+    where
+        F: Fn(&View, ReadMode) -> Result<Command, ReadError> + Send + 'static,
+    {
+        let view = self.view.clone();
+        let attempt = Computation::new(queue_count, move || (read(&view, ReadMode::CacheOnly), read));
+        // The lock is not held while reading from the disk, because the slaves' requests for tables need it too.
+        let (result, read) = {
+            let _only_one = self.large_response_lock.lock().await;
+            self.tasks.compute_pool().run(attempt).await
+        };
+        match result {
+            Err(ReadError::WouldBlock) => self.read_cold(move |view| read(view, ReadMode::Blocking)).await,
             result => result.map_err(|error| Error::Read { reason: error.to_string() }),
         }
     }
@@ -439,4 +448,27 @@ pub fn offsets_by_time(
         None => Ok(view.queue_range(&search.topic, queue).max),
     };
     search.queues.iter().map(|queue| Ok((*queue, offset(*queue)?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::testing::TestBroker;
+    use crate::env::{IoPool, mailbox};
+
+    #[tokio::test]
+    async fn a_large_query_that_reads_from_disk_does_not_block_table_responses() {
+        let (broker, io_pool) = (TestBroker::new(), IoPool::start(1, 16).unwrap());
+        let (results, _inbound) = mailbox::bounded(1);
+        let view = broker.machine.store.view();
+        let readers = Readers::new(view, Tasks::new(), (io_pool.share(1, 1), 1), results, "test".into());
+        let (lock, was_locked) = (Arc::clone(&readers.large_response_lock), Arc::new(Mutex::new(Vec::new())));
+        let recorded = Arc::clone(&was_locked);
+        let read = readers.read_large(INLINE_ITEMS_MAX + 1, move |_, read_mode| {
+            recorded.lock().unwrap().push(lock.try_lock().is_err());
+            if matches!(read_mode, ReadMode::CacheOnly) { Err(ReadError::WouldBlock) } else { Ok(Command::default()) }
+        });
+        read.await.unwrap();
+        assert_eq!(*was_locked.lock().unwrap(), [true, false], "only the attempt on the compute pool holds the lock");
+    }
 }
