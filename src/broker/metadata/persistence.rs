@@ -119,14 +119,20 @@ impl Persistence {
     /// Returns the next time at which a write is due: an offsets flush, a write that a request waits for, or a retry.
     #[must_use]
     pub fn next_deadline(&self, offsets_dirty: bool, delays_dirty: bool, config: &Broker) -> Option<Moment> {
-        let offsets =
-            offsets_dirty.then(|| self.offsets_write_started_at.plus(millis(config.consumer_offset_flush_interval)));
-        let delays =
-            delays_dirty.then(|| self.delays_write_started_at.plus(millis(config.delay_offset_flush_interval)));
+        // The actor would spin on the deadline of a write that cannot start. No write starts before `retry_at`, or
+        // before the previous write of its file has ended, which wakes the actor.
+        if self.retry_at.is_some() {
+            return self.retry_at;
+        }
+        let is_idle = |file: ConfigFile| self.files.get(&file).is_none_or(|state| !state.in_progress);
+        let offsets = (offsets_dirty && is_idle(ConfigFile::offsets(&config.store)))
+            .then(|| self.offsets_write_started_at.plus(millis(config.consumer_offset_flush_interval)));
+        let delays = (delays_dirty && is_idle(ConfigFile::DelayOffsets))
+            .then(|| self.delays_write_started_at.plus(millis(config.delay_offset_flush_interval)));
         let is_awaited =
             self.files.values().any(|state| !state.in_progress && !state.waiting_for_next_write.is_empty());
-        let awaited = (is_awaited && self.retry_at.is_none()).then_some(Moment(0));
-        [offsets, delays, awaited, self.retry_at].into_iter().flatten().min()
+        let awaited = is_awaited.then_some(Moment(0));
+        [offsets, delays, awaited].into_iter().flatten().min()
     }
 
     /// Marks a write of the file as started if one is needed and none is in progress, and returns whether it did.
@@ -191,5 +197,33 @@ impl ConfigFile {
     #[must_use]
     pub fn holds_offsets(self) -> bool {
         matches!(self, ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::engine::action::Action;
+    use crate::broker::testing::TestBroker;
+
+    #[test]
+    fn a_write_that_cannot_start_has_no_deadline() {
+        let broker = TestBroker::new();
+        let config = &broker.machine.core.turn.config;
+        for (file, interval) in [
+            (ConfigFile::offsets(&config.store), config.consumer_offset_flush_interval),
+            (ConfigFile::DelayOffsets, config.delay_offset_flush_interval),
+        ] {
+            let deadline =
+                |writes: &Persistence| writes.next_deadline(file.holds_offsets(), !file.holds_offsets(), config);
+            let (due, late) = (Moment(millis(interval)), Moment(2 * millis(interval)));
+            let mut writes = Persistence::new(Moment(0));
+            for (result, expected) in [(Ok(()), due), (Err("disk full".to_owned()), late.plus(RETRY_MILLIS))] {
+                assert!(writes.try_start_write(file, true));
+                assert_eq!(deadline(&writes), None);
+                writes.on_persisted(late, file, result, &mut Vec::<Action>::new());
+                assert_eq!(deadline(&writes), Some(expected));
+            }
+        }
     }
 }
