@@ -270,6 +270,47 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     assert_eq!(broker.call(GET_ALL_CONSUMER_OFFSET, &[], "").code, 0);
 }
 
+/// Passes a successful response to a pre-online broker.
+fn complete_query(broker: &mut TestBroker, request: PreOnlineQuery, body: &'static str) {
+    let response = Ok(command(response::SUCCESS, &[], body));
+    broker.handle_event(Event::CallCompleted { then: AfterCall::PreOnline { request }, response });
+}
+
+/// Returns a pre-online master that has requested the topics of its slave.
+fn master_awaiting_topics() -> TestBroker {
+    let mut broker = TestBroker::with_config(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP}"));
+    report_members(&mut broker, &[0, 1]);
+    complete_query(&mut broker, PreOnlineQuery::Log, "");
+    complete_query(&mut broker, PreOnlineQuery::Exchange, "");
+    connect_slave(&mut broker, 1);
+    broker
+}
+
+#[test]
+fn a_returning_master_waits_longer_for_tables_than_for_other_responses() {
+    let mut broker = master_awaiting_topics();
+    complete_query(&mut broker, PreOnlineQuery::Topics, r#"{"topicConfigTable":{}}"#);
+    complete_query(&mut broker, PreOnlineQuery::Groups, r#"{"subscriptionGroupTable":{}}"#);
+    complete_query(&mut broker, PreOnlineQuery::StepDown, "");
+    complete_query(&mut broker, PreOnlineQuery::DelayOffsets, r#"{"offsetTable":{}}"#);
+    let seconds = broker.recorded_actions.iter().filter_map(|action| match action {
+        Action::CallMember { command, timeout_millis, .. } => Some((command.code, *timeout_millis / 1_000)),
+        _ => None,
+    });
+    let expected = [(1007, 3), (906, 3), (21, 30), (201, 30), (own::STEP_DOWN, 3), (45, 3), (43, 30)];
+    assert_eq!(seconds.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_table_that_arrives_after_the_master_is_online_is_ignored() {
+    let mut broker = master_awaiting_topics();
+    report_members(&mut broker, &[0]);
+    assert_eq!(broker.machine.core.ha.presence(), Presence::Online);
+    let newer = r#"{"dataVersion":{"counter":99},"topicConfigTable":{"late":{"perm":6}}}"#;
+    complete_query(&mut broker, PreOnlineQuery::Topics, newer);
+    assert!(broker.machine.core.metadata.topics.get("late").is_none());
+}
+
 #[test]
 fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
     let mut broker = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1\nflushDiskType = \"SYNC_FLUSH\"");

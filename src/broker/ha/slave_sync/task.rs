@@ -26,8 +26,11 @@ use crate::protocol::json;
 use crate::remoting::Client;
 use crate::replication::sender::LogState;
 
-/// The timeout of one request to the master (Java: 3 s for offsets, 30 s for topics and groups).
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a request for a table or for one of its pages (Java: 3 s for offsets, 30 s for topics and groups).
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(oversized::TABLE_TIMEOUT_MILLIS);
+
+/// The timeout of a watch, including the time for which the master may hold it.
+const WATCH_TIMEOUT: Duration = LONG_POLL_TIMEOUT.saturating_add(Duration::from_secs(10));
 
 /// The longest wait for the master's ACL users to be replicated. The wait delays the next watch, and the master forgets
 /// a slave that sends no watch for 15 s.
@@ -195,8 +198,7 @@ impl SlaveSyncTask {
                         self.await_users(master).await;
                         has_awaited_users = true;
                     }
-                    let long_poll =
-                        |request| Box::pin(self.client.call(master, request, LONG_POLL_TIMEOUT + RESPONSE_TIMEOUT));
+                    let long_poll = |request| Box::pin(self.client.call(master, request, WATCH_TIMEOUT));
                     watch = plan.watch(now).map(long_poll);
                 }
                 let next_due = if watch.is_some() { plan.next_table_due() } else { plan.next_due() };

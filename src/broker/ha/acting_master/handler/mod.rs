@@ -46,8 +46,8 @@ const EMPTY_RESYNC_SOURCE: &str = "the slave has no commit log to replicate. If 
      want to keep, empty its storePathRootDir except for set-aside, move the contents of the newest directory in \
      set-aside back into storePathRootDir, and start it";
 
-/// The timeout of a request to another member (Java: 3 s for EXCHANGE_BROKER_HA_INFO, GET_ALL_CONSUMER_OFFSET and
-/// GET_ALL_DELAY_OFFSET).
+/// The timeout of a request to another member, unless it fetches a table that may be large (Java: 3 s for
+/// EXCHANGE_BROKER_HA_INFO and GET_ALL_DELAY_OFFSET).
 const RESPONSE_TIMEOUT_MILLIS: u64 = 3_000;
 
 impl Core {
@@ -59,6 +59,11 @@ impl Core {
         response: Result<Command, String>,
         actions: &mut Vec<Action>,
     ) {
+        // A master goes online without waiting for a member that has left the group. That member's table must not
+        // overwrite what clients have changed since.
+        if query.fetches_table() && self.ha.group.pre_online.is_none() {
+            return;
+        }
         let response = response.and_then(|response| match response.code {
             response::SUCCESS => Ok(response),
             // These errors are expected: a Java slave reports its log only in Controller mode, and a timer checkpoint
@@ -231,7 +236,7 @@ impl Leadership {
         if query == PreOnlineQuery::Exchange && !turn.is_slave() {
             self.encode_ha_info(turn, &mut command);
         }
-        if matches!(query, PreOnlineQuery::Topics | PreOnlineQuery::Groups | PreOnlineQuery::ConsumerOffsets) {
+        if query.fetches_table() {
             oversized::accept_compression(&mut command);
         }
         command
@@ -346,7 +351,9 @@ pub(in crate::broker) fn advance_pre_online(
             let waits_for = format!("a response from broker {member} at {address}");
             let (command, then) =
                 (leadership.build_pre_online_request(turn, query), AfterCall::PreOnline { request: query });
-            actions.push(Action::CallMember { address, command, timeout_millis: RESPONSE_TIMEOUT_MILLIS, then });
+            let timeout_millis =
+                if query.fetches_table() { oversized::TABLE_TIMEOUT_MILLIS } else { RESPONSE_TIMEOUT_MILLIS };
+            actions.push(Action::CallMember { address, command, timeout_millis, then });
             Presence::PreOnline { waits_for }
         }
         Step::Wait { until, waits_for } => {

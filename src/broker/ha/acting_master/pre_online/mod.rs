@@ -81,6 +81,13 @@ pub enum PreOnlineQuery {
     ConsumerOffsets,
 }
 
+impl PreOnlineQuery {
+    /// Returns whether the response holds a table that may be large.
+    pub(super) fn fetches_table(self) -> bool {
+        matches!(self, PreOnlineQuery::Topics | PreOnlineQuery::Groups | PreOnlineQuery::ConsumerOffsets)
+    }
+}
+
 /// The next step that the broker must take in the pre-online phase.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
