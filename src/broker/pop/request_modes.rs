@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::broker::engine::change_counter::ChangeCounter;
 use crate::env::Computation;
-use crate::protocol::body::assignment::{MessageRequestModeTable, SetMessageRequestMode};
+use crate::protocol::body::assignment::{MessageRequestModeTable, ParsedRequestModes, SetMessageRequestMode};
 use crate::protocol::json;
 
 /// Maximum number of topic and group pairs with a configured mode.
@@ -17,6 +17,8 @@ pub struct RequestModes {
     /// Shared with the computations that serialize it, and copied if it changes while one of them runs.
     table: Arc<MessageRequestModeTable>,
     mode_count: usize,
+    /// The hash of the JSON that the table was parsed from, unless a mode has been set since.
+    content_hash: Option<u64>,
     changes: ChangeCounter,
 }
 
@@ -26,8 +28,14 @@ impl RequestModes {
     /// # Errors
     /// If the content is not JSON of the expected form.
     pub fn load(content: Option<&[u8]>) -> Result<RequestModes, json::JsonError> {
-        let table = content.map(json::from_java).transpose()?.unwrap_or_default();
-        Ok(RequestModes { mode_count: count_modes(&table), table: Arc::new(table), changes: ChangeCounter::default() })
+        let Some(content) = content else { return Ok(RequestModes::default()) };
+        let ParsedRequestModes { table, mode_count, content_hash } = ParsedRequestModes::parse(content)?;
+        Ok(RequestModes {
+            table: Arc::new(table),
+            mode_count,
+            content_hash: Some(content_hash),
+            changes: ChangeCounter::default(),
+        })
     }
 
     /// Returns all configured modes.
@@ -49,6 +57,7 @@ impl RequestModes {
             return false;
         }
         self.mode_count += usize::from(is_new);
+        self.content_hash = None;
         Arc::make_mut(&mut self.table)
             .message_request_mode_map
             .entry(mode.topic.clone())
@@ -59,12 +68,16 @@ impl RequestModes {
     }
 
     /// Replaces the table with the master's. Modes are never deleted, so an empty table is taken to mean that the
-    /// master lost its data, and is ignored.
-    pub fn adopt(&mut self, master: MessageRequestModeTable) {
-        if !master.message_request_mode_map.is_empty() && master != *self.table {
-            (self.mode_count, self.table) = (count_modes(&master), Arc::new(master));
-            self.changes.record_change();
+    /// master lost its data, and is ignored. Returns the computation that frees the table that is no longer needed.
+    pub fn adopt(&mut self, master: ParsedRequestModes) -> Computation<()> {
+        if master.mode_count == 0 || self.content_hash == Some(master.content_hash) {
+            return Computation::new(master.mode_count, move || drop(master));
         }
+        let replaced = std::mem::replace(&mut self.table, Arc::new(master.table));
+        let replaced_count = std::mem::replace(&mut self.mode_count, master.mode_count);
+        self.content_hash = Some(master.content_hash);
+        self.changes.record_change();
+        Computation::new(replaced_count, move || drop(replaced))
     }
 
     /// Whether something changed since the last [`RequestModes::begin_persist`].
@@ -87,6 +100,30 @@ impl RequestModes {
     }
 }
 
-fn count_modes(table: &MessageRequestModeTable) -> usize {
-    table.message_request_mode_map.values().map(|groups| groups.len()).sum()
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::INLINE_ITEMS_MAX;
+
+    #[test]
+    fn only_a_differing_table_is_adopted_and_the_unused_one_is_freed_later() {
+        let mode = |topic: &str| SetMessageRequestMode { topic: topic.to_owned(), ..SetMessageRequestMode::default() };
+        let fetch = |modes: &RequestModes| ParsedRequestModes::parse(&modes.to_json().run()).unwrap();
+        let mut master = RequestModes::default();
+        for number in 0..=INLINE_ITEMS_MAX {
+            master.set(mode(&format!("t{number}")));
+        }
+        let mut slave = RequestModes::load(Some(master.to_json().run().as_slice())).unwrap();
+        assert!(!slave.adopt(fetch(&master)).is_short());
+        slave.adopt(fetch(&RequestModes::default())).run();
+        assert!(!slave.is_dirty(), "equal and empty tables change nothing");
+
+        master.set(mode("new"));
+        assert!(!slave.adopt(fetch(&master)).is_short());
+        assert!(slave.is_dirty() && slave.table() == master.table());
+
+        slave.set(mode("local"));
+        slave.adopt(fetch(&master)).run();
+        assert_eq!((slave.table(), slave.mode_count), (master.table(), master.mode_count));
+    }
 }

@@ -1,12 +1,13 @@
 //! Bodies for broker-side rebalance (request codes 400, 401, 402).
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher as _};
 
 use serde::{Deserialize, Serialize};
 
 use super::MessageQueue;
 use super::heartbeat::MessageModel;
-use crate::protocol::json::enum_or_default;
+use crate::protocol::json::{self, enum_or_default};
 
 /// Java: `QueryAssignmentRequestBody` (400 QUERY_ASSIGNMENT).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,4 +80,29 @@ pub struct SetMessageRequestMode {
 pub struct MessageRequestModeTable {
     /// The request modes, by topic and then by consumer group.
     pub message_request_mode_map: BTreeMap<String, BTreeMap<String, SetMessageRequestMode>>,
+}
+
+/// A table of request modes with its size and hash, which let a broker adopt it without visiting its entries.
+#[derive(Debug)]
+pub struct ParsedRequestModes {
+    /// The request modes.
+    pub table: MessageRequestModeTable,
+    /// The number of topic-group pairs in the table.
+    pub mode_count: usize,
+    /// The hash of the table's JSON, comparable only within one process.
+    pub content_hash: u64,
+}
+
+impl ParsedRequestModes {
+    /// Parses the JSON of a [`MessageRequestModeTable`].
+    ///
+    /// # Errors
+    /// The content is not JSON of the expected form.
+    pub fn parse(content: &[u8]) -> Result<ParsedRequestModes, json::JsonError> {
+        let table: MessageRequestModeTable = json::from_java(content)?;
+        let mode_count = table.message_request_mode_map.values().map(BTreeMap::len).sum();
+        let mut hasher = DefaultHasher::new();
+        hasher.write(content);
+        Ok(ParsedRequestModes { table, mode_count, content_hash: hasher.finish() })
+    }
 }

@@ -68,7 +68,7 @@ pub enum Fetched {
     DelayOffsets(Vec<u8>),
     /// The message request modes (pull or POP) of the consumer groups. They have no `Table` variant, because `task.rs`
     /// polls them every three seconds, independently of this schedule.
-    RequestModes(crate::protocol::body::assignment::MessageRequestModeTable),
+    RequestModes(crate::protocol::body::assignment::ParsedRequestModes),
 }
 
 /// The outcome of handling a response from the master.

@@ -18,11 +18,11 @@ use crate::broker::runtime::actor::Inbound;
 use crate::config::Broker;
 use crate::env::mailbox::{Sender, oneshot};
 use crate::env::{Clock, Computation, ComputePool, INLINE_ITEMS_MAX};
+use crate::protocol::body::assignment::ParsedRequestModes;
 use crate::protocol::body::oversized;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
-use crate::protocol::json;
 use crate::remoting::Client;
 use crate::replication::sender::LogState;
 
@@ -118,7 +118,9 @@ impl SlaveSyncTask {
                 && let Ok(response) = self.client.call(master, request, RESPONSE_TIMEOUT).await
                 && let Ok(table) = self
                     .compute_pool
-                    .run(Computation::new(entry_count(&response), move || json::from_java(&response.body.to_bytes())))
+                    .run(Computation::new(entry_count(&response), move || {
+                        ParsedRequestModes::parse(&response.body.to_bytes())
+                    }))
                     .await
                 && self
                     .actor_mailbox

@@ -40,7 +40,7 @@ impl Core {
                 self.adopt_groups(&table, known);
                 free(Computation::new(table.subscription_group_table.len(), move || drop(table)), actions);
             }
-            Fetched::RequestModes(table) => self.consumption.request_modes.adopt(table),
+            Fetched::RequestModes(table) => free(self.consumption.request_modes.adopt(table), actions),
             // The consumer and delay offsets of a slave that acts as master are ahead of the master's. The master
             // fetches them when it returns, before it goes online.
             Fetched::ConsumerOffsets(_) | Fetched::DelayOffsets(_) if self.ha.group.is_acting() => {}
