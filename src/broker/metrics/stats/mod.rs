@@ -129,6 +129,8 @@ pub struct Stats {
     /// The keys of `topics` in order, so that sampling can pause and resume.
     topic_names: BTreeSet<Arc<str>>,
     groups: BTreeMap<TopicGroup, GroupStats>,
+    /// The keys of `groups` as (group, topic), so that deleting a group visits only its own pairs.
+    pairs_by_group: BTreeSet<(Arc<str>, Arc<str>)>,
     /// The round of sampling that is in progress, if any.
     sampling: Option<SamplingRound>,
     topic_slots_used: usize,
@@ -292,7 +294,10 @@ impl Stats {
 
     fn add_group_totals(&mut self, topic: &Arc<str>, group: &Arc<str>, delta: &GroupTotals) -> &mut GroupStats {
         let key = TopicGroup { topic: series_name(topic), group: series_name(group) };
-        let counts = self.groups.entry(key).or_insert_with(|| new_pair_stats(&mut self.pair_slots_used));
+        let counts = self.groups.entry(key).or_insert_with_key(|pair| {
+            self.pairs_by_group.insert(group_first(pair));
+            new_pair_stats(&mut self.pair_slots_used)
+        });
         counts.totals.add(delta);
         if !counts.has_own_series {
             self.other_pairs.add(delta);
@@ -312,6 +317,7 @@ impl Stats {
     /// Like `preregister_topic`, for a topic and a group that consumes it.
     pub fn preregister_pair(&mut self, pair: &TopicGroup, is_likely_used: impl FnOnce() -> bool) {
         if self.pair_slots_used < PAIR_SERIES_MAX && !self.groups.contains_key(pair) && is_likely_used() {
+            self.pairs_by_group.insert(group_first(pair));
             self.groups.insert(pair.clone(), new_pair_stats(&mut self.pair_slots_used));
         }
     }
@@ -388,8 +394,11 @@ impl Stats {
 
     /// Forgets a deleted group.
     pub fn remove_group(&mut self, group: &str) {
-        let removed = self.groups.extract_if(.., |key, _| &*key.group == group);
-        self.pair_slots_used -= removed.filter(|(_, stats)| stats.has_own_series).count();
+        let first: (Arc<str>, Arc<str>) = (group.into(), "".into());
+        let pairs = self.pairs_by_group.range(first..).take_while(|(other, _)| **other == *group);
+        for (group, topic) in pairs.cloned().collect::<Vec<_>>() {
+            self.remove_pair_key(&TopicGroup { topic, group });
+        }
     }
 
     /// Removes a topic's own counts, and frees its series slot for a new key.
@@ -400,6 +409,7 @@ impl Stats {
 
     /// Removes a pair's counts, and frees its series slot for a new key.
     fn remove_pair_key(&mut self, pair: &TopicGroup) {
+        self.pairs_by_group.remove(&group_first(pair));
         self.pair_slots_used -= usize::from(self.groups.remove(pair).is_some_and(|stats| stats.has_own_series));
     }
 
@@ -533,6 +543,10 @@ fn series_name(name: &Arc<str>) -> Arc<str> {
     if is_lmq(name) { LMQ_PREFIX.into() } else { Arc::clone(name) }
 }
 
+fn group_first(pair: &TopicGroup) -> (Arc<str>, Arc<str>) {
+    (Arc::clone(&pair.group), Arc::clone(&pair.topic))
+}
+
 fn new_topic_stats(slots_used: &mut usize) -> Box<TopicStats> {
     Box::new(TopicStats { has_own_series: try_take_slot(slots_used, TOPIC_SERIES_MAX), ..TopicStats::default() })
 }
@@ -655,5 +669,20 @@ mod tests {
         assert!(stats.find(name::TOPIC_PUT_NUMS, "t").is_none());
         put(&mut stats, IDLE_EXPIRY_MILLIS + 3, "t", 1);
         assert_eq!(stats.topic("t").unwrap().counts_for(MessageKind::Normal).messages, 2);
+    }
+
+    #[test]
+    fn the_index_by_group_follows_additions_and_deletions() {
+        let mut stats = Stats::default();
+        let pair = |topic: &str, group: &str| TopicGroup { topic: topic.into(), group: group.into() };
+        for group in ["f", "g", "g2"] {
+            stats.record_revive(&pair("t", group));
+            stats.preregister_pair(&pair("u", group), || true);
+        }
+        stats.remove_group("g");
+        assert_eq!((stats.groups.len(), stats.pair_slots_used), (4, 4));
+        stats.remove_topic("u");
+        assert_eq!(stats.groups.keys().cloned().collect::<Vec<_>>(), [pair("t", "f"), pair("t", "g2")]);
+        assert_eq!(stats.pairs_by_group, stats.groups.keys().map(group_first).collect::<BTreeSet<_>>());
     }
 }
