@@ -17,7 +17,7 @@ use crate::protocol::ids::Millis;
 use crate::store::{ReadMode, View};
 
 use super::lag::{GroupLag, GroupProgress, LagAggregator, SeriesSlots, find_series};
-use super::snapshot::{PAIR_SERIES_MAX, Snapshot, SnapshotChunk, SnapshotCursor};
+use super::snapshot::{PAIR_SERIES_MAX, Snapshot, SnapshotChunk, SnapshotCursor, TOPIC_SERIES_MAX};
 use crate::broker::offsets::TopicGroup;
 use crate::broker::runtime::handle::{Control, Handle};
 use crate::broker::runtime::readers::Readers;
@@ -159,7 +159,11 @@ impl<'a> SnapshotBuilder<'a> {
     }
 
     pub(crate) fn add(&mut self, chunk: SnapshotChunk, view: &View, read_mode: ReadMode) {
-        let SnapshotChunk { incoming, outgoing, consumers, progress } = chunk;
+        let SnapshotChunk { incoming, outgoing, consumers, progress, timer_topics } = chunk;
+        if let Some(wheel) = &self.snapshot.timers {
+            self.snapshot.timers_by_topic.extend(wheel.for_topics(timer_topics.iter()));
+            self.snapshot.timers_by_topic.truncate(TOPIC_SERIES_MAX);
+        }
         self.snapshot.incoming.extend(incoming);
         self.snapshot.outgoing.extend(outgoing);
         self.snapshot.consumers.extend(consumers);

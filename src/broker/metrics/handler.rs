@@ -54,17 +54,10 @@ impl Core {
     #[must_use]
     pub fn begin_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
         let (rates, now) = (self.stats.recent_rates(now.steady), now.wall);
-        let with_own_series = self.stats.topics().filter(|(_, stats)| stats.has_own_series());
-        let remaining = with_own_series.map(|(topic, _)| Arc::clone(topic)).collect();
+        let remaining = self.stats.topics_with_own_series().cloned().collect();
         let changes = Some(self.metadata.topics.change_count());
         let has_table_changed = std::mem::replace(&mut self.metrics_topic_revision, changes) != changes;
         let cursor = SnapshotCursor::Topics { remaining, has_table_changed };
-        let timers = self.turn.view.timer_metrics();
-        let timers_by_topic = timers
-            .iter()
-            .flat_map(|wheel| wheel.for_topics(self.metadata.topics.names()))
-            .take(TOPIC_SERIES_MAX)
-            .collect();
         let mut transactions = self.transactions.counts();
         transactions.retain(|(topic, _)| topic.as_ref().is_none_or(|topic| self.metadata.topics.get(topic).is_some()));
         let snapshot = Snapshot {
@@ -87,8 +80,8 @@ impl Core {
             consumers: Vec::new(),
             lags: Vec::new(),
             store: self.turn.view.usage(),
-            timers,
-            timers_by_topic,
+            timers: self.turn.view.timer_metrics(),
+            timers_by_topic: Vec::new(),
             puts_failed: self.stats.put_failed,
             pulls_missed: self.stats.pulls_missed.total(),
             put_latency: self.stats.put_latency().clone(),
@@ -146,8 +139,16 @@ impl Core {
                 let now = self.turn.time.steady;
                 match collect_outgoing(&self.metadata, &self.stats, now, after.as_ref(), &mut chunk.outgoing) {
                     Some(last) => SnapshotCursor::Outgoing(Some(last)),
+                    None if self.turn.view.timer_metrics().is_some_and(|wheel| wheel.has_topics()) => {
+                        SnapshotCursor::Timers("".into())
+                    }
                     None => return (chunk, None),
                 }
+            }
+            SnapshotCursor::Timers(first) => {
+                let mut names = self.metadata.topics.names_from(first).cloned();
+                chunk.timer_topics.extend(names.by_ref().take(CHUNK_SIZE_MAX));
+                return (chunk, names.next().map(SnapshotCursor::Timers));
             }
         };
         (chunk, Some(next))

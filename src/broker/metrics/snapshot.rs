@@ -196,6 +196,8 @@ pub enum SnapshotCursor {
     Groups(Option<Arc<str>>),
     /// The outgoing counts of the topic-group pairs after this one.
     Outgoing(Option<TopicGroup>),
+    /// The topics from this name on, because the timer wheel knows only the hashes of their names.
+    Timers(Arc<str>),
 }
 
 /// One chunk of the per-topic and per-group metrics.
@@ -205,6 +207,8 @@ pub struct SnapshotChunk {
     pub(crate) outgoing: Vec<GroupCounts>,
     pub(crate) consumers: Vec<ConsumerConnections>,
     pub(crate) progress: Vec<GroupProgress>,
+    /// The topics to look up in the timer wheel's metrics.
+    pub(crate) timer_topics: Vec<Arc<str>>,
 }
 
 /// Gauges of the POP service at the time of the snapshot.

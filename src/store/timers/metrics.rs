@@ -61,13 +61,19 @@ pub struct WheelMetrics {
 }
 
 impl WheelMetrics {
+    /// Returns whether there are counts for any topic.
+    #[must_use]
+    pub fn has_topics(&self) -> bool {
+        !self.topics.is_empty()
+    }
+
     /// Returns the counts of those `topics` that have had timers.
     pub fn for_topics<'t>(
         &self,
         topics: impl Iterator<Item = &'t Arc<str>>,
     ) -> impl Iterator<Item = (Arc<str>, TimerCounts)> {
         // Most brokers have no timers, and need not hash the name of every topic.
-        topics.take_while(|_| !self.topics.is_empty()).filter_map(|topic| {
+        topics.take_while(|_| self.has_topics()).filter_map(|topic| {
             let counts = self.topics.get(&java_hash::string_hash(topic))?;
             Some((Arc::clone(topic), TimerCounts { waiting: counts.waiting.max(0), ..*counts }))
         })

@@ -133,7 +133,8 @@ pub struct Stats {
     pairs_by_group: BTreeSet<(Arc<str>, Arc<str>)>,
     /// The round of sampling that is in progress, if any.
     sampling: Option<SamplingRound>,
-    topic_slots_used: usize,
+    /// The topics that have their own series.
+    topic_slots: BTreeSet<Arc<str>>,
     pair_slots_used: usize,
     /// Combined counts of the topics without their own series.
     other_topics: [KindCounts; MessageKind::ALL.len()],
@@ -237,7 +238,7 @@ impl Stats {
         self.put_bytes += bytes;
         let stats = self.topics.entry(series_name(topic)).or_insert_with_key(|name| {
             self.topic_names.insert(Arc::clone(name));
-            new_topic_stats(&mut self.topic_slots_used)
+            new_topic_stats(&mut self.topic_slots, name)
         });
         stats.put_nums.add(now, messages);
         stats.put_size.add(now, bytes);
@@ -308,9 +309,9 @@ impl Stats {
     /// Creates the series of a topic that is likely in use, if a slot is free, so that its first messages show as an
     /// increase from 0.
     pub fn preregister_topic(&mut self, topic: &Arc<str>, is_likely_used: impl FnOnce() -> bool) {
-        if self.topic_slots_used < TOPIC_SERIES_MAX && !self.topics.contains_key(topic) && is_likely_used() {
+        if self.topic_slots.len() < TOPIC_SERIES_MAX && !self.topics.contains_key(topic) && is_likely_used() {
             self.topic_names.insert(Arc::clone(topic));
-            self.topics.insert(Arc::clone(topic), new_topic_stats(&mut self.topic_slots_used));
+            self.topics.insert(Arc::clone(topic), new_topic_stats(&mut self.topic_slots, topic));
         }
     }
 
@@ -325,7 +326,7 @@ impl Stats {
     /// Returns the number of topics and topic-group pairs without their own series.
     #[must_use]
     pub fn aggregated_key_count(&self) -> usize {
-        self.topics.len() + self.groups.len() - self.topic_slots_used - self.pair_slots_used
+        self.topics.len() + self.groups.len() - self.topic_slots.len() - self.pair_slots_used
     }
 
     /// Returns the combined counts of the topics without their own series, indexed by [`MessageKind`].
@@ -346,8 +347,14 @@ impl Stats {
         self.topics.get(topic).map(|stats| &**stats)
     }
 
+    /// Iterates over the topics that have their own series.
+    pub fn topics_with_own_series(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.topic_slots.iter()
+    }
+
     /// The counts of every topic.
-    pub fn topics(&self) -> impl Iterator<Item = (&Arc<str>, &TopicStats)> {
+    #[cfg(test)]
+    fn topics(&self) -> impl Iterator<Item = (&Arc<str>, &TopicStats)> {
         self.topics.iter().map(|(name, stats)| (name, &**stats))
     }
 
@@ -404,7 +411,8 @@ impl Stats {
     /// Removes a topic's own counts, and frees its series slot for a new key.
     fn remove_topic_key(&mut self, topic: &str) {
         self.topic_names.remove(topic);
-        self.topic_slots_used -= usize::from(self.topics.remove(topic).is_some_and(|stats| stats.has_own_series));
+        self.topic_slots.remove(topic);
+        self.topics.remove(topic);
     }
 
     /// Removes a pair's counts, and frees its series slot for a new key.
@@ -547,19 +555,17 @@ fn group_first(pair: &TopicGroup) -> (Arc<str>, Arc<str>) {
     (Arc::clone(&pair.group), Arc::clone(&pair.topic))
 }
 
-fn new_topic_stats(slots_used: &mut usize) -> Box<TopicStats> {
-    Box::new(TopicStats { has_own_series: try_take_slot(slots_used, TOPIC_SERIES_MAX), ..TopicStats::default() })
+/// Creates a topic's counts, and takes a series slot if one is free.
+fn new_topic_stats(slots: &mut BTreeSet<Arc<str>>, topic: &Arc<str>) -> Box<TopicStats> {
+    let has_own_series = slots.len() < TOPIC_SERIES_MAX && slots.insert(Arc::clone(topic));
+    Box::new(TopicStats { has_own_series, ..TopicStats::default() })
 }
 
+/// Creates a pair's counts, and takes a series slot if one is free.
 fn new_pair_stats(slots_used: &mut usize) -> GroupStats {
-    GroupStats { has_own_series: try_take_slot(slots_used, PAIR_SERIES_MAX), ..GroupStats::default() }
-}
-
-/// Takes a series slot and returns true, or returns false if none is free.
-fn try_take_slot(used: &mut usize, limit: usize) -> bool {
-    let is_free = *used < limit;
-    *used += usize::from(is_free);
-    is_free
+    let has_own_series = *slots_used < PAIR_SERIES_MAX;
+    *slots_used += usize::from(has_own_series);
+    GroupStats { has_own_series, ..GroupStats::default() }
 }
 
 #[cfg(test)]
@@ -643,6 +649,8 @@ mod tests {
         assert_eq!((aggregated(&stats).len(), others(&stats)), (2, 2));
         stats.remove_topic("newer");
         assert_eq!((aggregated(&stats).len(), others(&stats)), (1, 2), "the aggregated total must not decrease");
+        assert_eq!(stats.topics_with_own_series().count(), TOPIC_SERIES_MAX);
+        assert!(stats.topics_with_own_series().all(|topic| stats.topic(topic).unwrap().has_own_series()));
     }
 
     #[test]

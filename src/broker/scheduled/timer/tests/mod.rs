@@ -11,6 +11,7 @@ use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::ha::member_group::Members;
+use crate::broker::metrics::handler::CHUNK_SIZE_MAX;
 use crate::broker::scheduled::timer::handler::dequeue::on_checkpoint_response;
 use crate::broker::testing::{START, TestBroker, command};
 use crate::config::Role;
@@ -156,4 +157,18 @@ fn timer_rolled_by_java_has_one_pending_timer_log_unit() {
     // A unit has 52 bytes. Byte 15 is the low byte of its `magic` field, where 1 is a timer that Java will deliver.
     let is_pending = |unit: usize| units[52 * unit + 15] == 1;
     assert_eq!([0, 1, 2, 3, 4].map(is_pending), [false, true, false, true, false]);
+}
+
+#[test]
+fn timer_counts_by_topic_are_collected_in_chunks() {
+    let mut slave = TestBroker::with_config(SLAVE);
+    let topics: Vec<String> = (0..=CHUNK_SIZE_MAX).map(|number| format!("t{number:04}")).collect();
+    for topic in &topics {
+        slave.machine.core.metadata.topics.get_or_create(START, topic, 1, false, 0);
+        replicate_timer(&mut slave, topic, 3_600_000, &[]);
+    }
+    (0..3).for_each(|_| slave.advance_millis(10_000));
+    assert!(slave.machine.core.begin_snapshot(slave.now).0.timers_by_topic.is_empty());
+    let reported: Vec<String> = slave.snapshot().timers_by_topic.iter().map(|(topic, _)| topic.to_string()).collect();
+    assert_eq!(reported, topics);
 }
