@@ -5,13 +5,12 @@
 //! and committed like any other.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
-use super::snapshot::{Differences, Entries, TableSnapshot};
+use super::snapshot::{Differences, Entries, Page, TableSnapshot};
 use super::table::{Table, VersionState};
 use super::undo_log::EntryChange;
 use crate::env::Computation;
@@ -61,14 +60,17 @@ pub struct CommittedGroups {
 }
 
 impl CommittedGroups {
-    /// Copies the groups at these positions of the name order, or the whole table if `page` is `None`.
+    /// Copies the groups of a page, or the whole table if `page` is `None`.
     #[must_use]
-    pub fn to_table(&self, page: Option<Range<usize>>) -> SubscriptionGroupTable {
-        let groups = self.configs.to_map(page.clone().unwrap_or(0..usize::MAX));
-        let forbidden = self.forbidden.iter().filter(|(group, _)| page.is_none() || groups.contains_key(*group));
+    pub fn to_table(&self, page: Option<&Page>) -> SubscriptionGroupTable {
+        let groups = self.configs.to_map(page);
+        let forbidden: Vec<_> = match page {
+            Some(_) => groups.keys().filter_map(|group| self.forbidden.get_key_value(group.as_str())).collect(),
+            None => self.forbidden.iter().collect(),
+        };
         SubscriptionGroupTable {
             data_version: self.configs.version,
-            forbidden_table: forbidden.map(|(group, topics)| (group.clone(), topics.clone())).collect(),
+            forbidden_table: forbidden.into_iter().map(|(group, topics)| (group.clone(), topics.clone())).collect(),
             subscription_group_table: groups,
         }
     }

@@ -2,6 +2,7 @@
 //! another thread, which serializes it or compares it with the master's.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -36,6 +37,22 @@ pub struct Differences {
     pub(super) names: Vec<Arc<str>>,
 }
 
+/// The part of a table that a client has requested.
+#[derive(Debug)]
+pub struct Page {
+    /// The positions of the entries in name order.
+    pub(super) positions: Range<usize>,
+    /// The name that precedes the page, if the client sent it. Otherwise all earlier entries have to be counted.
+    pub(super) after: Option<Arc<str>>,
+}
+
+impl Page {
+    /// Returns the maximum number of entries that copying the page visits.
+    pub(super) fn entries_visited(&self) -> usize {
+        if self.after.is_some() { self.positions.len() } else { self.positions.end }
+    }
+}
+
 impl<C: Clone + PartialEq> TableSnapshot<C> {
     /// Returns the number of entries.
     #[must_use]
@@ -48,10 +65,15 @@ impl<C: Clone + PartialEq> TableSnapshot<C> {
         self.entries.iter()
     }
 
-    /// Copies the entries at these positions of the name order.
+    /// Copies the entries of a page, or all entries if `page` is `None`.
     #[must_use]
-    pub fn to_map(&self, positions: Range<usize>) -> BTreeMap<String, C> {
-        let entries = self.iter().skip(positions.start).take(positions.len());
+    pub fn to_map(&self, page: Option<&Page>) -> BTreeMap<String, C> {
+        let (start, skipped, count) = match page {
+            Some(Page { positions, after: Some(name) }) => (Excluded(Arc::clone(name)), 0, positions.len()),
+            Some(Page { positions, after: None }) => (Unbounded, positions.start, positions.len()),
+            None => (Unbounded, 0, usize::MAX),
+        };
+        let entries = self.entries.range::<Arc<str>, _>((start, Unbounded)).skip(skipped).take(count);
         entries.map(|(name, config)| (name.to_string(), (**config).clone())).collect()
     }
 
@@ -87,7 +109,7 @@ impl RegisteredTopics {
     /// Copies the topics. Each topic's permissions are limited to the broker's.
     #[must_use]
     pub fn to_table(&self) -> TopicConfigTable {
-        let mut topics = self.snapshot.to_map(0..usize::MAX);
+        let mut topics = self.snapshot.to_map(None);
         // An older release may have left a retry topic with an overlong name. Omit it, or older NameServers reject the
         // whole registration.
         topics.retain(|name, _| name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX);

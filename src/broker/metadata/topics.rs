@@ -370,10 +370,7 @@ impl Table for Topics {
     fn file_content(&self) -> Computation<Vec<u8>> {
         let topics = self.committed();
         Computation::new(topics.entry_count(), move || {
-            json::to_java(&TopicsFile {
-                data_version: topics.version,
-                topic_config_table: topics.to_map(0..usize::MAX),
-            })
+            json::to_java(&TopicsFile { data_version: topics.version, topic_config_table: topics.to_map(None) })
         })
     }
 

@@ -7,6 +7,10 @@
 use super::header;
 use crate::protocol::ids::{BrokerId, Millis};
 
+/// The field with which a slave names the last topic or group that it has received, when it requests the next page.
+/// Java and older releases ignore it and use the page's position.
+pub const AFTER_NAME_FIELD: &str = "afterName";
+
 header! {
     /// The table versions that a slave has. The master responds when its versions differ, or after `wait_millis`.
     WatchTablesRequest = "WatchTablesRequest" {

@@ -20,7 +20,7 @@ use crate::protocol::body::topic::{TopicConfigAndMapping, TopicConfigTable};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::{AllGroupConfigRequest, AllGroupConfigResponse};
-use crate::protocol::headers::slave::WatchTablesResponse;
+use crate::protocol::headers::slave::{AFTER_NAME_FIELD, WatchTablesResponse};
 use crate::protocol::headers::topic_admin::{AllTopicConfigRequest, AllTopicConfigResponse};
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json;
@@ -120,6 +120,13 @@ struct Pages {
 impl Pages {
     fn version(&self, table: Table) -> DataVersion {
         if table == Table::Topics { self.topics.data_version } else { self.groups.data_version }
+    }
+
+    fn last_name(&self, table: Table) -> Option<&String> {
+        match table {
+            Table::Topics => self.topics.topic_config_table.keys().next_back(),
+            _ => self.groups.subscription_group_table.keys().next_back(),
+        }
     }
 
     fn len(&self, table: Table) -> usize {
@@ -330,6 +337,9 @@ fn build_request(table: Table, pages: &Pages) -> Command {
         // The offsets have no pages.
         Table::ConsumerOffsets => oversized::accept_compression(&mut command),
         Table::DelayOffsets => {}
+    }
+    if let Some(name) = pages.last_name(table) {
+        command.ext.set_text(AFTER_NAME_FIELD, name);
     }
     command
 }

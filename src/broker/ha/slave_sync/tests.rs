@@ -96,6 +96,23 @@ fn all_tables_are_fetched_at_first_then_changes_every_second() {
 }
 
 #[test]
+fn a_slaves_next_page_is_found_by_name() {
+    let mut master = Master::new();
+    master.create_topics(0..2_500);
+    let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
+    let fetched = fetch_due(&mut plan, 0, |mut request| {
+        // A master that counted entries would return nothing for this position.
+        for field in ["topicSeq", "groupSeq"] {
+            if request.ext.get(field).is_some_and(|position| position != "0") {
+                request.ext.set_text(field, "1000000");
+            }
+        }
+        Ok(master.respond(request))
+    });
+    assert_eq!(table_sizes(&fetched)[..2], [(Table::Topics, SYSTEM_TOPICS + 2_500), (Table::Groups, SYSTEM_GROUPS)]);
+}
+
+#[test]
 fn a_table_that_changes_between_its_pages_is_read_again() {
     let mut master = Master::new();
     master.create_topics(0..2_500);

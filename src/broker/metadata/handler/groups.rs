@@ -15,6 +15,7 @@ use crate::broker::error::Error;
 use crate::broker::lite;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::groups::GROUPS_MAX;
+use crate::broker::metadata::snapshot::Page;
 use crate::broker::offsets::TopicGroup;
 use crate::broker::offsets::reset_plan::ResetTarget;
 use crate::broker::responses::GatedResponse;
@@ -114,9 +115,10 @@ pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Com
     let header = AllGroupConfigRequest::decode(&command.ext)?;
     let groups = catalogue.groups.committed();
     let (version, group_count) = (groups.configs.version, groups.configs.entry_count());
-    let page = requested_page(version, group_count, header.data_version, header.group_seq, header.max_group_num);
-    Ok(Computation::new(page.as_ref().map_or(group_count, |page| page.end.min(group_count)), move || {
-        let mut response = ok_json(&groups.to_table(page));
+    let page =
+        requested_page(command, version, group_count, header.data_version, header.group_seq, header.max_group_num);
+    Ok(Computation::new(page.as_ref().map_or(group_count, Page::entries_visited).min(group_count), move || {
+        let mut response = ok_json(&groups.to_table(page.as_ref()));
         let total = i32::try_from(group_count).unwrap_or(i32::MAX);
         AllGroupConfigResponse { total_group_num: Some(total) }.encode(&mut response.ext);
         response

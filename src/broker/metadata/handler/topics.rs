@@ -6,7 +6,6 @@
 //! on a member of a DLedger group. These handlers append no tombstone there, because the leader appends it together
 //! with the change of the topic table (`broker/ha/dledger/handler/metadata.rs`).
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use crate::broker::clients::Clients;
@@ -18,6 +17,7 @@ use crate::broker::error::Error;
 use crate::broker::lite;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::handler::tombstone;
+use crate::broker::metadata::snapshot::Page;
 use crate::broker::metadata::topics::TOPICS_MAX;
 use crate::broker::pull::handler::not_found_response;
 use crate::broker::requests::Outcome;
@@ -31,6 +31,7 @@ use crate::protocol::body::topic::{
 };
 use crate::protocol::command::Command;
 use crate::protocol::headers::group_admin::{GroupRequest, QuerySubscriptionRequest};
+use crate::protocol::headers::slave::AFTER_NAME_FIELD;
 use crate::protocol::headers::topic_admin::{
     AllTopicConfigRequest, AllTopicConfigResponse, CreateTopicRequest, TopicConfigRequest, TopicRequest,
 };
@@ -218,12 +219,18 @@ pub(crate) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Com
     let header = AllTopicConfigRequest::decode(&command.ext)?;
     let topics = catalogue.topics.committed();
     let topic_count = topics.entry_count();
-    let page = requested_page(topics.version, topic_count, header.data_version, header.topic_seq, header.max_topic_num);
-    let positions = page.unwrap_or(0..topic_count);
-    Ok(Computation::new(positions.end.min(topic_count), move || {
+    let page = requested_page(
+        command,
+        topics.version,
+        topic_count,
+        header.data_version,
+        header.topic_seq,
+        header.max_topic_num,
+    );
+    Ok(Computation::new(page.as_ref().map_or(topic_count, Page::entries_visited).min(topic_count), move || {
         let mut response = ok_json(&TopicConfigAndMapping {
             data_version: topics.version,
-            topic_config_table: topics.to_map(positions),
+            topic_config_table: topics.to_map(page.as_ref()),
             ..TopicConfigAndMapping::default()
         });
         let total = i32::try_from(topic_count).unwrap_or(i32::MAX);
@@ -282,7 +289,7 @@ pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Res
     }))
 }
 
-/// Returns the positions of the entries that a client requests (`TopicConfigManager.subTopicConfigTable`).
+/// Returns the page that a client requests (`TopicConfigManager.subTopicConfigTable`).
 ///
 /// The result is `None` for a client without pagination, which gets the whole table.
 ///
@@ -290,12 +297,13 @@ pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Res
 /// restarts from the beginning. If only one entry would remain, it is added to this page, because the Java client stops
 /// one entry before the end.
 pub(crate) fn requested_page(
+    command: &Command,
     version: DataVersion,
     entry_count: usize,
     client_version: Option<&str>,
     first: Option<i32>,
     size: Option<i32>,
-) -> Option<Range<usize>> {
+) -> Option<Page> {
     if client_version.is_none() && first.is_none() && size.is_none() {
         return None;
     }
@@ -305,5 +313,6 @@ pub(crate) fn requested_page(
     let first = first.filter(|_| is_same_version).and_then(|first| usize::try_from(first).ok()).unwrap_or(0);
     let size = size.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_SIZE_MAX).min(PAGE_SIZE_MAX);
     let size = if first + size + 1 == entry_count { size + 1 } else { size };
-    Some(first..first + size)
+    let after = command.ext.get(AFTER_NAME_FIELD).filter(|_| first > 0).map(Arc::from);
+    Some(Page { positions: first..first + size, after })
 }
