@@ -3,6 +3,9 @@
 //! A large registration is parsed on the compute pool. If a later request overtook it, the registration would restore
 //! outdated topics, a former master or a broker that has unregistered. Requests are queued by broker name and not by
 //! connection, because a broker may reconnect, and because the brokers of a container share one connection.
+//!
+//! A registration would also undo a later change of write permission or deletion of a topic. A deletion names no
+//! broker, so it waits for all queues.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -34,6 +37,23 @@ impl ParseQueues {
         drop(queues);
         let task = Arc::clone(self).run_queue(tasks.compute_pool().clone(), broker_name);
         drop(tasks.spawn(TaskKind::Compute, &"namesrv".into(), task));
+    }
+
+    /// Runs the short computation `parse` after all earlier computations of all broker names. Later ones may overtake
+    /// it, so that one broker's registration never delays another broker's.
+    pub(super) fn submit_after_all(&self, parse: Computation<()>) {
+        // Each queue holds a reference, and releasing the last one runs the computation.
+        fn release(shared: Arc<Mutex<Computation<()>>>) {
+            if let Some(parse) = Arc::into_inner(shared) {
+                parse.into_inner().unwrap_or_else(PoisonError::into_inner).run();
+            }
+        }
+        let shared = Arc::new(Mutex::new(parse));
+        for queue in self.by_broker_name.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
+            let shared = Arc::clone(&shared);
+            queue.push_back(Computation::new(0, move || release(shared)));
+        }
+        release(shared);
     }
 
     async fn run_queue(self: Arc<Self>, pool: ComputePool, broker_name: String) {
@@ -87,5 +107,22 @@ mod tests {
         queues.submit(&tasks, "a".to_owned(), Computation::new(0, move || sender.send(()).unwrap()));
         tasks.ended().await;
         assert_eq!(parsed.try_recv(), Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_topic_deletion_waits_for_the_earlier_registrations_of_all_brokers() {
+        let (queues, tasks) = (Arc::new(ParseQueues::default()), Tasks::new());
+        let parsed = Arc::new(Mutex::new(Vec::<&str>::new()));
+        let parse = |items: usize, label: &'static str| {
+            let parsed = Arc::clone(&parsed);
+            Computation::new(items, move || parsed.lock().unwrap().push(label))
+        };
+        queues.submit_after_all(parse(0, "delete at once"));
+        for broker_name in ["a", "b", "b"] {
+            queues.submit(&tasks, broker_name.to_owned(), parse(INLINE_ITEMS_MAX + 1, "register"));
+        }
+        queues.submit_after_all(parse(0, "delete"));
+        tasks.ended().await;
+        assert_eq!(*parsed.lock().unwrap(), ["delete at once", "register", "register", "register", "delete"]);
     }
 }

@@ -144,13 +144,22 @@ pub struct BrokerAddress {
     pub address: String,
 }
 
-/// Returns the broker name of a registration or unregistration, and `None` for other requests.
+/// Returns the broker name of a registration, unregistration or change of write permission, and otherwise `None`.
 #[must_use]
 pub fn registrant_name(command: &Command) -> Option<&str> {
     match command.code {
-        code::REGISTER_BROKER | code::UNREGISTER_BROKER => command.ext.get("brokerName"),
+        code::REGISTER_BROKER
+        | code::UNREGISTER_BROKER
+        | code::WIPE_WRITE_PERM_OF_BROKER
+        | code::ADD_WRITE_PERM_OF_BROKER => command.ext.get("brokerName"),
         _ => None,
     }
+}
+
+/// Returns whether the request deletes a topic's route.
+#[must_use]
+pub fn is_topic_deletion(command: &Command) -> bool {
+    command.code == code::DELETE_TOPIC_IN_NAMESRV
 }
 
 /// Estimates the number of topics in a registration from the size of its body. Returns 0 for other requests.

@@ -259,6 +259,10 @@ impl Handle {
 
 impl Service for Handle {
     fn request(&self, request: Request) {
+        if request::is_topic_deletion(&request.command) {
+            let handle = self.clone();
+            return self.parse_queues.submit_after_all(Computation::new(0, move || handle.parse_and_queue(request)));
+        }
         let Some(broker_name) = request::registrant_name(&request.command).map(str::to_owned) else {
             return self.parse_and_queue(request);
         };
