@@ -20,8 +20,9 @@ impl ConsumerOffsets {
     ///
     /// A member of a DLedger group instead mirrors its leader's table exactly.
     ///
-    /// The master's table takes the place of the local one, so the work does not depend on their sizes. Freeing the
-    /// replaced table does, and is left to the returned computation.
+    /// The master's table takes the place of the local one, and freeing that is left to the returned computation.
+    /// Outside DLedger mode, the first sync visits every local pair to find those to keep. Later syncs visit only the
+    /// rewind records and the pairs that were kept or have been added locally since.
     pub fn sync_from_master(&mut self, master: ConsumerOffsets) -> Computation<()> {
         let replaced = (self.committed.clone(), self.on_master.clone());
         match self.log_position {

@@ -204,6 +204,9 @@ fn topics_to_report(
 }
 
 /// Handles GET_BROKER_CONSUME_STATS: reports every group's progress on all topics, or only on ordered topics.
+///
+/// This visits every topic-group pair in the broker's turn, because subscriptions and rates have no snapshot that
+/// another thread could read. Only the work per queue is left to the query.
 pub(crate) fn broker_consume_stats(
     catalogue: &Catalogue,
     clients: &Clients,

@@ -79,7 +79,7 @@ impl Core {
     }
 
     /// Applies a member's response. Returns the offset to catch up to if the response shows that the member has a
-    /// longer commit log.
+    /// longer commit log. Tables of any size are parsed and merged in the turn, before the broker serves clients.
     fn apply_pre_online_response(
         &mut self,
         now: Millis,
