@@ -3,7 +3,7 @@
 //! A heartbeat lists all subscriptions of its client, which can be megabytes of JSON. The conversion does not depend on
 //! the broker's state, so a large heartbeat is converted on the I/O pool (`LargeHeartbeat`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::registry::{GroupHeartbeat, Subscriptions};
@@ -54,6 +54,15 @@ fn by_topic(listed: Vec<SubscriptionData>) -> Subscriptions {
         }
     }
     subscriptions
+}
+
+/// The state of a connection while one of its heartbeats is being decoded outside the actor.
+#[derive(Debug, Default)]
+pub(super) struct MembershipQueue {
+    /// Its later HEART_BEAT and UNREGISTER_CLIENT requests. Admission control limits their number and size.
+    pub(super) waiting: VecDeque<(RequestId, Command)>,
+    /// Whether the connection has closed, so that none of its requests may take effect.
+    pub(super) is_closed: bool,
 }
 
 /// A heartbeat request that is too large to be decoded on a thread of the async runtime.

@@ -14,8 +14,9 @@ pub mod registry;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use heartbeat::MembershipQueue;
 use lock_quorum::LockVotes;
 use locks::Locks;
 use notifier::ChangeNotifier;
@@ -34,8 +35,8 @@ pub struct Clients {
     pub consumers: Consumers,
     /// The schedule for notifying consumers that their group has changed.
     pub notifier: ChangeNotifier,
-    /// The large heartbeats that are being decoded outside the actor, as long as their connections are open.
-    heartbeats_in_decoding: BTreeSet<(ConnectionId, RequestId)>,
+    /// The connections with a heartbeat that is being decoded outside the actor.
+    membership_queues: BTreeMap<ConnectionId, MembershipQueue>,
     /// The queue locks of ordered consumers.
     pub locks: Locks,
     /// Queue lock requests that wait until a majority of the brokers with this broker name has granted them
@@ -48,7 +49,8 @@ impl Clients {
     pub fn on_connection_closed(&mut self, connection: ConnectionId, now: Moment) {
         self.producers.on_connection_closed(connection);
         self.notifier.on_changed(self.consumers.on_connection_closed(connection), now);
-        let requests = (connection, RequestId(0))..=(connection, RequestId(u64::MAX));
-        self.heartbeats_in_decoding.extract_if(requests, |_| true).for_each(drop);
+        if let Some(queue) = self.membership_queues.get_mut(&connection) {
+            queue.is_closed = true;
+        }
     }
 }

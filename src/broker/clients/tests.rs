@@ -94,6 +94,33 @@ fn a_large_heartbeat_has_no_effect_if_its_connection_closes_during_decoding() {
 }
 
 #[test]
+fn later_requests_of_a_connection_do_not_overtake_a_large_heartbeat() {
+    let unregister = || command(UNREGISTER_CLIENT, &[("clientID", "a"), ("consumerGroup", "g")], "");
+    // Each case has the later requests, whether the connection then closes, and the group's subscriptions at the end.
+    for (later, closes, expected) in [
+        (vec![unregister()], false, None),
+        (vec![heartbeat_with_topics(1)], false, Some(1)),
+        (vec![unregister(), heartbeat_with_topics(2)], false, Some(2)),
+        (vec![heartbeat_with_topics(1), unregister()], false, None),
+        (vec![unregister(), heartbeat_with_topics(1)], true, None),
+    ] {
+        let mut broker = TestBroker::new();
+        let ids: Vec<_> = (1_000..).map(RequestId).take(1 + later.len()).collect();
+        let mut requests = std::iter::once(heartbeat_with_topics(5_000))
+            .chain(later)
+            .zip(&ids)
+            .map(|(command, id)| Event::Request { id: *id, client: client(1), command });
+        let decoded = broker.single_turn(vec![requests.next().unwrap()]);
+        let close = closes.then_some(Event::ConnectionClosed(ConnectionId(1)));
+        requests.chain(close).chain(decoded).for_each(|event| broker.handle_event(event));
+        assert!(ids.iter().all(|id| broker.take_response(*id).unwrap().code == 0));
+        let clients = &broker.machine.core.clients;
+        assert_eq!(clients.consumers.get("g").map(|group| group.subscriptions.len()), expected);
+        assert!(clients.membership_queues.is_empty());
+    }
+}
+
+#[test]
 fn a_batch_of_heartbeats_is_spread_over_turns() {
     let mut broker = TestBroker::new();
     // Each has about 42 KiB, so two of them exceed the budget of a turn.

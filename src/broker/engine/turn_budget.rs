@@ -21,7 +21,7 @@ impl TurnBudget {
     pub fn charge_event(&mut self, event: &Event) {
         match event {
             Event::Request { command, .. } if carries_list(command.code) => self.charge_bytes(command.body.len()),
-            // Only heartbeats that exceed the budget are decoded outside the turn.
+            // A heartbeat that was decoded outside the turn usually exceeds the budget.
             Event::HeartbeatDecoded(_) => self.charge_bytes(TURN_JSON_BYTES_MAX),
             _ => {}
         }

@@ -40,7 +40,7 @@ use super::metadata::Catalogue;
 use super::metadata::creation_latency::CreationKind;
 use super::responses::{GatedResponse, PendingResponses};
 use crate::broker::clients::handler::lock::{lock_queues, unlock_queues};
-use crate::broker::clients::handler::{check_client_config, consumer_list, heartbeat, unregister_client};
+use crate::broker::clients::handler::{check_client_config, consumer_list, heartbeat};
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::ha::dledger::deferred_queries::defer_query;
 use crate::broker::offsets::handler::{
@@ -185,8 +185,9 @@ impl Core {
                 return Ok(Outcome::Compute(queue_ends(&self.metadata, &self.consumption, &self.turn, command)));
             }
             own::STEP_DOWN => self.handle_step_down_request(actions),
-            request::HEART_BEAT => return heartbeat::handle(self, to, client, command, actions),
-            request::UNREGISTER_CLIENT => unregister_client(&mut self.clients, &self.turn, client, command),
+            request::HEART_BEAT | request::UNREGISTER_CLIENT => {
+                return heartbeat::handle(self, to, client, command, actions);
+            }
             request::CHECK_CLIENT_CONFIG => check_client_config(&mut self.consumption, &self.turn, command),
             request::GET_CONSUMER_LIST_BY_GROUP => consumer_list(&mut self.clients, &mut self.budget, command),
             request::UNLOCK_BATCH_MQ => unlock_queues(&mut self.clients, &self.ha, &self.turn, command, actions),

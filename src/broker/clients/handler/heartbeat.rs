@@ -1,12 +1,16 @@
 //! HEART_BEAT (34), versions 1 and 2, with which a client joins its producer and consumer groups and stays in them.
 //!
+//! A connection's heartbeats and UNREGISTER_CLIENT requests take effect in order of arrival. While a large heartbeat is
+//! decoded outside the actor, the later ones therefore wait in a `MembershipQueue`.
+//!
 //! `Core` is the state of the whole broker. `catalogue` holds the topic and group tables, and `turn` is the context
 //! that all handlers share: time, configuration and role.
 
 use std::sync::Arc;
 
+use super::unregister_client;
 use crate::auth::ACCESS_KEY_FIELD;
-use crate::broker::clients::heartbeat::{DecodedHeartbeat, Heartbeat, LargeHeartbeat};
+use crate::broker::clients::heartbeat::{DecodedHeartbeat, Heartbeat, LargeHeartbeat, MembershipQueue};
 use crate::broker::clients::registry::{GroupHeartbeat, Member};
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
@@ -16,11 +20,12 @@ use crate::broker::engine::turn_budget::TURN_JSON_BYTES_MAX;
 use crate::broker::error::Error;
 use crate::broker::metadata::Catalogue;
 use crate::broker::requests::Outcome;
+use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::headers::client::HeartbeatResponse;
 use crate::protocol::{sys_flag, topic_name};
 
-/// Handles a heartbeat at once or, if it is large, has it decoded outside the actor first.
+/// Handles HEART_BEAT or UNREGISTER_CLIENT. A large heartbeat is decoded outside the actor first.
 pub(in crate::broker) fn handle(
     core: &mut Core,
     request_id: RequestId,
@@ -28,26 +33,45 @@ pub(in crate::broker) fn handle(
     command: &mut Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
+    if let Some(queue) = core.clients.membership_queues.get_mut(&client.connection) {
+        queue.waiting.push_back((request_id, std::mem::take(command)));
+        return Ok(Outcome::Deferred);
+    }
+    if command.code == request::UNREGISTER_CLIENT {
+        return Ok(unregister_client(&mut core.clients, &core.turn, client, command)?.into());
+    }
     if command.body.len() <= TURN_JSON_BYTES_MAX {
         return Ok(register(core, client, command, Heartbeat::decode(command)?).into());
     }
-    core.clients.heartbeats_in_decoding.insert((client.connection, request_id));
+    core.clients.membership_queues.insert(client.connection, MembershipQueue::default());
     let request = LargeHeartbeat { request_id, client: client.clone(), command: std::mem::take(command) };
     actions.push(Action::Scan(Arc::new(request)));
     Ok(Outcome::Deferred)
 }
 
-/// Continues a large heartbeat once it has been decoded.
+/// Continues a large heartbeat once it has been decoded, and then the requests that have waited for it.
 pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, actions: &mut Vec<Action>) {
     let LargeHeartbeat { request_id, client, command } = decoded.request;
-    let is_connected = core.clients.heartbeats_in_decoding.remove(&(client.connection, request_id));
+    let mut queue = core.clients.membership_queues.remove(&client.connection).unwrap_or_default();
     let response = match decoded.content {
-        Ok(heartbeat) if is_connected => register(core, &client, &command, heartbeat),
+        Ok(heartbeat) if !queue.is_closed => register(core, &client, &command, heartbeat),
         // A member without a connection would keep its share of the queues until its heartbeat times out.
         Ok(_) => ok(),
         Err(error) => error.to_response(),
     };
     actions.push(Action::Reply { to: request_id, response });
+    while let Some((request_id, command)) = queue.waiting.pop_front() {
+        if command.code == request::HEART_BEAT && !queue.is_closed {
+            // Small heartbeats take this path too, because together they could exceed the budget of a turn.
+            core.clients.membership_queues.insert(client.connection, queue);
+            return actions.push(Action::Scan(Arc::new(LargeHeartbeat { request_id, client, command })));
+        }
+        let response = match queue.is_closed {
+            true => Ok(ok()),
+            false => unregister_client(&mut core.clients, &core.turn, &client, &command),
+        };
+        actions.push(Action::Reply { to: request_id, response: response.unwrap_or_else(|error| error.to_response()) });
+    }
 }
 
 /// Registers the client in all groups of its heartbeat, and returns the response.

@@ -27,12 +27,7 @@ use crate::protocol::command::{Command, FLAG_ONEWAY};
 use crate::protocol::headers::client::{ConsumerGroupRequest, UnregisterClientRequest};
 
 /// Handles UNREGISTER_CLIENT: removes the client from the named producer and consumer groups.
-pub(crate) fn unregister_client(
-    clients: &mut Clients,
-    turn: &Turn,
-    client: &Client,
-    command: &Command,
-) -> Result<Command, Error> {
+fn unregister_client(clients: &mut Clients, turn: &Turn, client: &Client, command: &Command) -> Result<Command, Error> {
     let header = UnregisterClientRequest::decode(&command.ext)?;
     if let Some(group) = header.producer_group {
         clients.producers.unregister(group, client.connection);
