@@ -75,7 +75,7 @@ pub struct AdmissionLimits {
     /// Limits of the lane for all other requests. Java spreads them over several thread pools, whose queues hold 10000
     /// to 1000000 requests each.
     pub control: LaneLimits,
-    /// How long large requests wait while the send lane releases no memory. The default is below the 3 s after which a
+    /// How long large requests wait while none of them is admitted. The default is below the 3 s after which a
     /// producer gives up, so that it can still try another broker.
     pub stall_timeout: Duration,
     /// Whether the limits come from a broker's configuration, whose keys a rejection then names.
@@ -312,6 +312,9 @@ impl Service for AdmissionService {
         if let Err(reason) = self.admission.try_admit(Candidate { lane, bytes, peer_requests, share, has_reservation })
         {
             return request.reply.respond(busy_response(&reason));
+        }
+        if connection.has_reservation() {
+            self.admission.large_requests.record_progress();
         }
         if lane == Lane::Fetch {
             request.reply.count_as_poll();

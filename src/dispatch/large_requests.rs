@@ -1,25 +1,31 @@
 //! The queue in which connections wait before they receive a large request, so that producers of large messages are
 //! slowed down instead of rejected.
 //!
-//! Connections are served in order of arrival. If the first one finds no memory for a long time, the broker is stalled
-//! rather than busy. Requests then stop waiting and take their chance with admission control, whose rejection makes
-//! their producers try another broker.
+//! Connections are served in order of arrival. If they wait too long and no large request is admitted, the broker
+//! is stalled rather than busy. Requests then stop waiting and take their chance with admission control, whose
+//! rejection makes their producers try another broker.
+//!
+//! A reservation alone does not count as progress, because any peer can get one by sending the length of a frame.
 
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
-use tokio::time::timeout;
+use tokio::time::{Sleep, sleep, timeout};
 
 /// How often the first connection checks for memory that other brokers or closed connections have released.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(super) struct LargeRequestQueue {
-    /// How long the first connection waits before the broker counts as stalled.
+    /// How long connections wait without progress before the broker counts as stalled.
     stall_timeout: Duration,
-    /// Whether the broker is stalled. The first connection holds this lock, which is granted in order of arrival.
-    is_stalled: Mutex<bool>,
+    /// Runs from the first wait after the last progress. The first connection holds this lock, which is granted in
+    /// order of arrival.
+    stall_timer: Mutex<Option<Pin<Box<Sleep>>>>,
+    /// Whether a request with a reservation has been admitted since `stall_timer` was last cleared.
+    has_progressed: AtomicBool,
     /// Whether a connection may be waiting for `released`.
     has_waiter: AtomicBool,
     released: Notify,
@@ -27,28 +33,33 @@ pub(super) struct LargeRequestQueue {
 
 impl LargeRequestQueue {
     pub(super) fn new(stall_timeout: Duration) -> LargeRequestQueue {
-        let (is_stalled, has_waiter, released) = Default::default();
-        LargeRequestQueue { stall_timeout, is_stalled, has_waiter, released }
+        let (stall_timer, has_progressed, has_waiter, released) = Default::default();
+        LargeRequestQueue { stall_timeout, stall_timer, has_progressed, has_waiter, released }
     }
 
     /// Waits until the caller is first in the queue and `try_reserve` succeeds. Returns `None` if the broker is stalled.
     pub(super) async fn wait<T>(&self, mut try_reserve: impl FnMut() -> Option<T>) -> Option<T> {
-        let mut is_stalled = self.is_stalled.lock().await;
-        let mut reserved = try_reserve();
-        if reserved.is_none() && !*is_stalled {
-            let retry = async {
-                loop {
-                    self.has_waiter.store(true, Ordering::Relaxed);
-                    let _elapsed = timeout(RECHECK_INTERVAL, self.released.notified()).await;
-                    if let Some(reserved) = try_reserve() {
-                        return reserved;
-                    }
-                }
-            };
-            reserved = timeout(self.stall_timeout, retry).await.ok();
+        let mut stall_timer = self.stall_timer.lock().await;
+        loop {
+            if let Some(reserved) = try_reserve() {
+                return Some(reserved);
+            }
+            if self.has_progressed.swap(false, Ordering::Relaxed) {
+                *stall_timer = None;
+            }
+            let stalled = stall_timer.get_or_insert_with(|| Box::pin(sleep(self.stall_timeout)));
+            self.has_waiter.store(true, Ordering::Relaxed);
+            tokio::select! {
+                biased;
+                () = stalled.as_mut() => return try_reserve(),
+                _ = timeout(RECHECK_INTERVAL, self.released.notified()) => {}
+            }
         }
-        *is_stalled = reserved.is_none();
-        reserved
+    }
+
+    /// Records that a request with a reservation has passed access control and has been admitted.
+    pub(super) fn record_progress(&self) {
+        self.has_progressed.store(true, Ordering::Relaxed);
     }
 
     /// Wakes the first connection after a request has released its memory. A wakeup that is missed only delays it until
@@ -56,6 +67,27 @@ impl LargeRequestQueue {
     pub(super) fn notify_released(&self) {
         if self.has_waiter.load(Ordering::Relaxed) && self.has_waiter.swap(false, Ordering::Relaxed) {
             self.released.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_admitted_requests_postpone_a_stall() {
+        let queue = LargeRequestQueue::new(RECHECK_INTERVAL * 100);
+        // Each reservation becomes available after 60 % of the stall timeout.
+        let reserve = || {
+            let mut checks = 0..60;
+            queue.wait(move || checks.next().is_none().then_some(()))
+        };
+        assert_eq!([reserve().await, reserve().await, reserve().await], [Some(()), None, None]);
+        assert_eq!(queue.wait(|| Some(())).await, Some(()), "free memory is reserved even during a stall");
+        for _ in 0..3 {
+            queue.record_progress();
+            assert_eq!(reserve().await, Some(()));
         }
     }
 }
