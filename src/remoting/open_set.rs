@@ -91,10 +91,12 @@ fn evaluate(history: SweepHistory, sample: ActivitySample, rules: SweepRules) ->
 impl SweepRules {
     fn new(limits: &Limits, transport: &Transport) -> SweepRules {
         let interval = limits.sweep_interval();
+        // A frame holds its reservation as soon as its length has arrived, before it counts as partially received.
+        let partial_bytes = transport.partial_bytes().max(transport.reserved_request_bytes.load(Ordering::SeqCst));
         SweepRules {
             idle_sweeps: sweep_count(limits.idle, interval),
             slow_frame_sweeps: sweep_count(limits.slow_frame, interval),
-            partial_frame_memory_low: transport.partial_bytes() > limits.partial_bytes / 2,
+            partial_frame_memory_low: partial_bytes > limits.partial_bytes / 2,
             outbound_memory_exhausted: transport.outbound_budget.is_exhausted(),
         }
     }
@@ -267,6 +269,16 @@ mod tests {
         let trickling = || (1..40).map(|n| sample(n, 5, true, false));
         check(RULES, trickling(), Some((9, CloseReason::SlowFrame)));
         check(SweepRules { partial_frame_memory_low: true, ..RULES }, trickling(), Some((3, CloseReason::SlowFrame)));
+    }
+
+    #[test]
+    fn reservations_count_as_memory_of_partial_frames() {
+        let transport = Transport::new(Limits::default());
+        let half = transport.limits().partial_bytes / 2;
+        for (reserved, is_low) in [(half, false), (half + 1, true)] {
+            transport.reserved_request_bytes.store(reserved, Ordering::SeqCst);
+            assert_eq!(SweepRules::new(transport.limits(), &transport).partial_frame_memory_low, is_low);
+        }
     }
 
     #[test]
