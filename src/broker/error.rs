@@ -1,5 +1,6 @@
 //! Errors that reject a request, each with the Java broker's response code and a remark for the operator.
 
+use crate::env::MemoryShortage;
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::headers::HeaderError;
@@ -90,6 +91,9 @@ pub enum Error {
         /// The topic name.
         topic: String,
     },
+    /// The process has too little memory for a new topic, group or light message queue.
+    #[error(transparent)]
+    LowMemory(MemoryShortage),
     /// The table of topics or groups has reached its limit.
     #[error("no more {what} can be created on this broker, the limit is {limit}; delete unused ones with mqadmin")]
     TableFull {
@@ -410,7 +414,7 @@ impl Error {
             | Error::NoMasterAvailable { .. } => response::SYSTEM_ERROR,
             Error::MessageNotFound { .. } | Error::FilterUnsupported { .. } => response::SYSTEM_ERROR,
             Error::TimerDisabled | Error::TableFull { .. } | Error::NotEnoughReplicas(_) => response::SYSTEM_ERROR,
-            Error::TimerCongested { .. } => response::SYSTEM_ERROR,
+            Error::TimerCongested { .. } | Error::LowMemory(_) => response::SYSTEM_ERROR,
             Error::RecallDisabled | Error::SuperUserRequired => response::NO_PERMISSION,
             Error::UserEdit(error) => error.code(),
             Error::RecallReadOnly => response::SERVICE_NOT_AVAILABLE,

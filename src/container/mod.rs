@@ -59,7 +59,7 @@ use std::time::Duration;
 use crate::config::{Config, HostEnv};
 use crate::dispatch::access::Access;
 use crate::dispatch::{Admission, AdmissionLimits, Dispatch, OpenPort};
-use crate::env::{Env, Tasks};
+use crate::env::{Env, MemoryGuard, Tasks};
 use crate::namesrv;
 use crate::observe::http::{BoundListener, Server};
 use crate::protocol::requests::Port;
@@ -226,8 +226,9 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
     };
     let registrar = Registrar::for_container(&config.container, env, &transport).await;
     let link_security = tls.for_links(&config, env, access.audit().clone());
+    let memory = Arc::new(MemoryGuard::new(crate::config::memory_limit(&host_env).map(i64::unsigned_abs)));
     let shared = Arc::new(Shared {
-        env: env.clone(),
+        env: Env { memory, ..env.clone() },
         dispatch: dispatch.clone(),
         registrar: registrar.clone(),
         embedded_namesrv_since: config.uses_only_embedded_namesrv().then(|| env.clock.monotonic()),
@@ -238,7 +239,6 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         security: config.security.clone(),
         access: access.clone(),
         bind: config.container.bind,
-        memory_limit: crate::config::memory_limit(&host_env).map(i64::unsigned_abs),
         lifecycles: env.tasks.child(),
     });
     let dledger_transport = shared.dledger_transport.clone();

@@ -42,8 +42,6 @@ pub(crate) struct Shared {
     pub(crate) access: Access,
     /// The IP address to which all broker ports bind.
     pub(crate) bind: IpAddr,
-    /// The memory limit of the process's cgroup, in bytes.
-    pub(crate) memory_limit: Option<u64>,
     /// The lifecycle tasks of all brokers, so that the container can wait for them to end.
     pub(crate) lifecycles: Tasks,
 }

@@ -22,6 +22,7 @@ mod file_holder;
 mod host_name;
 mod local_address;
 pub mod mailbox;
+mod memory_guard;
 mod operator_file;
 mod output;
 mod pool;
@@ -47,6 +48,7 @@ pub use entropy::{Entropy, SystemEntropy};
 pub use file_holder::OpenFiles;
 pub use host_name::host_name;
 pub use local_address::local_address;
+pub use memory_guard::{MemoryGuard, MemoryShortage};
 pub use output::Output;
 pub use pool::{Device, IoPool, Job, PoolFull, PoolShare, RejectedJob};
 pub use private_files::{create_private_dir, create_private_file, is_shared_dir};
@@ -63,7 +65,7 @@ pub use tls::{
     ClientAuth, Handshakes, KeyPassword, TLS_FIRST_BYTE, TlsAlgorithms, TlsClient, TlsClientOptions, TlsError,
     TlsFiles, TlsIdentity, TlsMode, TlsServer, TlsServerOptions,
 };
-pub use usage::{ProcessInfo, Usage, anonymous_memory_bytes};
+pub use usage::{ProcessInfo, Usage};
 pub use write_access::with_write_advice;
 
 /// The operating system services that every component doing I/O receives at startup.
@@ -75,6 +77,8 @@ pub struct Env {
     pub disk: Arc<dyn Disk>,
     /// Random bytes.
     pub entropy: Arc<dyn Entropy>,
+    /// Reports when the process is close to its memory limit.
+    pub memory: Arc<MemoryGuard>,
     /// Threads for work that may block.
     pub pool: IoPool,
     /// Tasks of the shared runtime.

@@ -144,7 +144,7 @@ fn parse_pss(rollup: &str) -> Option<u64> {
 /// Returns the resident memory of this process that the kernel cannot reclaim without swap, or `None` if it is unknown.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-pub fn anonymous_memory_bytes() -> Option<u64> {
+pub(super) fn anonymous_memory_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let field = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
     let kibibytes: u64 = field.trim().strip_suffix(" kB")?.parse().ok()?;

@@ -6,8 +6,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use crate::broker::error::Error;
 use crate::broker::ha::member_group::follower_id;
 use crate::config::{Broker, FlushDiskType, Role};
+use crate::env::MemoryShortage;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Now, PhysicalOffset};
 use crate::protocol::properties::{self, key};
 use crate::protocol::raft::MemberId;
@@ -28,6 +30,8 @@ pub struct Turn {
     pub role: Role,
     /// The time at which the broker started.
     pub started: Now,
+    /// Set while the process is close to its memory limit. The actor updates it before each turn.
+    pub memory_shortage: Option<MemoryShortage>,
     broker_properties: String,
 }
 
@@ -37,7 +41,20 @@ impl Turn {
     pub fn new(config: Arc<Broker>, view: View, time: Now) -> Turn {
         let (role, id) = initial_role(&config);
         let identity = BrokerIdentity { id, ..config.identity.clone() };
-        Turn { time, view, identity, role, started: time, broker_properties: broker_properties(&config), config }
+        let broker_properties = broker_properties(&config);
+        Turn { time, view, identity, role, started: time, memory_shortage: None, broker_properties, config }
+    }
+
+    /// Checks that the process has memory for a client's request. `creates_entry` returns whether the request would
+    /// create a topic, group or light message queue, and is called only during a shortage.
+    ///
+    /// # Errors
+    /// [`Error::LowMemory`].
+    pub fn check_memory(&self, creates_entry: impl FnOnce() -> bool) -> Result<(), Error> {
+        match self.memory_shortage.filter(|_| creates_entry()) {
+            Some(shortage) => Err(Error::LowMemory(shortage)),
+            None => Ok(()),
+        }
     }
 
     /// Returns whether `name` is a light message queue and `enableLmq` is set. Such a queue needs no entry in the topic

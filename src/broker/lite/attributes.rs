@@ -97,6 +97,7 @@ pub(in crate::broker) fn set_dispatch_queue(
     }
     let Some(name) = properties::get(properties, key::LITE_TOPIC) else { return Ok(()) };
     let (queue, limit) = (queue(&topic.topic_name, name)?, turn.config.lite.topics_max);
+    turn.check_memory(|| !turn.view.has_lmq(&queue))?;
     if !turn.view.has_capacity_for_lmqs(std::iter::once(&*queue), limit) {
         return Err(Error::LiteTopicsFull { limit });
     }

@@ -73,8 +73,27 @@ impl Catalogue {
     /// Returns a client's group, creating it if automatic creation is allowed.
     ///
     /// # Errors
-    /// The group does not exist and may not be created.
+    /// The group does not exist and may not be created, or the process has too little memory for it.
     pub fn require_group(
+        &mut self,
+        turn: &Turn,
+        name: &str,
+    ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
+        turn.check_memory(|| {
+            // Slaves and `%LMQ%` groups add nothing to the table, and other servers depend on system groups.
+            let is_exempt =
+                turn.is_slave() || turn.serves_light_group(name) || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
+            !is_exempt && turn.config.topics.auto_create_group && self.groups.get(name).is_none()
+        })?;
+        self.require_group_for_retry(turn, name)
+    }
+
+    /// Like [`Catalogue::require_group`], but ignores a memory shortage, because an accepted message must reach its
+    /// retry or dead letter topic.
+    ///
+    /// # Errors
+    /// The group does not exist and may not be created.
+    pub fn require_group_for_retry(
         &mut self,
         turn: &Turn,
         name: &str,
@@ -85,11 +104,7 @@ impl Catalogue {
     /// Returns a group, creating it if automatic creation is allowed. A slave, or a DLedger leader with too many
     /// uncommitted metadata changes, does not store a missing group and returns default settings for it. With
     /// `enableLmq`, every broker treats a missing `%LMQ%` group that way, even if automatic creation is off.
-    pub fn find_or_create_group(
-        &mut self,
-        turn: &Turn,
-        name: &str,
-    ) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
+    fn find_or_create_group(&mut self, turn: &Turn, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         if turn.serves_light_group(name) {
             return self.group_or_light_group(turn, name).ok();
         }

@@ -194,6 +194,14 @@ impl Topics {
         &self.versioning.version
     }
 
+    /// Returns the topic whose settings a new topic would inherit, or `None` if a send may not create the topic.
+    #[must_use]
+    pub fn template_for(&self, requested: &NewTopic<'_>, auto_create: bool) -> Option<Arc<TopicConfig>> {
+        let (_, default) = self.table.get(requested.default_topic)?;
+        let forbidden = requested.default_topic == topic_name::AUTO_CREATE && !auto_create;
+        (perm::is_inheritable(default.perm) && !forbidden && self.table.len() < TOPICS_MAX).then(|| Arc::clone(default))
+    }
+
     /// Creates a topic for a producer's send, using `default_topic` as the template if it has the inherit permission
     /// (`createTopicInSendMessageMethod`). Returns `None` if the topic may not be created.
     pub fn create_from_default(
@@ -202,12 +210,7 @@ impl Topics {
         requested: &NewTopic<'_>,
         auto_create: bool,
     ) -> Option<Arc<str>> {
-        let default = Arc::clone(self.table.get(requested.default_topic)?.1);
-        let inherits = perm::is_inheritable(default.perm);
-        let forbidden = requested.default_topic == topic_name::AUTO_CREATE && !auto_create;
-        if !inherits || forbidden || self.table.len() >= TOPICS_MAX {
-            return None;
-        }
+        let default = self.template_for(requested, auto_create)?;
         let queues = requested.queues.min(default.write_queue_nums).max(0);
         let topic = TopicConfig {
             topic_name: requested.topic.to_owned(),

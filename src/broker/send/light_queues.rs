@@ -53,8 +53,9 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
 /// Checks that the LMQs in `names` exist or may all be created.
 ///
 /// # Errors
-/// The limit on LMQs is reached.
+/// The limit on LMQs is reached, or the process has too little memory for a new one.
 pub(super) fn check_capacity<'n>(turn: &Turn, names: impl Iterator<Item = &'n str> + Clone) -> Result<(), Error> {
+    turn.check_memory(|| names.clone().any(|name| !turn.view.has_lmq(name)))?;
     let limit = turn.config.lite.topics_max;
     if turn.view.has_capacity_for_lmqs(names, limit) { Ok(()) } else { Err(Error::LightQueuesFull { limit }) }
 }

@@ -63,6 +63,7 @@ impl Container {
             clock: Arc::new(SystemClock::new()),
             disk: Arc::new(SystemDisk),
             entropy: Arc::new(SystemEntropy),
+            memory: Arc::default(),
             pool: IoPool::start(1, 1).unwrap(),
             tasks: Tasks::new(),
         };

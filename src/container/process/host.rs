@@ -39,6 +39,7 @@ pub fn environment(config: &config::Container) -> io::Result<Env> {
         clock: Arc::new(SystemClock::new()),
         disk: Arc::new(SystemDisk),
         entropy: Arc::new(SystemEntropy),
+        memory: Arc::default(),
         pool: IoPool::start(config.limits.io_threads, POOL_QUEUE_MAX)?,
         tasks: Tasks::new(),
     })

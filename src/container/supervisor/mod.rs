@@ -21,7 +21,6 @@
 mod announce;
 pub(super) mod display_name;
 pub(super) mod lifecycle;
-mod memory_guard;
 mod ports;
 mod restart;
 mod startup;

@@ -24,15 +24,14 @@ use crate::broker;
 use crate::config;
 use crate::dispatch::access::{LocalBrokerRegistration, explain_open_broker};
 use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, LaneLimits, OpenPort};
-use crate::env::Clock;
+use crate::env::{Clock, MemoryGuard};
 use crate::protocol::codes::{own, request, response};
 use crate::protocol::command::Command;
 use crate::protocol::ids::BrokerIdentity;
-use crate::protocol::requests::Port;
+use crate::protocol::requests::{Permission, Port};
 use crate::remoting::{Connection, Counters, PortAlias, Request, Service};
 use crate::store::Progress;
 
-use super::memory_guard;
 use super::status::describe_recovery;
 use crate::cluster::registration::Registrar;
 use crate::container::shared::Shared;
@@ -44,8 +43,7 @@ pub(crate) struct StartupGate {
     broker: OnceLock<broker::Handle>,
     /// Queries the NameServers for the members of the broker's group.
     registrar: Registrar,
-    /// The memory limit of the process's cgroup, in bytes.
-    memory_limit: Option<u64>,
+    memory: Arc<MemoryGuard>,
 }
 
 impl StartupGate {
@@ -55,7 +53,7 @@ impl StartupGate {
             progress: Arc::clone(progress),
             broker: OnceLock::new(),
             registrar: shared.registrar.clone(),
-            memory_limit: shared.memory_limit,
+            memory: Arc::clone(&shared.env.memory),
         })
     }
 
@@ -77,8 +75,12 @@ impl Service for StartupGate {
             // because the guard otherwise responds to it.
             return request.reply.respond(explain_open_broker(&request.command, request.connection.remote().ip()));
         }
-        if let Some(refusal) = memory_guard::refusal(request.command.code, self.memory_limit) {
-            return request.reply.respond(refusal);
+        // One admin request can create thousands of topics, so it gets a measurement of its own.
+        if Port::Broker.policy(request.command.code).is_some_and(|policy| policy.permission == Permission::Create)
+            && let Some(shortage) = self.memory.current_shortage()
+        {
+            let remark = Some(shortage.to_string());
+            return request.reply.respond(Command { code: response::SYSTEM_ERROR, remark, ..Command::default() });
         }
         match self.broker.get() {
             Some(handle) => handle.request(request),

@@ -72,7 +72,6 @@ impl Fixture {
             client: Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
             security: config.security.clone(),
             bind: config.container.bind,
-            memory_limit: None,
             lifecycles: env.tasks.child(),
             env,
         });

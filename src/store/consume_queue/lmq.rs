@@ -136,11 +136,17 @@ impl View {
         lmq_count(&self.shared)
     }
 
+    /// Returns whether an LMQ exists.
+    #[must_use]
+    pub fn has_lmq(&self, name: &str) -> bool {
+        self.shared.queues.get(name, LITE_QUEUE).is_some()
+    }
+
     /// Returns whether all LMQs in `names` exist, or the missing ones can be created without exceeding `limit` LMQs.
     #[must_use]
     pub fn has_capacity_for_lmqs<'n>(&self, names: impl Iterator<Item = &'n str> + Clone, limit: usize) -> bool {
         let free = limit.saturating_sub(lmq_count(&self.shared));
-        let is_missing = |name: &&str| self.shared.queues.get(name, LITE_QUEUE).is_none();
+        let is_missing = |name: &&str| !self.has_lmq(name);
         // Far from the limit, no lookup is needed.
         names.clone().count() <= free || names.filter(is_missing).collect::<BTreeSet<_>>().len() <= free
     }

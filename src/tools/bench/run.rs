@@ -73,6 +73,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
         clock: Arc::new(SystemClock::new()),
         disk: Arc::new(SystemDisk),
         entropy: Arc::new(SystemEntropy),
+        memory: Arc::default(),
         pool: IoPool::start(1, 1).map_err(Error::Start)?,
         tasks: Tasks::new(),
     };

@@ -76,6 +76,11 @@ fn mixed_overload_stays_within_the_limit() -> TestResult<()> {
         let dir = tempfile::tempdir()?;
         let process = start(dir.path(), LIMIT)?;
         tokio::runtime::Runtime::new()?.block_on(async {
+            // The topic and the pull's group are created first, because an overloaded process may refuse new ones.
+            for broker in BROKERS {
+                TestClient::new().call(broker, create_topic_command("T", "NORMAL", 4)).await?;
+                TestClient::new().call_any_code(broker, pull_command("T", QueueOffset(0))).await?;
+            }
             let send = send_command("T", None, vec![0; 2 << 20].into());
             let produce = async |broker| TestClient::new().call(broker, send.clone()).await;
             for result in join_all(BROKERS.repeat(20).into_iter().map(produce)).await {
@@ -113,9 +118,12 @@ fn topics_are_not_created_near_the_limit() -> TestResult<()> {
         let dir = tempfile::tempdir()?;
         let _process = start(dir.path(), 1 << 20)?;
         tokio::runtime::Runtime::new()?.block_on(async {
-            let created = TestClient::new().call(BROKERS[0], create_topic_command("T", "NORMAL", 1)).await;
-            let error = created.expect_err("the topic must be refused").to_string();
-            assert!(error.contains("of its cgroup's memory limit of 1 MiB"), "{error}");
+            let (send, pull) = (send_command("T", None, "a".into()), pull_command("TBW102", QueueOffset(0)));
+            for request in [create_topic_command("T", "NORMAL", 1), send, pull] {
+                let created = TestClient::new().call(BROKERS[0], request).await;
+                let error = created.expect_err("the topic or group must be refused").to_string();
+                assert!(error.contains("of its cgroup's memory limit of 1 MiB"), "{error}");
+            }
             Ok(())
         })
     })

@@ -33,6 +33,7 @@ impl Harness {
             clock: Arc::new(SystemClock::new()),
             disk: Arc::new(SystemDisk),
             entropy: Arc::new(SystemEntropy),
+            memory: Arc::default(),
             pool: IoPool::start(1, 16).unwrap(),
             tasks: Tasks::new(),
         };

@@ -89,8 +89,13 @@ fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Hear
     // A version 1 heartbeat has fingerprint 0 and always counts as changed.
     let mut subscriptions_changed = heartbeat.fingerprint == 0;
     for group_heartbeat in heartbeat.consumer_groups {
-        let Some((group, settings)) = catalogue.find_or_create_group(turn, &group_heartbeat.data.group_name) else {
-            continue;
+        let (group, settings) = match catalogue.require_group(turn, &group_heartbeat.data.group_name) {
+            Ok(found) => found,
+            Err(error) => {
+                // The client must keep sending its subscriptions until there is memory for the group.
+                subscriptions_changed |= matches!(error, Error::LowMemory(_));
+                continue;
+            }
         };
         create_retry_topic(catalogue, turn, &group, settings.retry_queue_nums, &group_heartbeat);
         let changes = clients.consumers.register(&group, group_heartbeat, client.connection, member.clone());
@@ -112,9 +117,11 @@ fn create_retry_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str, queue
         return;
     }
     // `uncommitted` holds the metadata changes that the DLedger group has not committed yet. Do not create the retry
-    // topic while too many are pending; the next heartbeat tries again.
-    let may_create =
-        !turn.is_slave() && !catalogue.uncommitted.is_full() && !catalogue.is_being_deleted(turn, &retry_topic);
+    // topic while too many are pending or memory is short; the next heartbeat tries again.
+    let may_create = !turn.is_slave()
+        && turn.memory_shortage.is_none()
+        && !catalogue.uncommitted.is_full()
+        && !catalogue.is_being_deleted(turn, &retry_topic);
     // A `%LMQ%` group gets no retry topic if its name contains characters that are illegal in a topic name.
     if may_create && (!turn.serves_light_group(group) || topic_name::check_group(group).is_ok()) {
         let mut topics = heartbeat.subscriptions.iter().flat_map(|subscriptions| subscriptions.keys());

@@ -378,6 +378,8 @@ impl Actor {
     fn run_turn(&mut self) {
         let now = self.host.now();
         let day = self.host.cached_local_day(now);
+        let env = &self.host.resources.env;
+        self.machine.core.turn.memory_shortage = env.memory.recent_shortage(|| env.clock.monotonic());
         self.machine.turn(now, day, &mut self.inputs, &mut self.host);
         self.host.submit_jobs();
         self.host.publish_log_state(&self.machine);

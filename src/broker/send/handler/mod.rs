@@ -350,6 +350,10 @@ fn find_or_create_topic(
         queues: header.default_topic_queue_nums,
         sys_flag,
     };
+    // Retries and dead letters are exempt, because their messages were accepted earlier.
+    if !is_retry && !topic_name::is_dlq(header.topic) {
+        turn.check_memory(|| catalogue.topics.template_for(&new_topic, turn.config.topics.auto_create).is_some())?;
+    }
     if let Some(name) = catalogue.topics.create_from_default(now, &new_topic, turn.config.topics.auto_create) {
         tracing::info!(broker = %turn.identity, topic = %name, "topic created by a send");
     } else if is_retry {
@@ -407,7 +411,7 @@ fn redirect_to_dead_letter_queue(
     properties: &mut String,
 ) -> Result<Option<(Arc<str>, QueueId)>, Error> {
     let Some(group) = header.topic.strip_prefix(topic_name::RETRY_PREFIX) else { return Ok(None) };
-    let (group, settings) = catalogue.require_group(turn, group)?;
+    let (group, settings) = catalogue.require_group_for_retry(turn, group)?;
     let reconsume_times_max =
         crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
     let reconsume_times = header.reconsume_times.unwrap_or(0);

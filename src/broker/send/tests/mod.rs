@@ -6,6 +6,7 @@
 
 mod batch;
 mod fast_path;
+mod low_memory;
 mod reply;
 mod resend;
 

@@ -309,6 +309,7 @@ mod tests {
             clock: Arc::new(SystemClock::new()),
             disk: Arc::new(SystemDisk),
             entropy: Arc::new(SystemEntropy),
+            memory: Arc::default(),
             pool: IoPool::start(1, 1).unwrap(),
             tasks: Tasks::new(),
         };

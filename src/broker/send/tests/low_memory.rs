@@ -1,0 +1,74 @@
+//! Tests of what a broker refuses to create, and still creates, while its process is close to the memory limit.
+
+use crate::broker::testing::messages::{bodies, broker_with_topic, send, update_topic};
+use crate::broker::testing::{TestBroker, response_parts};
+use crate::env::MemoryShortage;
+use crate::protocol::codes::{request, response};
+use crate::protocol::command::Command;
+use crate::protocol::properties::{self, key};
+
+/// Sets the memory that the process uses, of a limit of 1 GiB.
+fn set_used_mib(broker: &mut TestBroker, used: u64) {
+    broker.machine.core.turn.memory_shortage = MemoryShortage::detect(used << 20, 1 << 30);
+}
+
+#[track_caller]
+fn assert_refused(refusal: &Command) {
+    let (code, remark, _) = response_parts(refusal);
+    assert!(code == response::SYSTEM_ERROR && remark.contains("memory limit of 1024 MiB"), "{code}: {remark}");
+}
+
+#[test]
+fn sends_create_no_topics_or_light_queues() {
+    let mut broker = TestBroker::with_config("enableLmq = true\nenableMultiDispatch = true");
+    broker.create_topic("t");
+    update_topic(&mut broker, "parent", &[("attributes", "+message.type=LITE")]);
+    let send_to_each_kind = |broker: &mut TestBroker, name: &str| {
+        let listed = format!("%LMQ%listed-{name}");
+        [
+            broker.produce(name, 0, "a", ""),
+            broker.produce(&format!("%LMQ%{name}"), 0, "a", ""),
+            broker.produce("t", 0, "a", &properties::from_pairs([(key::INNER_MULTI_DISPATCH, listed.as_str())])),
+            broker.produce("parent", 0, "a", &properties::from_pairs([(key::LITE_TOPIC, name)])),
+        ]
+    };
+    assert_eq!(send_to_each_kind(&mut broker, "old").map(|sent| sent.code), [0; 4]);
+    set_used_mib(&mut broker, 513);
+    send_to_each_kind(&mut broker, "new").iter().for_each(assert_refused);
+    assert_eq!(send_to_each_kind(&mut broker, "old").map(|sent| sent.code), [0; 4]);
+    set_used_mib(&mut broker, 512);
+    assert_eq!(send_to_each_kind(&mut broker, "new").map(|sent| sent.code), [0; 4]);
+}
+
+#[test]
+fn consumers_create_no_groups() {
+    let mut broker = broker_with_topic("");
+    broker.create_group("old");
+    set_used_mib(&mut broker, 513);
+    let commit = [("consumerGroup", "new"), ("topic", "t"), ("queueId", "0"), ("commitOffset", "0")];
+    assert_refused(&broker.call(request::UPDATE_CONSUMER_OFFSET, &commit, ""));
+    let joins = |broker: &mut TestBroker, group: &str| {
+        assert_eq!(broker.heartbeat(1, group, &["t"]).code, 0);
+        broker.machine.core.clients.consumers.get(group).is_some()
+    };
+    assert!(joins(&mut broker, "old") && !joins(&mut broker, "new"));
+    let tables = &broker.machine.core.metadata;
+    assert!(tables.groups.get("new").is_none() && tables.topics.get("%RETRY%new").is_none());
+    set_used_mib(&mut broker, 512);
+    assert!(joins(&mut broker, "new"));
+}
+
+#[test]
+fn retries_and_dead_letters_get_their_groups_and_topics() {
+    let mut broker = broker_with_topic("");
+    send(&mut broker, "t", "a", &[]);
+    set_used_mib(&mut broker, 513);
+    for (group, level) in [("retrying", "0"), ("failing", "-1")] {
+        let fields = [("offset", "0"), ("group", group), ("delayLevel", level)];
+        assert_eq!(broker.call(request::CONSUMER_SEND_MSG_BACK, &fields, "").code, 0);
+    }
+    assert!(broker.machine.core.metadata.topics.get("%RETRY%retrying").is_some());
+    assert_eq!(bodies(&broker, "%DLQ%failing"), "a");
+    send(&mut broker, "%RETRY%ordered", "b", &[]);
+    send(&mut broker, "%DLQ%forwarded", "c", &[]);
+}
