@@ -193,6 +193,7 @@ impl Broker {
             *turn_bytes += bytes;
             host.saved.drain(..).for_each(|file| inputs.push(Input::Event(Event::Persisted { file, result: Ok(()) })));
             host.scans.drain(..).for_each(|scan| inputs.push(Input::Event(scan.run(&machine.store.view()))));
+            host.computations.drain(..).for_each(|event| inputs.push(Input::Event(event.run())));
             host.jobs.drain(..).for_each(|job| inputs.push(Input::Job(job.run(&SystemDisk))));
             if inputs.is_empty() {
                 return;
@@ -209,6 +210,7 @@ struct RecordingHost {
     notified: Vec<u64>,
     saved: Vec<ConfigFile>,
     scans: Vec<Arc<dyn Scan>>,
+    computations: Vec<Computation<Event>>,
     jobs: Vec<Job>,
 }
 
@@ -228,6 +230,7 @@ impl Host for RecordingHost {
                 self.responses += 1;
             }
             Action::NotifyClient { to, .. } => self.notified.push(to.0),
+            Action::Compute(event) => self.computations.push(event),
             Action::Scan(scan) => self.scans.push(scan),
             _ => {}
         }

@@ -1,7 +1,7 @@
 //! Converts a HEART_BEAT request into the form in which the broker registers it.
 //!
 //! A heartbeat lists all subscriptions of its client, which can be megabytes of JSON. The conversion does not depend on
-//! the broker's state, so a large heartbeat is converted on the I/O pool (`LargeHeartbeat`).
+//! the broker's state, so a large heartbeat is converted on the compute pool (`LargeHeartbeat`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,12 +9,11 @@ use std::sync::Arc;
 use super::registry::{GroupHeartbeat, Subscriptions};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::{Client, RequestId};
-use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
+use crate::env::Computation;
 use crate::protocol::body::heartbeat::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use crate::protocol::command::Command;
 use crate::protocol::json;
-use crate::store::{ReadError, ReadMode, View};
 
 /// The content of a heartbeat.
 #[derive(Debug)]
@@ -66,7 +65,7 @@ pub(super) struct MembershipQueue {
 }
 
 /// A heartbeat request that is too large to be decoded on a thread of the async runtime.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct LargeHeartbeat {
     pub(super) request_id: RequestId,
     pub(super) client: Client,
@@ -81,21 +80,11 @@ pub struct DecodedHeartbeat {
 }
 
 impl LargeHeartbeat {
-    fn to_event(&self, content: Result<Heartbeat, Error>) -> Event {
-        Event::HeartbeatDecoded(Box::new(DecodedHeartbeat { request: self.clone(), content }))
-    }
-}
-
-impl Scan for LargeHeartbeat {
-    fn read(&self, _: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
-        match read_mode {
-            // This error moves the work to the I/O pool.
-            ReadMode::CacheOnly => Err(ReadError::WouldBlock),
-            ReadMode::Blocking => Ok(self.to_event(Heartbeat::decode(&self.command))),
-        }
-    }
-
-    fn failure_event(&self, reason: String) -> Event {
-        self.to_event(Err(Error::Busy { reason }))
+    /// Returns the computation that decodes the heartbeat.
+    pub(super) fn decode(self) -> Computation<Event> {
+        Computation::for_json(self.command.body.len(), move || {
+            let content = Heartbeat::decode(&self.command);
+            Event::HeartbeatDecoded(Box::new(DecodedHeartbeat { request: self, content }))
+        })
     }
 }

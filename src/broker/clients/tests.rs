@@ -74,8 +74,11 @@ fn heartbeat_with_topics(topics: usize) -> Command {
 fn a_large_heartbeat_is_decoded_outside_the_turn() {
     let mut broker = TestBroker::new();
     let reads = broker.reads;
-    let id = broker.send(heartbeat_with_topics(5_000));
-    assert_eq!((broker.take_response(id).unwrap().code, broker.reads), (0, reads + 1));
+    let (id, decoded) = broker.send_in_single_turn(heartbeat_with_topics(5_000));
+    assert!(broker.take_response(id).is_none());
+    assert_eq!(broker.reads, reads, "a read would wait for a hung disk");
+    decoded.into_iter().for_each(|event| broker.handle_event(event));
+    assert_eq!(broker.take_response(id).unwrap().code, 0);
     assert_eq!(broker.machine.core.clients.consumers.get("g").unwrap().subscriptions.len(), 5_000);
     assert_eq!(take_notified_connections(&mut broker), [1]);
     assert_eq!(broker.call(HEART_BEAT, &[], &"{".repeat(100_000)).code, 1);

@@ -19,6 +19,7 @@ use crate::raft::HardState;
 use crate::remoting::{ConnectionId, LazyResponse};
 use crate::store::{Append, NewMessage};
 
+use super::event::Event;
 use super::scan::Scan;
 use crate::broker::admin::handler::query_message::Query;
 use crate::broker::error::Error;
@@ -170,6 +171,8 @@ pub enum Action {
         /// The computation of the response.
         response: Computation<Command>,
     },
+    /// Runs a computation outside the broker's actor, and passes the resulting event to the core.
+    Compute(Computation<Event>),
     /// Frees a large table outside the broker's actor, by running the computation that owns it.
     Free(Computation<()>),
     /// Writes the epoch file. The result is `Event::EpochsSaved`.

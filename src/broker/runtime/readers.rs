@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
 use crate::env::mailbox::Sender;
-use crate::env::{Computation, INLINE_ITEMS_MAX, PoolShare, TaskKind, Tasks, let_sockets_be_polled};
+use crate::env::{Computation, ComputeQueue, INLINE_ITEMS_MAX, PoolShare, TaskKind, Tasks, let_sockets_be_polled};
 use crate::protocol::command::Command;
 use crate::protocol::filter::TagFilter;
 use crate::protocol::ids::{Millis, QueueOffset};
@@ -72,6 +72,8 @@ pub(crate) struct Readers {
     /// Held while a large response is computed. A broker computes one at a time, so that a flood of requests for its
     /// tables cannot fill the queue of the compute pool, which all brokers need for saving their files.
     large_response_lock: Arc<tokio::sync::Mutex<()>>,
+    /// Decodes large heartbeats, which must not wait behind a series of large responses.
+    compute_queue: ComputeQueue,
     results: Sender<Inbound>,
     /// Completed pulls not yet reported to the actor. They only update statistics, so they do not wake it.
     completed_pulls: Arc<Mutex<Vec<PullCompleted>>>,
@@ -90,7 +92,18 @@ impl Readers {
         let (cold_read_permits, completed_pulls) =
             (Arc::new(Semaphore::new(COLD_READS_PER_IO_WEIGHT * weight)), Arc::default());
         let large_response_lock = Arc::default();
-        Readers { view, tasks, io_share, cold_read_permits, large_response_lock, results, completed_pulls, owner }
+        let compute_queue = ComputeQueue::new(tasks.compute_pool());
+        Readers {
+            view,
+            tasks,
+            io_share,
+            cold_read_permits,
+            large_response_lock,
+            compute_queue,
+            results,
+            completed_pulls,
+            owner,
+        }
     }
 
     /// Moves the pulls completed since the last call into `completed`, which must be empty.
@@ -228,6 +241,15 @@ impl Readers {
             let entries = readers.read(move |view, read_mode| read_delayed_entries(view, level, from, read_mode)).await;
             let entries = entries.map_err(|error| error.to_string());
             readers.report(Inbound::Event(Event::DelayedRead { level, from, entries })).await;
+        });
+    }
+
+    /// Runs a computation on the compute pool and reports its event.
+    pub(super) fn compute_event(&self, computation: Computation<Event>) {
+        let readers = self.clone();
+        self.spawn(async move {
+            let event = readers.compute_queue.run(computation).await;
+            readers.report(Inbound::Event(event)).await;
         });
     }
 

@@ -382,6 +382,7 @@ impl Host for TestHost<'_> {
         let event = match action {
             Action::Reply { to, response } => return self.reply(to, response),
             Action::ComputeResponse { to, response } => return self.reply(to, response.run()),
+            Action::Compute(event) => event.run(),
             Action::Query { to, query } => {
                 let response = query.run(&self.view, ReadMode::Blocking).unwrap();
                 return self.reply(to, response);

@@ -6,11 +6,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 /// The maximum number of items that a computation may visit on a thread of the runtime. At up to 4 microseconds each,
 /// they take a millisecond.
 pub const INLINE_ITEMS_MAX: usize = 256;
+
+/// The amount of JSON that counts as one item, so that up to 64 KiB are parsed on a thread of the runtime.
+const JSON_BYTES_PER_ITEM: usize = 256;
 
 /// The number of computations that the process runs at a time. Further ones wait in order of arrival.
 const THREADS: usize = 2;
@@ -26,6 +29,11 @@ impl<T: 'static> Computation<T> {
     /// Creates a computation that visits about `items` items.
     pub fn new(items: usize, work: impl FnOnce() -> T + Send + 'static) -> Computation<T> {
         Computation { items, work: Box::new(work) }
+    }
+
+    /// Creates a computation that parses `bytes` bytes of JSON.
+    pub fn for_json(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> Computation<T> {
+        Computation::new(bytes.div_ceil(JSON_BYTES_PER_ITEM), work)
     }
 
     /// Creates a computation whose result is already known.
@@ -99,9 +107,43 @@ impl ComputePool {
     }
 }
 
+/// Submits long computations to a pool one at a time, so that a flood of client requests cannot fill the pool's queue.
+/// Clones share the queue.
+#[derive(Clone, Debug)]
+pub struct ComputeQueue {
+    pool: ComputePool,
+    running: Arc<Mutex<()>>,
+}
+
+impl ComputeQueue {
+    /// Creates a queue in front of `pool`.
+    #[must_use]
+    pub fn new(pool: &ComputePool) -> ComputeQueue {
+        ComputeQueue { pool: pool.clone(), running: Arc::default() }
+    }
+
+    /// Like [`ComputePool::run`], but a long computation first waits for the earlier ones of this queue.
+    pub async fn run<T: Send + 'static>(&self, computation: Computation<T>) -> T {
+        let _only_one = if computation.is_short() { None } else { Some(self.running.lock().await) };
+        self.pool.run(computation).await
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_busy_queue_delays_only_large_json() {
+        let queue = ComputeQueue::new(&ComputePool::new(1));
+        let busy = queue.running.lock().await;
+        let mut large = std::pin::pin!(queue.run(Computation::for_json((64 << 10) + 1, || ())));
+        assert!(large.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_pending());
+        assert_eq!(queue.pool.threads.available_permits(), 1);
+        queue.run(Computation::for_json(64 << 10, || ())).await;
+        drop(busy);
+        large.await;
+    }
 
     #[tokio::test]
     async fn only_a_long_computation_leaves_the_calling_thread() {

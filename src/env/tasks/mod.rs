@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub use compute::{Computation, ComputePool, INLINE_ITEMS_MAX};
+pub use compute::{Computation, ComputePool, ComputeQueue, INLINE_ITEMS_MAX};
 use cpu_shares::{CpuShare, CpuShares};
 use fair_task::FairTask;
 use hung_disk::DiskWatchdog;

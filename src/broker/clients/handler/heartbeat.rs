@@ -45,7 +45,7 @@ pub(in crate::broker) fn handle(
     }
     core.clients.membership_queues.insert(client.connection, MembershipQueue::default());
     let request = LargeHeartbeat { request_id, client: client.clone(), command: std::mem::take(command) };
-    actions.push(Action::Scan(Arc::new(request)));
+    actions.push(Action::Compute(request.decode()));
     Ok(Outcome::Deferred)
 }
 
@@ -64,7 +64,7 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
         if command.code == request::HEART_BEAT && !queue.is_closed {
             // Small heartbeats take this path too, because together they could exceed the budget of a turn.
             core.clients.membership_queues.insert(client.connection, queue);
-            return actions.push(Action::Scan(Arc::new(LargeHeartbeat { request_id, client, command })));
+            return actions.push(Action::Compute(LargeHeartbeat { request_id, client, command }.decode()));
         }
         let response = match queue.is_closed {
             true => Ok(ok()),

@@ -81,6 +81,7 @@ impl Host for ActorHost {
                     self.resources.readers.compute_response(response, slot);
                 }
             }
+            Action::Compute(event) => self.resources.readers.compute_event(event),
             Action::Free(table) => self.free(table),
             Action::QueryAssignment { to, assignment } => self.query_assignment(to, assignment),
             Action::ReadRecord { at, then } => self.resources.readers.read_record(at, then),
