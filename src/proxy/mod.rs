@@ -52,7 +52,7 @@ use tokio::sync::Semaphore;
 
 use crate::config;
 use crate::dispatch::{self, Dispatch, OpenPort};
-use crate::env::{Env, Handshakes, TaskKind, Tasks};
+use crate::env::{ComputeQueue, Env, Handshakes, TaskKind, Tasks};
 use crate::observe::recorder::ProcessMetrics;
 use crate::protocol::ids::Millis;
 use crate::remoting::{BACKLOG, Client, Transport, bind};
@@ -96,6 +96,11 @@ struct Shared {
     long_polls: Semaphore,
     request_budget: Arc<budget::Budget>,
     response_budget: Arc<budget::Budget>,
+    /// Limits the stored heartbeats of remoting clients. They stay as long as their clients, so sharing
+    /// `request_budget` could block large gRPC calls indefinitely.
+    heartbeat_budget: Arc<budget::Budget>,
+    /// Decodes the large heartbeats of remoting clients.
+    compute_queue: ComputeQueue,
     metrics: metrics::CallMetrics,
 }
 
@@ -146,6 +151,11 @@ impl Proxy {
             long_polls: Semaphore::new(options.long_polls),
             request_budget: budget::Budget::new("limits.request_bytes", options.request_bytes),
             response_budget: budget::Budget::new("limits.response_bytes", options.response_bytes),
+            heartbeat_budget: budget::Budget::new(
+                "its limit for stored heartbeats (half of limits.request_bytes)",
+                options.request_bytes / 2,
+            ),
+            compute_queue: ComputeQueue::new(env.tasks.compute_pool()),
             metrics: metrics::CallMetrics::new(recorder.clone()),
             owner: Arc::clone(&owner),
         });

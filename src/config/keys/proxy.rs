@@ -263,7 +263,7 @@ pub(super) const KEYS: &[Key] = &[
         bytes(1 << 20, 1 << 40),
         "512MiB",
         "Maximum total size of in-flight gRPC requests. A connection may use only as much as it leaves free for \
-         others.",
+         others. The stored heartbeats of remoting clients may use half as much again.",
     ),
     Key::new(
         "limits.response_bytes",

@@ -4,10 +4,12 @@
 //! A `Grant` names the authenticated sender of a request and the rights that the request needs.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use super::error_response;
 use crate::auth::{Permission, Resource, Right, Rights, RightsError, Signature, required_rights};
 use crate::config::BrokerAccess;
+use crate::env::Computation;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendBackRequest;
@@ -19,13 +21,26 @@ use crate::proxy::routes::Master;
 use crate::proxy::{Error, Shared};
 
 /// Authenticates and authorizes a request. It is called only if the Proxy requires credentials.
-pub(super) async fn admit(shared: &Shared, command: &Command, source: IpAddr) -> Result<Grant, Error> {
+pub(super) async fn admit(shared: &Arc<Shared>, command: &Command, source: IpAddr) -> Result<Grant, Error> {
     let (access, name) = (&shared.access, RequestName::Code(command.code));
     let grant = access.authenticate(Signature::from_command(command), source, name).await?;
+    if command.code == request::HEART_BEAT {
+        let rights = shared.compute_queue.run(heartbeat_rights(Arc::clone(shared), command.clone())).await;
+        let rights = rights.map_err(|error| access.refuse_for_unknown_rights(&grant, error.to_string()))?;
+        return access.authorize(&grant, rights).await;
+    }
     match rights(&shared.options.access, command, &shared.options.cluster) {
         Ok(rights) => access.authorize(&grant, rights).await,
         Err(error) => Err(access.refuse_for_unknown_rights(&grant, error.to_string())),
     }
+}
+
+/// Returns the computation of the rights that a heartbeat needs, which decodes its whole body.
+fn heartbeat_rights(shared: Arc<Shared>, command: Command) -> Computation<Result<Vec<Right<'static>>, RightsError>> {
+    Computation::for_json(command.body.len(), move || {
+        let rights = rights(&shared.options.access, &command, &shared.options.cluster)?;
+        Ok(rights.into_iter().map(Right::into_owned).collect())
+    })
 }
 
 /// Returns the rights that the sender of `command` must have under the Proxy's settings.

@@ -9,12 +9,13 @@
 //! keeps the client's signature or is signed again.
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use super::relay::{Heartbeat, Relay};
+use super::heartbeat::Heartbeat;
+use super::relay::Relay;
 use super::{access, destination, error_response};
 use crate::auth::{ACCESS_KEY_FIELD, SIGNATURE_FIELD, bind_to_named_topic};
 use crate::env::mailbox::Receiver;
@@ -63,8 +64,8 @@ pub(super) struct Link {
 struct BrokerConnection {
     address: Arc<str>,
     connection: Connection,
-    /// The last heartbeat sent over this connection.
-    heartbeat: Option<Arc<Heartbeat>>,
+    /// The last heartbeat sent over this connection. The reference is weak, so that a replaced heartbeat is freed.
+    heartbeat: Weak<Heartbeat>,
 }
 
 impl Link {
@@ -117,16 +118,16 @@ impl Link {
                     Arc::new(BrokerToClient { relay: Arc::clone(&self.relay), master: master.clone() });
                 let connected = self.relay.outgoing.connect_for(&address, self.relay.client.remote(), &service).await;
                 let connection = connected.map_err(|error| failure_response(&self.relay, &error))?;
-                BrokerConnection { address, connection, heartbeat: None }
+                BrokerConnection { address, connection, heartbeat: Weak::new() }
             }
         };
         let open = self.broker_connection.insert(open);
         if let Some(latest) = self.relay.heartbeat()
-            && !open.heartbeat.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &latest))
+            && !open.heartbeat.ptr_eq(&Arc::downgrade(&latest))
         {
             let is_done = replay_heartbeat(&self.relay, &master, &open.connection, &latest).await;
             if is_done.map_err(|error| failure_response(&self.relay, &error))? {
-                open.heartbeat = Some(latest);
+                open.heartbeat = Arc::downgrade(&latest);
             }
         }
         Ok((master, open.connection.clone()))

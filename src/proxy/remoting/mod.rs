@@ -19,6 +19,7 @@
 
 mod access;
 mod destination;
+mod heartbeat;
 mod link;
 mod relay;
 

@@ -15,11 +15,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::destination::{self, Destination};
+use super::heartbeat::Heartbeat;
 use super::link::{ForwardRequest, Link};
 use super::{access, error_response};
 use crate::env::TaskKind;
 use crate::env::mailbox::{self, Sender, oneshot};
-use crate::protocol::body::heartbeat::HeartbeatData;
 use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -40,13 +40,6 @@ const JOBS_MAX: usize = 100_000;
 /// gone to every broker.
 const QUERIES_MAX: usize = 256;
 
-/// The maximum size of a heartbeat body in bytes.
-const HEARTBEAT_BYTES_MAX: usize = 4 << 20;
-
-/// Identical heartbeats within this window count as one. A client sends each heartbeat once for every broker that it
-/// knows.
-const HEARTBEAT_DEDUP_WINDOW: Duration = Duration::from_secs(1);
-
 /// The longest wait for responses to a request sent to all brokers, so that one unresponsive broker does not make it
 /// fail.
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -55,17 +48,6 @@ const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 /// and a rebalance sends one request that needs them for each topic.
 const GROUP_BROKERS_MAX_AGE: Duration = Duration::from_secs(1);
 
-/// A client's heartbeat, kept so that it can be replayed to brokers.
-pub(super) struct Heartbeat {
-    pub(super) command: Command,
-    pub(super) grant: Grant,
-    /// Whether the Proxy has changed the body, which invalidates the client's signature.
-    pub(super) is_edited: bool,
-    data: HeartbeatData,
-    /// The arrival time on the monotonic clock.
-    received_at: Duration,
-}
-
 /// Forwards the requests of one client. `client` is that client's connection, and `outgoing` opens the connections to
 /// brokers.
 pub(super) struct Relay {
@@ -73,9 +55,16 @@ pub(super) struct Relay {
     pub(super) outgoing: Client,
     pub(super) client: Connection,
     state: Mutex<State>,
-    /// The requests that wait while access control checks an earlier one, or `None` if no check is in progress. The
-    /// connection's limit on requests in flight bounds them.
-    awaiting_access_check: Mutex<Option<VecDeque<(Command, ReplySlot)>>>,
+    /// `None` unless a request is waiting for an access check or for the decoding of a heartbeat.
+    backlog: Mutex<Option<Backlog>>,
+}
+
+/// What has arrived from a client while an earlier request of it is waiting.
+#[derive(Default)]
+struct Backlog {
+    /// The connection's limit on requests in flight bounds this queue.
+    requests: VecDeque<(Command, ReplySlot)>,
+    has_disconnected: bool,
 }
 
 #[derive(Default)]
@@ -84,6 +73,8 @@ struct State {
     /// The brokers in the routes that the client has received since its last heartbeat.
     routed_brokers: HashSet<String>,
     heartbeat: Option<Arc<Heartbeat>>,
+    /// Whether `heartbeat` still has to be broadcast.
+    is_heartbeat_new: bool,
     /// For the consumer groups of `heartbeat`: their brokers, and the time at which that list expires.
     group_brokers: HashMap<String, (Vec<String>, Duration)>,
     /// For each QUERY_MESSAGE request (a search by message key), the number of brokers queried so far. The map key is a
@@ -98,34 +89,77 @@ type ResponseResult = Result<Command, Command>;
 impl Relay {
     pub(super) fn new(shared: &Arc<Shared>, outgoing: &Client, client: Connection) -> Arc<Relay> {
         let (shared, outgoing) = (Arc::clone(shared), outgoing.clone());
-        Arc::new(Relay { shared, outgoing, client, state: Mutex::default(), awaiting_access_check: Mutex::default() })
+        Arc::new(Relay { shared, outgoing, client, state: Mutex::default(), backlog: Mutex::default() })
     }
 
     /// Checks a client request and forwards it to its destination.
     pub(super) fn handle_request(self: Arc<Self>, command: Command, reply: ReplySlot) {
         // The Proxy is "closed" if it requires credentials. Otherwise the broker checks the request.
-        if !self.shared.access.is_closed() {
-            return self.route(ForwardRequest { command, reply, grant: Grant::Unchecked });
+        let may_wait =
+            self.shared.access.is_closed() || matches!(command.code, request::HEART_BEAT | request::UNREGISTER_CLIENT);
+        match &mut *locked(&self.backlog) {
+            Some(backlog) => return backlog.requests.push_back((command, reply)),
+            idle => *idle = may_wait.then(Backlog::default),
         }
-        match &mut *locked(&self.awaiting_access_check) {
-            Some(waiting) => return waiting.push_back((command, reply)),
-            idle => *idle = Some(VecDeque::new()),
+        match may_wait {
+            true => self.spawn_in_order(Arc::clone(&self).prepare_in_order(command, reply)),
+            false => self.route(ForwardRequest { command, reply, grant: Grant::Unchecked }),
         }
-        self.spawn_in_order(Arc::clone(&self).check_in_order(command, reply));
     }
 
-    /// Checks a request and then those that have arrived meanwhile. A check waits only if it has to fetch a user.
-    async fn check_in_order(self: Arc<Self>, command: Command, reply: ReplySlot) {
+    /// Prepares and routes a request, and then the backlog that has built up meanwhile.
+    async fn prepare_in_order(self: Arc<Self>, command: Command, reply: ReplySlot) {
         let mut next = Some((command, reply));
         while let Some((command, reply)) = next {
-            match access::admit(&self.shared, &command, self.client.remote().ip()).await {
+            let frame_bytes = reply.request_bytes();
+            let prepared = self.prepare(&command, frame_bytes).await;
+            match prepared {
                 Ok(grant) => self.route(ForwardRequest { command, reply, grant }),
-                Err(error) => reply.respond(access::refusal(&self.shared, &error)),
+                Err(refusal) => reply.respond(*refusal),
             }
-            let mut awaiting_access_check = locked(&self.awaiting_access_check);
-            next = awaiting_access_check.as_mut().and_then(VecDeque::pop_front);
-            awaiting_access_check.take_if(|_| next.is_none());
+            next = self.next_from_backlog();
         }
+    }
+
+    /// Returns the next waiting request. If there is none, ends the backlog and handles a deferred disconnection.
+    fn next_from_backlog(&self) -> Option<(Command, ReplySlot)> {
+        let mut backlog = locked(&self.backlog);
+        let next = backlog.as_mut()?.requests.pop_front();
+        let ended = backlog.take_if(|_| next.is_none());
+        drop(backlog);
+        if ended.is_some_and(|backlog| backlog.has_disconnected) {
+            self.close();
+        }
+        next
+    }
+
+    /// Checks a request and applies it to the stored heartbeat. It waits only to fetch a user or to decode a large
+    /// heartbeat.
+    async fn prepare(&self, command: &Command, frame_bytes: usize) -> Result<Grant, Box<Command>> {
+        let shared = &self.shared;
+        let grant = match shared.access.is_closed() {
+            true => access::admit(shared, command, self.client.remote().ip())
+                .await
+                .map_err(|error| Box::new(access::refusal(shared, &error)))?,
+            false => Grant::Unchecked,
+        };
+        if command.code == request::HEART_BEAT {
+            let last = self.heartbeat();
+            let heartbeat = Heartbeat::decode(shared, command, frame_bytes, &grant, last.as_deref()).await?;
+            if !last.is_some_and(|last| heartbeat.is_duplicate_of(&last)) {
+                let mut state = self.state();
+                state.heartbeat = Some(Arc::new(heartbeat));
+                state.is_heartbeat_new = true;
+            }
+        } else if command.code == request::UNREGISTER_CLIENT
+            && let Some(last) = self.heartbeat()
+        {
+            // A new link would rejoin the group by replaying the old heartbeat, so that is dropped even if the budget
+            // has no room for the edited one.
+            let edited = last.without_groups(shared, command).await;
+            self.state().heartbeat = edited.map(Arc::new);
+        }
+        Ok(grant)
     }
 
     fn route(self: &Arc<Self>, forward_request: ForwardRequest) {
@@ -138,6 +172,11 @@ impl Relay {
 
     /// Handles the client's disconnection. Its links complete their queued requests and then end.
     pub(super) fn close(&self) {
+        // The backlog needs the existing links to stay in order.
+        if let Some(backlog) = &mut *locked(&self.backlog) {
+            backlog.has_disconnected = true;
+            return;
+        }
         *self.state() = State { is_closed: true, ..State::default() };
     }
 
@@ -211,9 +250,7 @@ impl Relay {
             Destination::Route => {
                 return reply.respond(self.fetch_and_rewrite_route(command).await.unwrap_or_else(identity));
             }
-            Destination::Heartbeat => {
-                return reply.respond(self.handle_heartbeat(command, grant).await.unwrap_or_else(identity));
-            }
+            Destination::Heartbeat => return reply.respond(self.broadcast_heartbeat(&grant).await),
             Destination::Unregister => return reply.respond(self.unregister(&command, &grant).await),
             Destination::Broker(broker) => Ok(vec![broker]),
             Destination::AnyBrokerOf(topic) => self.brokers_of(&topic).await,
@@ -271,23 +308,15 @@ impl Relay {
         {
             return brokers.clone();
         }
-        let (mut topics, mut is_member) = (vec![topic_name::retry_topic(group)], false);
-        if let Some(heartbeat) = self.heartbeat()
-            && let Some(consumer) = heartbeat.data.consumer_data_set.iter().find(|data| data.group_name == group)
-        {
-            topics = consumer.subscription_data_set.iter().map(|subscription| subscription.topic.clone()).collect();
-            is_member = true;
-        }
-        // Descending order puts the retry topic, which starts with `%`, last. A broker that has only that topic may not
-        // know a new member yet.
-        topics.sort_by(|one, other| other.cmp(one));
+        let (heartbeat, retry_topic) = (self.heartbeat(), vec![topic_name::retry_topic(group)]);
+        let subscribed = heartbeat.as_ref().and_then(|heartbeat| heartbeat.topics_by_group().get(group));
         let (mut brokers, mut seen) = (Vec::new(), HashSet::new());
-        for topic in topics {
-            let more = self.brokers_of(&topic).await.unwrap_or_default();
+        for topic in subscribed.unwrap_or(&retry_topic) {
+            let more = self.brokers_of(topic).await.unwrap_or_default();
             brokers.extend(more.into_iter().filter(|broker| seen.insert(broker.clone())));
             tokio::task::consume_budget().await;
         }
-        if is_member && !brokers.is_empty() {
+        if subscribed.is_some() && !brokers.is_empty() {
             let expires_at = self.shared.monotonic_now() + GROUP_BROKERS_MAX_AGE;
             self.state().group_brokers.insert(group.to_owned(), (brokers.clone(), expires_at));
         }
@@ -330,47 +359,25 @@ impl Relay {
         Ok(Command { body: Bytes::from(json::to_java(&route)).into(), ..Command::default() })
     }
 
-    /// Stores a heartbeat and forwards it to the client's brokers. The response does not advertise support for
+    /// Forwards the stored heartbeat to the client's brokers. The response does not advertise support for
     /// abbreviated (version 2) heartbeats, so every heartbeat is complete and can be replayed to a broker that is
     /// connected later.
-    async fn handle_heartbeat(self: &Arc<Self>, command: Command, grant: Grant) -> ResponseResult {
-        let (body, received_at) = (command.body.to_bytes(), self.shared.monotonic_now());
-        if body.len() > HEARTBEAT_BYTES_MAX {
-            let remark = format!("a heartbeat through a Proxy has at most {HEARTBEAT_BYTES_MAX} bytes");
-            return Err(error_response(response::SYSTEM_ERROR, remark));
-        }
-        let data: HeartbeatData =
-            json::from_request(&body).map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
-        let groups: Vec<String> = data.consumer_data_set.iter().map(|data| data.group_name.clone()).collect();
+    async fn broadcast_heartbeat(self: &Arc<Self>, grant: &Grant) -> Command {
         let mut brokers = std::mem::take(&mut self.state().routed_brokers);
-        if !self
-            .heartbeat()
-            .is_some_and(|last| last.data == data && received_at < last.received_at + HEARTBEAT_DEDUP_WINDOW)
-        {
-            self.state().heartbeat =
-                Some(Arc::new(Heartbeat { command, grant: grant.clone(), is_edited: false, data, received_at }));
-        } else if brokers.is_empty() {
-            return Ok(Command::default());
-        }
+        let is_new = std::mem::take(&mut self.state().is_heartbeat_new);
+        let Some(heartbeat) = self.heartbeat().filter(|_| is_new || !brokers.is_empty()) else {
+            return Command::default();
+        };
         self.state().group_brokers.clear();
         // Add the brokers of the client's groups, because it may have fetched its routes over another connection.
-        for group in groups {
-            brokers.extend(self.brokers_of_group(&group).await);
+        for group in heartbeat.topics_by_group().keys() {
+            brokers.extend(self.brokers_of_group(group).await);
         }
         // This empty HEART_BEAT is not forwarded. It only makes each link send the stored heartbeat to its broker.
-        Ok(self.broadcast(brokers, &Command { code: request::HEART_BEAT, ..Command::default() }, &grant).await)
+        self.broadcast(brokers, &Command { code: request::HEART_BEAT, ..Command::default() }, grant).await
     }
 
     async fn unregister(self: &Arc<Self>, command: &Command, grant: &Grant) -> Command {
-        // Remove the group from the stored heartbeat. Otherwise a new link would rejoin the group by replaying it.
-        if let Some(last) = &mut self.state().heartbeat {
-            let mut data = last.data.clone();
-            data.producer_data_set.retain(|data| Some(&*data.group_name) != command.ext.get("producerGroup"));
-            data.consumer_data_set.retain(|data| Some(&*data.group_name) != command.ext.get("consumerGroup"));
-            let command = Command { body: Bytes::from(json::to_java(&data)).into(), ..last.command.clone() };
-            let (grant, received_at) = (last.grant.clone(), last.received_at);
-            *last = Arc::new(Heartbeat { command, grant, is_edited: true, data, received_at });
-        }
         self.state().group_brokers.clear();
         self.broadcast(HashSet::new(), command, grant).await
     }

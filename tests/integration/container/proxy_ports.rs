@@ -306,6 +306,47 @@ async fn brokers_list_a_consumer_until_it_unregisters_or_disconnects() -> TestRe
     Ok(())
 }
 
+/// Builds a heartbeat of 300 KiB, with which `client` joins the group `g`.
+fn large_heartbeat(client: &str) -> Command {
+    let tag = "x".repeat(300 << 10);
+    let group = format!(r#"{{"groupName":"g","subscriptionDataSet":[{{"topic":"wide","subString":"{tag}"}}]}}"#);
+    command(request::HEART_BEAT, &[], &format!(r#"{{"clientID":"{client}","consumerDataSet":[{group}]}}"#))
+}
+
+#[tokio::test]
+async fn later_requests_do_not_overtake_a_large_heartbeat() -> TestResult<()> {
+    let proxy = ProxyFixture::start("").await?;
+    let mut socket = connect(&proxy.remoting, None).await?;
+    let heartbeat = |client| Command { flag: FLAG_ONEWAY, ..large_heartbeat(client) };
+    exchange(&mut socket, &[heartbeat("first"), send_to("a", "after joining")]).await?;
+    assert!(proxy.consumers(&proxy.brokers[0]).await.contains("first"));
+    let unregister = command(request::UNREGISTER_CLIENT, &[("clientID", "second"), ("consumerGroup", "g")], "");
+    exchange(&mut socket, &[heartbeat("second"), unregister, send_to("a", "after leaving")]).await?;
+    assert_eq!(proxy.consumers(&proxy.brokers[0]).await, "");
+    Ok(())
+}
+
+#[tokio::test]
+async fn stored_heartbeats_count_against_a_memory_budget() -> TestResult<()> {
+    let proxy = ProxyFixture::start("limits.request_bytes = \"1MiB\"").await?;
+    let [first, second] = [TestClient::new(), TestClient::new()];
+    first.call(&proxy.remoting, large_heartbeat("first")).await?;
+    let refused = second.call_any_code(&proxy.remoting, large_heartbeat("second")).await?;
+    assert_eq!(refused.code, response::SYSTEM_BUSY);
+    assert!(refused.remark.is_some_and(|remark| remark.contains("limits.request_bytes")));
+    // Unchanged and small heartbeats are still accepted, but a large header cannot bypass the budget.
+    first.call(&proxy.remoting, large_heartbeat("first")).await?;
+    let small = |field: &str| command(request::HEART_BEAT, &[("padding", field)], r#"{"clientID":"second"}"#);
+    second.call(&proxy.remoting, small("x")).await?;
+    assert_eq!(second.call_any_code(&proxy.remoting, small(&"x".repeat(20_000))).await?.code, response::SYSTEM_ERROR);
+    first.disconnect(&proxy.remoting);
+    until("the heartbeat of the disconnected client is released", || async {
+        second.call(&proxy.remoting, large_heartbeat("second")).await.is_ok()
+    })
+    .await;
+    Ok(())
+}
+
 #[tokio::test]
 async fn requests_that_cannot_be_forwarded_get_an_explanation() -> TestResult<()> {
     let proxy = ProxyFixture::start("").await?;
