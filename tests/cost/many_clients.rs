@@ -15,6 +15,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::Now;
 use mqcontainer::remoting::ConnectionId;
 use mqcontainer::store::{Job, Progress};
+use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 
 use crate::stages::allocated;
@@ -28,11 +29,13 @@ type Scenario = (&'static str, u64, fn(u64) -> u64);
 
 /// Describes each scenario whose cost grows by more than its limit.
 pub fn costs_that_grow_too_fast() -> Vec<String> {
-    let scenarios: [Scenario; 5] = [
+    let scenarios: [Scenario; 6] = [
         ("notifications while a group joins and leaves", 15, notifications_for_joining_and_leaving),
         ("bytes for a member's consumer list", 2, |members| bytes_for_rebalance_request(members, consumer_list())),
         ("bytes for a member's assignment", 2, |members| bytes_for_rebalance_request(members, assignment())),
         ("bytes for a large heartbeat", 2, bytes_for_large_heartbeat),
+        // Linear work grows about 10 times, and quadratic work up to 100 times.
+        ("CPU microseconds for a large heartbeat", 30, |size| cpu_micros_for_heartbeat(40 * size)),
         ("bytes for a message to a wildcard group", 2, bytes_for_wildcard_message),
     ];
     let mut failures = Vec::new();
@@ -89,6 +92,25 @@ fn bytes_for_large_heartbeat(subscriptions: u64) -> u64 {
     broker.bytes_in_turns(0, heartbeat)
 }
 
+/// Measures decoding and registering a repeated heartbeat. Unlike allocations, CPU time reveals a loop that compares
+/// each subscription with every other one. Other processes can only add to it, so the lowest of several rounds counts.
+fn cpu_micros_for_heartbeat(subscriptions: u64) -> u64 {
+    /// A round lasts several ticks even of a coarse CPU clock.
+    const ROUND_MIN: Duration = Duration::from_millis(50);
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+    let (mut broker, heartbeat) = (Broker::new(), heartbeat_with_tag(0, subscriptions, "*"));
+    broker.call(0, heartbeat.clone());
+    let round = |_| {
+        let (start, mut calls) = (cpu_time(), 0_u32);
+        while calls == 0 || cpu_time() - start < ROUND_MIN {
+            broker.call(0, heartbeat.clone());
+            calls += 1;
+        }
+        (cpu_time() - start) / calls
+    };
+    u64::try_from((0..5).map(round).min().unwrap().as_micros()).unwrap()
+}
+
 /// Measures a message to a lite topic while all members of a wildcard group, which receives every lite topic, wait.
 fn bytes_for_wildcard_message(members: u64) -> u64 {
     let mut broker = Broker::new();
@@ -127,7 +149,10 @@ fn command(code: i32, fields: &[(&str, &str)], body: &Value) -> Command {
 
 /// Builds a heartbeat for group `g`. With `FEW` topics it is large enough to be decoded outside the actor.
 fn heartbeat(client: u64, topics: u64) -> Command {
-    let tag = "x".repeat(1_500);
+    heartbeat_with_tag(client, topics, &"x".repeat(1_500))
+}
+
+fn heartbeat_with_tag(client: u64, topics: u64, tag: &str) -> Command {
     let subscription = |index| json!({ "topic": format!("topic-{index}"), "subString": tag, "subVersion": 1 });
     let group = json!({ "groupName": "g", "subscriptionDataSet": Vec::from_iter((0..topics).map(subscription)) });
     command(request::HEART_BEAT, &[], &json!({ "clientID": format!("client-{client}"), "consumerDataSet": [group] }))
