@@ -138,7 +138,7 @@ fn pull_stage(store: &Store) -> StageCost {
     let mut offset = 0;
     measure_stage("pull: 32 messages of one of 8 queues", (0.25, 1_450.0), PULL_BATCH, || {
         offset = (offset + 1) % 64;
-        let (allocated, read) = allocated(|| view.read(&request(offset), ReadMode::CacheOnly).unwrap());
+        let (allocated, read) = allocated(|| view.read(&request(offset), ReadMode::Blocking).unwrap());
         assert_eq!(read.messages.len(), PULL_BATCH);
         allocated
     })
