@@ -51,8 +51,8 @@ impl AdminClient {
         Ok(self.call_json::<SubscriptionGroupTable>(broker, query).await?.subscription_group_table)
     }
 
-    /// Returns a group's configuration. It fetches the whole group table, because a Java broker creates a group that is
-    /// queried by name.
+    /// Returns a group's configuration. It fetches the whole group table, because a query for one group would make a
+    /// Java broker create that group if it is missing.
     pub(super) async fn group_config(
         &self,
         broker: &Broker,

@@ -25,7 +25,8 @@ use crate::protocol::pop::Source;
 use crate::protocol::requests::Port;
 use crate::protocol::{batch, json, lmq, topic_name};
 
-/// The rights that a request needs, all of them. If there are none, any authenticated user may make the request.
+/// The rights that a request needs. The user must have all of them. If there are none, any authenticated user may make
+/// the request.
 pub type Rights<'a> = SmallVec<[Right<'a>; 2]>;
 
 type Resources<'a> = SmallVec<[Resource<'a>; 2]>;
@@ -61,7 +62,7 @@ pub fn required_rights<'a>(port: Port, command: &'a Command, cluster: &'a str) -
         Permission::ClusterGet => return Ok(smallvec![Right::new(Resource::cluster(cluster), Action::Get)]),
         Permission::ClusterUpdate => return Ok(smallvec![Right::new(Resource::cluster(cluster), Action::Update)]),
         Permission::Pub => {
-            return publisher_rights(command, cluster);
+            return producer_request_rights(command, cluster);
         }
         Permission::SubAndUpdate => {
             let SetMessageRequestMode { topic, consumer_group, .. } = decode_body(command)?;
@@ -69,8 +70,8 @@ pub fn required_rights<'a>(port: Port, command: &'a Command, cluster: &'a str) -
             return Ok(smallvec![topic, Right::new(Resource::group(&consumer_group), Action::Update).into_owned()]);
         }
         Permission::Sub => Action::Sub.into(),
-        // Java requires Get for these requests, and this broker also accepts Sub. The two are decided separately, so
-        // that a Deny entry for Sub does not refuse a user whom Java would allow.
+        // Java requires Get for these requests, and this broker also accepts Sub. The policies are evaluated for each
+        // action separately, so that a user who is allowed Get but denied Sub is still accepted, as in Java.
         Permission::SubOrGet
             if matches!(command.code, SEARCH_OFFSET_BY_TIMESTAMP | GET_MAX_OFFSET | GET_MIN_OFFSET) =>
         {
@@ -84,7 +85,7 @@ pub fn required_rights<'a>(port: Port, command: &'a Command, cluster: &'a str) -
         Permission::Get => Action::Get.into(),
         Permission::List => Action::List.into(),
     };
-    let mut resources = client_resources(command)?;
+    let mut resources = request_resources(command)?;
     // Remove duplicates, because a body may repeat a name many times, and each right costs a scan of the user's
     // policies.
     if resources.len() > 2 {
@@ -95,8 +96,9 @@ pub fn required_rights<'a>(port: Port, command: &'a Command, cluster: &'a str) -
 }
 
 /// Returns the rights needed to send to a topic. The timer topic and the POP revive topic also need Update on the
-/// cluster, because a record in them makes the broker deliver messages to, or from, any other topic.
-fn publish_rights<'a>(topic: &'a str, cluster: &'a str) -> Rights<'a> {
+/// cluster, because a record in them makes the broker deliver a message to any topic (a timer), or redeliver messages
+/// of any topic (a POP checkpoint).
+fn rights_to_send_to<'a>(topic: &'a str, cluster: &'a str) -> Rights<'a> {
     let mut rights: Rights<'_> = smallvec![Right::publish(topic)];
     if topic == topic_name::WHEEL_TIMER || topic.starts_with(topic_name::REVIVE_LOG_PREFIX) {
         rights.push(Right::new(Resource::cluster(cluster), Action::Update));
@@ -104,27 +106,28 @@ fn publish_rights<'a>(topic: &'a str, cluster: &'a str) -> Rights<'a> {
     rights
 }
 
-fn publisher_rights<'a>(command: &'a Command, cluster: &'a str) -> Result<Rights<'a>, RightsError> {
+fn producer_request_rights<'a>(command: &'a Command, cluster: &'a str) -> Result<Rights<'a>, RightsError> {
     let ext = &command.ext;
     let topic = match command.code {
         SEND_MESSAGE | SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE | SEND_REPLY_MESSAGE | SEND_REPLY_MESSAGE_V2 => {
             let header = send::SendRequest::decode(ext)?;
-            let mut rights = publish_rights(header.topic, cluster);
-            rights.extend(listed_queue_rights(&header, command));
+            let mut rights = rights_to_send_to(header.topic, cluster);
+            rights.extend(light_queue_rights(&header, command));
             return Ok(rights);
         }
         // Checking the named topic is enough, because the handler rejects a recall handle of another topic.
         RECALL_MESSAGE => Some(send::RecallRequest::decode(ext)?.topic),
-        // Clients before 5.2 name no topic, so their request needs no right. Instead, every client must give the id of
-        // the half message, which the broker verifies (see `binding.rs`).
+        // Clients before 5.2 name no topic, so their request needs no right. To keep a user from ending the
+        // transactions of others, the broker verifies that every request gives the id of its half message (see
+        // `binding.rs`).
         END_TRANSACTION => named(transaction::EndTransaction::decode(ext)?.topic),
         code => return Err(RightsError::NoRule(code)),
     };
-    Ok(topic.map(|topic| publish_rights(topic, cluster)).unwrap_or_default())
+    Ok(topic.map(|topic| rights_to_send_to(topic, cluster)).unwrap_or_default())
 }
 
 /// Returns the rights needed for the light message queues that the messages of a send request list in their properties.
-fn listed_queue_rights(header: &send::SendRequest<'_>, command: &Command) -> Vec<Right<'static>> {
+fn light_queue_rights(header: &send::SendRequest<'_>, command: &Command) -> Vec<Right<'static>> {
     let mut rights = Vec::new();
     let mut add = |properties: &str| {
         let list = lmq::dispatch_list(properties.as_bytes());
@@ -143,7 +146,8 @@ fn listed_queue_rights(header: &send::SendRequest<'_>, command: &Command) -> Vec
     rights
 }
 
-/// Decodes a header and evaluates to the resources that `$resources` makes of it.
+/// Decodes the header of `$command` as `$type`, binds it to `$header`, and collects the resources that the expression
+/// `$resources` yields.
 macro_rules! from_header {
     ($command:ident, $type:ty, |$header:ident| $resources:expr) => {{
         let $header = <$type>::decode(&$command.ext)?;
@@ -153,7 +157,7 @@ macro_rules! from_header {
 
 /// Returns the topics and groups that a request names. This function handles the requests of consumers, and passes
 /// other codes down a chain: topic administration, group administration, and requests with a JSON body.
-fn client_resources(command: &Command) -> Result<Resources<'_>, RightsError> {
+fn request_resources(command: &Command) -> Result<Resources<'_>, RightsError> {
     let (topic, group) = (Resource::topic, Resource::group);
     Ok(match command.code {
         PULL_MESSAGE | LITE_PULL_MESSAGE => {

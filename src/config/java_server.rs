@@ -18,7 +18,7 @@ use super::resolve::Diagnostics;
 use super::tls::java_entry;
 use super::{controller, proxy, tls};
 
-/// Stands for the file name in messages about a command that reads no file.
+/// Shown in place of the file name in errors and warnings if the command was given no file.
 pub(super) const NO_FILE: &str = "command line";
 
 /// The environment variable that opens the HTTP endpoint of a process without a `container.toml`.
@@ -45,7 +45,7 @@ pub(crate) enum JavaServer {
 pub(crate) struct Override {
     pub key: &'static str,
     pub value: String,
-    /// The option that set the value, for messages.
+    /// The command line option that set the value, to be named in errors and warnings.
     pub source: &'static str,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct JavaOptions {
     pub default_broker_file: Option<PathBuf>,
     /// Overrides for a standalone broker, which also apply to the broker of a Proxy in local mode.
     pub broker_overrides: Vec<Override>,
-    /// The name of a standalone broker whose file sets none.
+    /// The name of this host, which is the default `brokerName` of a standalone broker.
     pub host_name: String,
 }
 
@@ -68,7 +68,7 @@ impl Config {
     /// Loads the files that `options` names, and every file that they refer to.
     pub(crate) fn load_java(options: &JavaOptions, host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
         let mut diagnostics = Diagnostics::default();
-        let file_start = start_of(options.file.as_deref());
+        let file_start = start_of_file(options.file.as_deref());
         let config = document(options, host_env, &mut diagnostics.errors).and_then(|mut document| {
             document.http = take_http_table(&mut document, host_env);
             document.java_options = Some(options.clone());
@@ -108,10 +108,11 @@ fn local_broker_document(
     let file = proxy::text_value(proxy_table, "brokerConfigPath").map(Path::new);
     let file = file.or(options.default_broker_file.as_deref());
     let mut table = read_table(file, false, host_env, errors)?;
-    // Java passes the Proxy's NameServers, which default to NAMESRV_ADDR, to the broker as `-n`.
+    // As in Java, the broker uses the Proxy's NameServers instead of those in its own file. The Proxy takes them from
+    // `namesrvAddr`, or else from the environment variable NAMESRV_ADDR.
     let from_environment = (host_env.var)("NAMESRV_ADDR").filter(|addresses| !addresses.trim().is_empty());
     let from_environment =
-        from_environment.map(|addresses| java_entry(NAMESRV_ADDR, &addresses, source_location("NAMESRV_ADDR")));
+        from_environment.map(|addresses| java_entry(NAMESRV_ADDR, &addresses, non_file_location("NAMESRV_ADDR")));
     let from_proxy = proxy_table.entries.iter().find(|entry| entry.key == NAMESRV_ADDR).cloned();
     table.entries.extend(from_proxy.or(from_environment));
     let default_name = if file.is_some() { options.host_name.as_str() } else { STOCK_BROKER_NAME };
@@ -128,7 +129,7 @@ fn broker_document(mut table: RawTable, default_name: &str, options: &JavaOption
 
 /// Reads a JSON or properties file. Without a file, the table is empty.
 fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &mut Errors) -> Option<RawTable> {
-    let location = start_of(file);
+    let location = start_of_file(file);
     let Some(file) = file else { return Some(RawTable { location, entries: Vec::new() }) };
     let content = (host_env.read)(file).map_err(|error| errors.0.extend(Errors::unreadable(file, &error).0)).ok()?;
     let text = properties(&content);
@@ -148,7 +149,7 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
 fn apply(overrides: &[Override], table: &mut RawTable) {
     for Override { key, value, source } in overrides {
         table.entries.retain(|entry| entry.key != *key);
-        table.entries.push(java_entry(key, value, source_location(source)));
+        table.entries.push(java_entry(key, value, non_file_location(source)));
     }
 }
 
@@ -161,7 +162,7 @@ fn take_http_table(document: &mut Document, host_env: &HostEnv) -> Option<RawTab
     let tables = [standalone_broker, proxy, container, namesrv, controller].into_iter().flatten();
     let from_files: Vec<RawEntry> = tables.filter_map(|table| take_exporter_address(table, bind.as_deref())).collect();
     let from_environment = (host_env.var)(HTTP_VARIABLE).filter(|address| !address.is_empty());
-    let from_environment = from_environment.map(|it| java_entry("listen", &it, source_location(HTTP_VARIABLE)));
+    let from_environment = from_environment.map(|it| java_entry("listen", &it, non_file_location(HTTP_VARIABLE)));
     let listen = from_environment.or_else(|| from_files.into_iter().next())?;
     Some(RawTable { location: listen.location.clone(), entries: vec![listen] })
 }
@@ -192,11 +193,11 @@ fn take_exporter_address(table: &mut RawTable, bind: Option<&str>) -> Option<Raw
     Some(java_entry("listen", &address, location))
 }
 
-fn start_of(file: Option<&Path>) -> SourceLocation {
+fn start_of_file(file: Option<&Path>) -> SourceLocation {
     SourceLocation { file: Arc::from(file.unwrap_or(Path::new(NO_FILE))), line: 1 }
 }
 
 /// Returns the location of a value that comes from an option or an environment variable.
-fn source_location(source: &str) -> SourceLocation {
-    start_of(Some(Path::new(source)))
+fn non_file_location(source: &str) -> SourceLocation {
+    start_of_file(Some(Path::new(source)))
 }

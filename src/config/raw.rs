@@ -66,7 +66,8 @@ impl fmt::Debug for RawEntry {
 pub struct PropertiesEntryInfo {
     /// Whether unescaping dropped a backslash that was probably meant literally.
     pub lost_backslash: bool,
-    /// Whether the value has a non-ASCII letter that is not written as `\uXXXX`. Java reads such a letter differently.
+    /// Whether the value has a non-ASCII letter that is not written as `\uXXXX`. Java decodes the file as ISO-8859-1,
+    /// so it would see a different value.
     pub has_unescaped_non_ascii: bool,
 }
 

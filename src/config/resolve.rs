@@ -2,8 +2,8 @@
 //! file and its own table. Later layers override earlier ones, `${...}` is substituted, unset keys get their defaults,
 //! and every problem is reported.
 //!
-//! An "idle" key is a Java key that is accepted but has no effect. For a "refused" key, only Java's default value is
-//! accepted.
+//! An "idle" key is a Java key that is accepted but has no effect. A "refused" key configures an unsupported feature,
+//! so any value other than Java's default is an error.
 
 use std::collections::BTreeMap;
 
@@ -66,8 +66,7 @@ pub fn resolve<'a>(
 }
 
 /// Returns the last entry for each implemented key, and reports the other keys in `diagnostics`. An unknown key is an
-/// error in TOML, but only a warning in Java's formats. `RawEntry::properties` is set only for an entry in one of those
-/// formats.
+/// error in TOML, but only a warning in Java's formats.
 fn select_implemented_entries<'a>(
     section: Section,
     layers: impl IntoIterator<Item = &'a RawEntry>,
@@ -76,6 +75,7 @@ fn select_implemented_entries<'a>(
     let mut explicit_entries = BTreeMap::new();
     for entry in layers {
         let name = entry.key.as_str();
+        let is_java_format = entry.properties.is_some();
         if entry.properties.is_some_and(|properties| properties.lost_backslash) {
             const WARNING: &str = "the backslash is dropped from the value; write \\\\ or /";
             diagnostics.warnings.push(&entry.location, name, WARNING);
@@ -105,13 +105,13 @@ fn select_implemented_entries<'a>(
                 "{name} is not read here: set it in the file passed with -c, under [security] or as security.KEY"
             );
             diagnostics.errors.push(Error::Contradiction { place: entry.location.clone(), what: message });
-        } else if entry.properties.is_some() && name.starts_with("tls") && section != Section::Proxy {
+        } else if is_java_format && name.starts_with("tls") && section != Section::Proxy {
             const WARNING: &str = "Java ignores this key too; TLS applies to the whole process, see [tls]";
             diagnostics.warnings.push(&entry.location, name, WARNING);
-        } else if entry.properties.is_some() && section == Section::Container && Section::Broker.key(name).is_some() {
+        } else if is_java_format && section == Section::Container && Section::Broker.key(name).is_some() {
             const WARNING: &str = "has no effect in a container's file, as in Java; set it in the file of each broker";
             diagnostics.warnings.push(&entry.location, name, WARNING);
-        } else if entry.properties.is_some() {
+        } else if is_java_format {
             const WARNING: &str = "Java ignores this key too";
             diagnostics.warnings.push_with_suggestion(&entry.location, name, WARNING, section.nearest(name));
         } else {

@@ -8,7 +8,7 @@ use super::resolve::Diagnostics;
 use super::values::{Value, Values};
 use crate::auth::Secret;
 
-/// What messages show instead of a secret.
+/// The text that error messages and other output show instead of a secret.
 pub(super) const HIDDEN: &str = "<hidden>";
 
 const FILE_PREFIX: &str = "file:";

@@ -42,8 +42,8 @@ impl Configuration {
         Configuration::read(Path::new("container.toml"), text.as_bytes(), &host_env())
     }
 
-    /// Parses `content`, which was read from `path`, and adds the warnings that apply to running it. `host_env` is the
-    /// result of `host_env()`.
+    /// Parses `content`, which was read from `path`, and also warns about brokers without a NameServer and about ports
+    /// that are exposed without authentication.
     pub(crate) fn read(path: &Path, content: &[u8], host_env: &HostEnv) -> Result<Configuration, Errors> {
         let (config, mut warnings) = Config::load(path, content, host_env)?;
         config.warn_unregistered(&mut warnings);

@@ -23,9 +23,9 @@ const PROBE_DELAYS_MILLIS: [u64; 5] = [0, 10, 40, 150, 500];
 /// Maximum number of remembered addresses. At the limit, all are forgotten and checked again.
 const REMEMBERED_ADDRESSES_MAX: usize = 65_536;
 
-/// Broker addresses that have accepted a connection from this Controller (true) or are being checked (false). A broker
-/// behind a port mapping may always refuse connections, so a refusal proves nothing unless the address was reachable
-/// before.
+/// Broker addresses that have accepted a connection from this Controller (true) or are being checked (false). A refused
+/// connection normally shows that the broker's process has ended. But the address of a running broker behind a port
+/// mapping may always refuse this Controller, so a refusal counts only if the address was reachable before.
 #[derive(Clone, Default)]
 pub(super) struct ReachableBrokers(Arc<Mutex<BTreeMap<String, bool>>>);
 
@@ -67,7 +67,8 @@ pub(super) struct PeerLink {
     access: Arc<PeerAccess>,
     /// The connection that has passed the challenge.
     authenticated: Option<ConnectionId>,
-    /// Whether the peer has refused messages on a connection without a challenge.
+    /// Whether the peer is assumed to require a challenge: it has refused messages with NO_PERMISSION, or the last
+    /// challenge succeeded.
     peer_requires_challenge: bool,
 }
 

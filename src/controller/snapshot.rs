@@ -19,8 +19,8 @@ use crate::raft::HardState;
 /// The encoded state of all broker groups as of one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Snapshot {
-    /// Term (`epoch`) and index (`end`) of the entry. Raft works with byte offsets and each entry counts as one byte,
-    /// so the index is also the log's end offset.
+    /// Term (`epoch`) and index (`end`) of the entry. The Raft module measures a log in bytes. The Controller presents
+    /// each entry to it as one byte long, so an entry's index serves as the log's end offset.
     pub(super) position: LogEnd,
     pub(super) bytes: Bytes,
 }

@@ -14,8 +14,8 @@ use rustix::fs::{Advice, FallocateFlags, FlockOperation};
 
 use super::disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume};
 
-/// A directory that listings omit. An ext file system has it in its root, and may be mounted at any directory of a
-/// store. It must not be mistaken for a topic's directory, and only root may read or move it.
+/// A directory that listings omit. Every ext file system has one at its mount point, which may be any directory of a
+/// store. It must not be mistaken for a topic's directory, and only the root user may read or move it.
 const LOST_FOUND: &str = "lost+found";
 
 /// Size limit of `Disk::read`. A larger metadata file cannot have been written by a broker.
@@ -323,7 +323,7 @@ impl File for SystemFile {
         const XFS: rustix::fs::FsWord = 0x5846_5342;
         if rustix::fs::fstatfs(&self.file).is_ok_and(|found| matches!(found.f_type, EXT4 | XFS)) {
             let mut chunk = vec![0; CHUNK_BYTES];
-            let _only_a_hint =
+            let _failure_is_harmless =
                 range.step_by(CHUNK_BYTES).try_for_each(|at| self.file.read_at(&mut chunk, at).map(drop));
         }
     }
@@ -382,9 +382,9 @@ struct SystemVolume {
     can_replace_file_syncs: bool,
 }
 
-/// Returns whether the device is mounted as ext4, whose `syncfs` flushes the device's cache. Other file systems do not
-/// qualify: `syncfs` never flushes that cache on ext2, does not on XFS if the journal is clean, is much slower than an
-/// fsync on Btrfs, and loses errors on stacked file systems.
+/// Returns whether the device is mounted as ext4, whose `syncfs` flushes the device's cache. Elsewhere, `syncfs` cannot
+/// replace an fsync of each file. On ext2 it never flushes that cache, and on XFS it skips the flush if the journal is
+/// clean. On Btrfs it is much slower, and on stacked file systems such as overlayfs it loses errors.
 #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
 fn is_ext4(device: u64) -> bool {
     let number = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
@@ -441,17 +441,17 @@ impl SystemLock {
 
 impl LockGuard for SystemLock {}
 
-/// An `flock` on a directory. It belongs to the open file description, so it excludes this process as well as others,
-/// and it applies to the directory under any name. Java does not check this lock.
+/// An `flock` on a directory. It belongs to the open file description, so a second attempt fails even in the same
+/// process, and through any path to the directory. Java does not check this lock.
 struct DirLock {
     dir: OwnedFd,
 }
 
 impl Drop for DirLock {
-    /// Unlocks explicitly. Closing is not enough, because a child that another thread is spawning shares the descriptor
-    /// until its `exec`.
+    /// Unlocks explicitly. Closing is not enough, because a child process that another thread is spawning shares the
+    /// descriptor until its `exec`.
     fn drop(&mut self) {
-        let _closed_anyway = rustix::fs::flock(&self.dir, FlockOperation::Unlock);
+        let _failure_is_ignored = rustix::fs::flock(&self.dir, FlockOperation::Unlock);
     }
 }
 
@@ -470,9 +470,10 @@ fn parent_dir(path: &Path) -> io::Result<&Path> {
     path.parent().ok_or_else(|| io::ErrorKind::InvalidInput.into())
 }
 
-/// The lock files that this process holds, by device and inode. POSIX locks do not exclude their own process, and
-/// closing any descriptor of the file releases them, so a file listed here must not even be opened again. `DirLock`
-/// alone would not prevent that if two directories share one lock file through a hard link.
+/// The lock files that this process holds, by device and inode. A POSIX lock does not stop the same process from
+/// locking the file again, and closing any descriptor of the file releases the lock, so a file listed here must not
+/// even be opened again. `DirLock` alone would not prevent that if two directories share one lock file through a hard
+/// link.
 static LOCKED_FILES: LazyLock<Mutex<Vec<(u64, u64)>>> = LazyLock::new(Mutex::default);
 
 /// An entry in `LOCKED_FILES`, removed on drop.

@@ -108,7 +108,7 @@ impl SlaveFrame {
 impl MasterFrame {
     /// Appends the frame to `out`, except for its commit log bytes. Those are returned, and the caller sends them next.
     pub fn encode(self, out: &mut Vec<u8>) -> Bytes {
-        // Both lengths are far below 2 GiB, so the conversion cannot fail.
+        // The epoch list and a chunk of the log are both far below 2 GiB, so the conversion cannot fail.
         let length = |bytes: usize| i32::try_from(bytes).unwrap_or(0);
         match self {
             MasterFrame::Welcome { end, epochs } => {

@@ -57,8 +57,8 @@ pub const TIMER_PROGRESS: &str = "rmq_sys_timer_progress";
 pub const REVIVE_LOG_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 /// The group whose consumer offsets record how much of the revive topic has been processed.
 pub const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
-/// The topic that keeps copies of popped messages whose commit log files were deleted before they were acknowledged.
-/// Only mqcontainer uses it, and it is not in the topic table.
+/// The topic that keeps copies of popped but unacknowledged messages, so that retention can delete the commit log files
+/// of the originals. Only mqcontainer uses it, and it is not in the topic table.
 pub const POP_KEPT: &str = "rmq_sys_pop_kept";
 /// Prefix of the topic whose route lists the members of a replica group. The broker name follows.
 pub const SYNC_BROKER_MEMBER_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";

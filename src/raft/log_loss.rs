@@ -8,13 +8,15 @@
 //!
 //! Raft's safety depends on a voter that is both in the majority that committed a byte and in the majority that elects
 //! the next leader. That voter has the byte and votes for no candidate that lacks it. A member with suspected log loss
-//! cannot play this part, so an election needs either a majority without it or all voters. With all voters the best
-//! remaining log wins, so a group that lost power as a whole recovers by itself.
+//! cannot give this guarantee, so a candidate needs either a majority that does not count such members, or the votes of
+//! all voters. A unanimous election is safe because only the most up-to-date remaining log can win it. It lets a group
+//! recover by itself after all its members have lost power.
 //!
-//! A leader elected this way has every committed byte that still exists. A member never acknowledges data to a leader
-//! of an older term than its own. So once it has everything that the leader's log held after the member restarted, it
-//! lacks nothing that it ever acknowledged. (The recovery protocol of Viewstamped Replication Revisited, 4.3, is
-//! similar, but assumes that more state is lost.)
+//! A leader elected this way has every committed byte that still exists. A member follows no leader of an older term
+//! than its own, so its leader is at least as recent as any to which it acknowledged data before its restart. Once it
+//! has copied that leader's log as it was at some time after the restart, it has therefore regained all committed data
+//! that it had acknowledged. (The recovery protocol of Viewstamped Replication Revisited, 4.3, is similar, but assumes
+//! that more state is lost.)
 //!
 //! While the member catches up, the offsets that it reports are accurate and count towards commits. Offsets that it
 //! reported before the restart do not ([`super::Event::LinkOpened`]).
@@ -23,10 +25,10 @@ use super::core::State;
 use super::{LogEnd, MemberId, Membership, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// How long the vote of a member that lost at most its log's tail counts only in a unanimous election, as a multiple of
-/// `election_max_millis`. If there is still no leader by then, a majority must have lost power, and one of the machines
-/// may never return. The member's vote then counts normally again, because ASYNC_FLUSH does not promise to survive such
-/// a failure.
+/// The vote of a member that lost at most its log's tail counts only in a unanimous election for this many election
+/// timeouts (`election_max_millis`). If there is still no leader by then, a majority must have lost power, and a
+/// machine that never returns would block a unanimous election forever. The member's vote then counts normally again.
+/// That may lose the newest messages, which ASYNC_FLUSH permits when a majority loses power.
 const TAIL_LOSS_ELECTION_TIMEOUTS: i64 = 20;
 
 /// The extent of the acknowledged data that a member may have lost.
@@ -34,8 +36,8 @@ const TAIL_LOSS_ELECTION_TIMEOUTS: i64 = 20;
 pub enum SuspectedLogLoss {
     /// The newest bytes may be lost, because power failed before they were fsynced.
     Tail,
-    /// Any data may be lost: the directory is new, emptied or corrupt, or the log was discarded. The member's votes may
-    /// be lost too.
+    /// Any data may be lost: the directory is new, emptied or corrupt, or the log was discarded. The member may also
+    /// have forgotten for whom it voted.
     Unknown,
     /// The whole log will be discarded at the next start, because the leader has already deleted the data that this
     /// member would have to replicate next.
@@ -47,8 +49,8 @@ pub enum SuspectedLogLoss {
 pub(super) struct LogLossRecovery {
     /// Until this time, the vote of a member that lost at most its log's tail counts only in a unanimous election.
     needs_all_voters_until: Moment,
-    /// Until this time, a member that lost its hard state follows no leader. By then no leader can still depend on a
-    /// response from the member's previous incarnation.
+    /// Until this time, a member that lost its hard state follows no leader. By then no leader can still count a
+    /// heartbeat response from the member's previous incarnation towards its majority.
     ignore_leaders_until: Option<Moment>,
     /// The leader's term, and the end offset of its log when the replication link opened.
     catch_up_target: Option<(Term, PhysicalOffset)>,
@@ -83,9 +85,9 @@ impl Raft {
         }
     }
 
-    /// Returns whether this member has never known a leader. A voter that has known a leader has a newer membership,
-    /// and refuses to vote for this member. A majority for this member therefore shows that the group never had a
-    /// leader and has no data to lose.
+    /// Returns whether this member has never known a leader. Its membership (the list of voters) is then still from
+    /// term 0. A voter that has known a leader has a membership from a later term, and refuses candidates with an older
+    /// one. A majority for this member therefore shows that the group never had a leader and has no data to lose.
     pub(super) fn is_bootstrapping(&self) -> bool {
         self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
             && self.saved.membership.id.term == Term(0)
@@ -114,8 +116,9 @@ impl Raft {
 
     /// Handles [`super::Event::LogGap`].
     pub(super) fn on_log_gap(&mut self, term: Term, leader_start: PhysicalOffset) {
-        // A gap means that the leader has deleted the data that this log needs next. That is impossible if this member
-        // has committed data beyond `leader_start`, so a leader that then reports a gap belongs to another group.
+        // A gap means that the leader has deleted the data that this log needs next. The leader's log starts at
+        // `leader_start`, so there can be no gap if this member has committed data beyond that offset. A leader that
+        // still reports one must belong to another group, and the report is ignored.
         if term == self.hard_state.term && self.leader.is_some() && self.committed <= leader_start {
             self.hard_state.suspected_log_loss = Some(SuspectedLogLoss::WholeLog);
         }

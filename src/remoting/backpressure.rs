@@ -108,7 +108,7 @@ impl ReadThrottle {
         limits.shared.acquire(self.response_bytes_estimate);
     }
 
-    /// Ends a read and releases an equal share of the bytes reserved for the reads in progress. `bytes_read` is the
+    /// Ends a read and releases its reservation, taken to be the average of all reads in progress. `bytes_read` is the
     /// size of the response, if any. It only updates the estimate for the next read; this method does not charge it to
     /// the budget.
     pub(super) fn end(&mut self, bytes_read: Option<usize>, shared: &Budget) {
@@ -126,7 +126,7 @@ impl ReadThrottle {
         self.reserved
     }
 
-    /// Counts a response that has been read but is not in the outbox yet against the budget. `refund` reverses this.
+    /// Charges the budget for a response that has been read but is not in the outbox yet. `refund` reverses this.
     pub(super) fn charge(&mut self, bytes: usize, shared: &Budget) {
         self.charged_bytes += bytes;
         shared.acquire(bytes);

@@ -35,12 +35,12 @@ use crate::protocol::codes::response;
 use crate::protocol::command::{Command, FLAG_RESPONSE};
 use crate::protocol::frame::{FrameError, UnreadableFrame};
 
-/// Maximum number of frames dispatched before ready responses are written. A peer that sends many requests but never
-/// reads is thus detected after this many responses.
+/// Maximum number of frames dispatched before ready responses are written. If a peer sends many requests but never
+/// reads, the task thus notices the full socket before many responses pile up.
 const DISPATCH_BATCH_MAX: u32 = 64;
 
-/// Number of frames after which the task lets other tasks run, because the runtime does not preempt it. That many sends
-/// take about half a millisecond.
+/// Number of frames after which the task lets other tasks run, because the runtime does not preempt it. Dispatching
+/// that many send requests takes about half a millisecond.
 const TIME_SLICE_FRAMES: u32 = 128;
 
 /// A connection's task. Dropping it, for any reason, notifies everything that waits on the connection.
@@ -52,7 +52,7 @@ pub(super) struct Driver {
     connection: Connection,
     service: Arc<dyn Service>,
     inbound: Inbound,
-    /// The service's reservation for the next frame, if that is large.
+    /// The memory that the service must reserve before the rest of a large frame is read from the socket.
     reservation: ReservationState,
     /// The size of the commands that have been written to the socket but still count against the budget for unwritten
     /// output. The task releases these bytes when it next takes work from the outbox or parks.
@@ -114,9 +114,9 @@ impl Driver {
         loop {
             let mut work = self.connection.take_work(std::mem::take(&mut self.written_bytes), &mut self.socket);
             for grant in work.granted_reads.drain(..) {
-                // Each grant lets a throttled store read begin. The task that waits for it can be gone only if the
-                // process is stopping.
-                let _gone = grant.send(());
+                // Each grant lets a throttled store read begin. Sending it fails only if the waiting task has ended
+                // because the process is stopping.
+                let _waiter_ended = grant.send(());
             }
             if let Some(reason) = work.closing.or(work.drained.then_some(CloseReason::Stopped)) {
                 return Poll::Ready(reason);
@@ -278,7 +278,8 @@ impl Driver {
         Ok(if dispatched > 0 && read_state != ReadState::Empty { ReadState::Progress } else { read_state })
     }
 
-    /// Time spent waiting for memory must not count toward the peer's slow-frame timeout.
+    /// Pauses reading until memory is available. Clears `has_partial_frame`, so that the wait is not blamed on the peer
+    /// and the connection is not closed for sending a frame too slowly.
     fn pause_for_memory(&self) -> ReadState {
         self.connection.activity().has_partial_frame.store(false, Ordering::Relaxed);
         ReadState::Paused
@@ -289,7 +290,8 @@ impl Driver {
         self.connection.activity().frames_received.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Fails the one request or call to which a frame with an unreadable header belongs.
+    /// Handles a frame whose header cannot be decoded: a request gets an error response, and a response fails the call
+    /// that waits for it. `envelope` has the frame's request id and flags, if those were readable.
     #[cold]
     fn reject_unreadable(&self, UnreadableFrame { envelope, reason }: UnreadableFrame) {
         let connection = &self.connection;

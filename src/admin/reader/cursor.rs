@@ -21,7 +21,7 @@ use crate::protocol::sys_flag::pull;
 /// Maximum number of messages per pull. Brokers also limit the bytes, by default to 256 KiB or one message.
 const PULL_MESSAGES_MAX: i32 = 256;
 
-/// Maximum number of times in a row that a pull is repeated because of a quota, which takes about two minutes.
+/// Maximum number of consecutive retries of a pull that a quota rejects. Together they take about two minutes.
 const QUOTA_RETRIES_MAX: usize = 480;
 
 /// What all cursors of a reader share.
@@ -205,7 +205,8 @@ mod tests {
         assert_eq!(pull_at(3, response::PULL_RETRY_IMMEDIATELY, [9, 0, 9]), (9, Step::Advanced));
         assert_eq!(pull_at(9, response::PULL_NOT_FOUND, [9, 0, 9]), (9, Step::Idle));
         assert_eq!(pull_at(12, response::PULL_NOT_FOUND, [12, 0, 9]), (12, Step::Idle), "a new leader is catching up");
-        assert_eq!(pull_at(3, response::PULL_OFFSET_MOVED, [8, 0, 9]), (3, Step::Idle), "the group was reset");
+        // After a reset of the group's consumer offset, the broker suggests that offset. The cursor must ignore it.
+        assert_eq!(pull_at(3, response::PULL_OFFSET_MOVED, [8, 0, 9]), (3, Step::Idle));
         assert!(matches!(pull_at(3, response::PULL_OFFSET_MOVED, [5, 5, 9]), (5, Step::Moved(_))));
         assert!(matches!(pull_at(12, response::PULL_OFFSET_MOVED, [0, 0, 9]), (9, Step::Moved(_))));
     }

@@ -58,7 +58,7 @@ fn every_served_code_needs_a_right_and_no_other_code_has_a_rule() {
 /// Java 5.5.0 has no rule for these codes, so the interop test cannot compare them. Each row has the expected rights
 /// and the request codes (see `protocol::codes::request`) that need them.
 #[test]
-fn codes_that_java_5_5_0_leaves_open_follow_5_5_1() {
+fn codes_unchecked_in_java_5_5_0_need_the_same_rights_as_in_5_5_1() {
     let expected: [(&str, &[i32]); 11] = [
         ("Update on Cluster:c", &[25, 306, 316, 329]),
         ("Get on Cluster:c", &[26, 28, 43, 45, 60, 907, 1007, 200_074]),
@@ -89,7 +89,7 @@ fn a_send_is_authorized_for_the_topic_that_the_handler_reads() {
 }
 
 #[test]
-fn derived_topics_need_the_right_on_what_they_belong_to() {
+fn special_topic_names_map_to_the_rights_of_their_group_or_topic() {
     let check =
         |code, fields: &[(&str, &str)], needed: &str| assert_eq!(rights(&request_with_fields(code, fields)), needed);
     let group_and_topic = "Sub on Group:g, Sub on Topic:t";
@@ -118,7 +118,7 @@ fn derived_topics_need_the_right_on_what_they_belong_to() {
 }
 
 #[test]
-fn bodies_are_read_with_the_tolerance_of_the_handlers() {
+fn authorization_parses_bodies_as_leniently_as_the_handlers() {
     let duplicate = r#"{"consumerGroup":"x","consumerGroup":"g","mqSet":[{"topic":7},{"topic":"7","queueId":1}]}"#;
     assert_eq!(rights(&command(LOCK_BATCH_MQ, "", duplicate)), "Sub on Group:g, Sub on Topic:7");
     // `c` and `t` are the short names of the group and the topic in a batch ack.
@@ -134,7 +134,7 @@ proptest! {
     #![proptest_config(seeded())]
 
     #[test]
-    fn odd_names_never_remove_the_need_for_a_right(
+    fn unusual_topic_and_group_names_do_not_bypass_authorization(
         code in prop::sample::select(served_codes(Port::Broker).collect::<Vec<_>>()),
         topic in "(%RETRY%|%LMQ%|%DLQ%|g|_|\\+|\\$|é){1,4}",
         group in "(%RETRY%|g|_|é){1,3}",

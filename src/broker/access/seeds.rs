@@ -4,8 +4,8 @@
 //! As in Java, an existing user is not changed. Unlike in Java, a deleted user is not created again, because a restart
 //! of any replica would otherwise undo the revocation for the whole group.
 //!
-//! The ledger holds the broker's users and remembers deletions. A seed gets a stamp (version) that loses against every
-//! change made by an admin request.
+//! The ledger holds the broker's users and remembers deletions. When replicas merge their ledgers, the entry with the
+//! higher stamp (version) wins. A seed's stamp is lower than that of any change made by an admin request.
 
 use super::file::LoadError;
 use super::ledger::{Ledger, Stamp};
@@ -15,7 +15,7 @@ use crate::env::Disk;
 use crate::protocol::body::access::UserInfo;
 use crate::protocol::ids::Millis;
 
-/// Adds the users of the configuration that the ledger does not know. Blocks on disk I/O.
+/// Adds the configured users, except those that already exist or were deleted. Blocks on disk I/O.
 pub(super) fn add_seeds(ledger: &mut Ledger, config: &Broker, disk: &dyn Disk, now: Millis) -> Result<(), LoadError> {
     let broker = &config.identity;
     let (mut table, _) = ledger.to_table();
@@ -36,6 +36,7 @@ pub(super) fn add_seeds(ledger: &mut Ledger, config: &Broker, disk: &dyn Disk, n
         ledger.put(Stamp::seed(now), user);
         tracing::info!(%broker, user = name, is_super = user.is_super, "created a user from the configuration");
     }
+    // `IDENTITY` is a file of the RocksDB database in which a Java broker keeps its users.
     if !ledger.has_changes() && disk.exists(&config.store.config_dir().join("users/IDENTITY")) {
         tracing::warn!(
             %broker,

@@ -39,7 +39,7 @@ pub(super) fn digest(bytes: &[u8]) -> String {
 struct State {
     content: Content,
     is_saved: bool,
-    /// Set when the broker stops. The file then belongs to the broker's next run.
+    /// Set when the broker stops. No write may follow, because a restarted broker may already be using the file.
     is_closed: bool,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -89,8 +89,8 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    /// Reads the file, adds the users of the configuration and publishes the table. Blocks on disk I/O. A broker
-    /// without users writes nothing.
+    /// Reads the file, adds the users of the configuration and publishes the table. Blocks on disk I/O. The file is not
+    /// created if there are no users.
     pub(super) fn load(
         config: &Broker,
         (disk, share): (Arc<dyn Disk>, PoolShare),
@@ -178,7 +178,8 @@ impl Storage {
         self.state.lock().await.is_closed = true;
     }
 
-    /// Runs `job` on the I/O pool. The job owns the lock, so a caller that is cancelled cannot let two writes overlap.
+    /// Runs `job` on the I/O pool. The lock guard moves into the job, so the lock stays held even if the caller is
+    /// cancelled, and two writes never overlap.
     async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut State) -> Result<T, Error> + Send + 'static,

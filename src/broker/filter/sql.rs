@@ -2,11 +2,12 @@
 //! `ExpressionMessageFilter`).
 //!
 //! - If some messages match, the pull gets them.
-//! - If none match, the pull reads on. After `SKIPPED_MESSAGES_MAX` messages it gets only the next offset.
+//! - If none match, the pull reads on. After `SKIPPED_MESSAGES_MAX` skipped messages, it gets an empty response with
+//!   the offset at which to continue.
 //! - If there are no new messages, the pull is suspended and reads again when one arrives.
 //!
-//! A consumer with a selective filter therefore gets few responses, and never a message that does not match. Parsing is
-//! limited per turn, which is one batch of requests handled by the broker.
+//! A consumer with a selective filter therefore gets few responses, and never a message that does not match. The work
+//! that one turn may spend on parsing expressions is limited too.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -104,8 +105,8 @@ impl SqlSearch {
             };
             let next = self.filter_batch(&batch, &request, &mut budget, &mut records, &mut lengths)?;
             let read = ReadResult { next, ..batch.read };
-            // Stop at half of `max_matches`, because each further read is limited to the missing number of matches and
-            // would fetch only a few messages.
+            // Half of `max_matches` is enough. Each read fetches only as many messages as there are matches still
+            // missing, so filling the rest would take many small reads.
             let is_enough = lengths.len() * 2 >= max_matches || records.len() >= READ_BYTES_TARGET;
             if is_enough || budget.is_spent() || read.next - start >= messages_max {
                 return Ok(filtered_batch(read, records, lengths));
@@ -135,7 +136,7 @@ impl SqlSearch {
             }
             if budget.is_spent() {
                 // The next read continues after this record. No checksum covers the queue offset that the record
-                // stores, so clamp the result to the batch's range.
+                // stores, so it may be corrupt. Clamp the result to the batch's range.
                 let offset = crate::protocol::lmq::offset_in(&view, request.topic);
                 return Ok((offset + 1).max(request.from + examined).min(batch.read.next));
             }

@@ -2,7 +2,8 @@
 //! subscriber per lite topic).
 //!
 //! An evicted client may miss the notification and keep the lite topic in the subscription list that it sends
-//! periodically. The eviction lasts until the client removes the lite topic from that list or explicitly subscribes
+//! periodically. The broker remembers the eviction, so that this list does not take the lite topic back from the new
+//! subscriber. The eviction lasts until the client removes the lite topic from that list or explicitly subscribes
 //! again. So that evictions survive a restart or failover, each change is written to the journal (an internal topic,
 //! see `journal.rs`) as a JSON line, `[is_evicted, group, client, queue]`.
 
@@ -46,7 +47,8 @@ impl Evictions {
         }
     }
 
-    /// Keeps a client's evictions from the queues for which `is_still_listed` returns true, and ends its other ones.
+    /// Ends a client's evictions from the lite topics that are no longer in its subscription list. `is_still_listed`
+    /// takes a lite topic's queue name.
     pub(super) fn retain_for_client(&mut self, consumer: &LiteConsumer, is_still_listed: impl Fn(&Arc<str>) -> bool) {
         let keys = self.sequence_by_key.range((consumer.clone(), Arc::default())..).map(|(key, _)| key);
         let ended: Vec<EvictionKey> =

@@ -78,7 +78,8 @@ const GROUP_ATTRIBUTES: &[AttributeSpec] = &[
     AttributeSpec { name: "lite.sub.wildcard", changeable: true, values: AllowedValues::Text },
 ];
 
-/// Parses `+name=value,-name` into a map of changes. Each key keeps its sign.
+/// Parses `+name=value,-name` into a map of changes. Each key keeps its sign: `+` sets the attribute, and `-` removes
+/// it.
 ///
 /// # Errors
 /// A part lacks its sign or value, or a name occurs twice.

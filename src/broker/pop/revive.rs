@@ -3,15 +3,14 @@
 //! messages*, the internal topic `POP_KEPT`.
 //!
 //! A *lease* is the record of one in-flight message, and a *checkpoint* is a set of leases in one queue that share an
-//! invisible time. A *turn* is one batch of events processed by the broker's actor, and a *scan* is a store read that
-//! runs outside the turn.
+//! invisible time. A *scan* is a store read that runs outside the actor's turn.
 //!
 //! A checkpoint that was replayed from the revive topic may come from a Java broker, which sends its acks as timer
 //! messages. Such a checkpoint therefore expires only after those timers have fired and their acks have been read.
 //!
 //! The POP service restarts when the broker's role changes, so a scan carries the `service_id` of the instance that
-//! started it. `can_write` is false at a slave that acts as master. `cx` holds the parts of the broker that POP borrows
-//! for a call.
+//! started it, and results for an earlier instance can be discarded. `can_write` is false at a slave that acts as
+//! master. `cx` holds the parts of the broker that POP borrows for a call.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -47,7 +46,7 @@ const EXPIRIES_MAX: usize = 1_024;
 const COPIES_MAX: usize = 256;
 const COPIED_BYTES_MAX: usize = 1 << 20;
 
-/// The interval for rechecking a checkpoint whose acks may still be in timers.
+/// The interval for rechecking a checkpoint whose acks may still be waiting as timer messages.
 const RECHECK_MILLIS: i64 = 200;
 
 /// A message to be copied.
@@ -101,8 +100,9 @@ impl PopService {
         for _ in 0..EXPIRIES_MAX {
             let Some((_, id)) = self.leases.next_to_expire().filter(|(until, _)| *until <= now) else { break };
             let Some(Checkpoint { acks_due_by, key, .. }) = self.leases.get(id) else { break };
-            // Wait only for acks that are already due by the wall clock. The deadline has passed on the monotonic
-            // clock, but the wall clock may have been set back, and the checkpoint must not wait for it to catch up.
+            // The invisible time has ended on the monotonic clock, but ack timers fire by the wall clock, which may
+            // have been set back. Wait only for the acks that are due now, so that a clock change does not delay the
+            // expiry.
             let acks_due_by = acks_due_by.map(|until| until.min(cx.turn.time.wall));
             let stays_in_queue = key.is_ordered || !self.can_write;
             if self.can_write && acks_due_by.is_some_and(|until| !self.check_acks_read_until(until, progress)) {
@@ -129,7 +129,8 @@ impl PopService {
         until <= *acks_complete_until
     }
 
-    /// Makes a checkpoint's messages available to the next pop from their own queue.
+    /// Makes a checkpoint's messages available to the next pop of the queue that they are in, without copying them to a
+    /// retry topic.
     fn make_visible(&mut self, id: CheckpointId) {
         self.leases.update(id, |checkpoint| {
             checkpoint.phase = Phase::Visible;
@@ -195,9 +196,9 @@ impl PopService {
         let Some(checkpoint) = self.leases.get(id).filter(|existing| existing.lease(lease.offset).is_some()) else {
             return;
         };
-        // An offset reset discards the pending retries of the queues that it covers, by means of a filter on the retry
-        // topic. A discarded retry may still be in flight. Drop it here, because its copy would look like a new retry
-        // and pass the filter.
+        // After a consumer offset reset, a filter on the retry topic hides the older retries of the queues that were
+        // reset. Such a retry may have been popped before the reset and still be in flight. Drop it here, because its
+        // copy would look like a new retry and pass the filter.
         let filter = retry::retry_filter_for(cx.catalogue, cx.offsets, &queue.topic_group);
         let stored = record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
         if filter.zip(stored).is_some_and(|(filter, stored)| !filter.accepts(&stored)) {
@@ -220,13 +221,15 @@ impl PopService {
             properties::set(&mut properties_text, key::ORIGIN_QUEUE_ID, &queue.id.to_string());
         }
         ((copy.topic, copy.queue), copy.properties) = (destination, properties_text.into());
+        // If the consumer suspended the message, this redelivery does not count as an attempt.
         let attempts = lease.redeliveries.saturating_add((!checkpoint.is_suspended).into());
         copy.reconsume_times = copy.reconsume_times.saturating_add(attempts);
-        let (writer, topic) = (self.record_builder(cx.turn), Arc::clone(&copy.topic));
+        let (builder, topic) = (self.record_builder(cx.turn), Arc::clone(&copy.topic));
         let mut records: SmallVec<_> =
-            smallvec![writer.revive_marker(key, lease.offset), copy, writer.ack(key, &[lease.offset])];
+            smallvec![builder.revive_marker(key, lease.offset), copy, builder.ack(key, &[lease.offset])];
+        // Such a checkpoint was also written as a timer message, so its ack must be too.
         if records::has_long_invisible_time(key) {
-            records.extend(to_timer_message(cx.turn, key, writer.timed_ack(key, &[lease.offset])));
+            records.extend(to_timer_message(cx.turn, key, builder.timed_ack(key, &[lease.offset])));
         }
         cx.effects.push(self.append_effect(records, AppendPurpose::RetryCopy { id, lease, topic }));
     }
@@ -248,6 +251,7 @@ impl PopService {
         cx.stats.put(cx.turn.time.steady, topic, None, 1, bytes.unsigned_abs());
         cx.stats.record_revive(&queue.topic_group);
         self.leases.release(&queue, lease.offset);
+        // Keep retention from deleting the original until the copy is durable.
         self.commit_rounds.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);
         self.on_cursor_moved(&queue, cx);
         self.polls.wake_for_physical_topic(&queue.topic_group);
@@ -314,8 +318,8 @@ fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>
     let name = source.topic(&topic_group.topic, &topic_group.group);
     topic_name::check_group(&topic_group.group).ok()?;
     cx.catalogue.check_not_being_deleted(cx.turn, &name).ok()?;
-    let (_, popped) = cx.catalogue.topics.get(Source::popped_topic(&topic_group.topic, &topic_group.group))?;
-    let queues = if options.separate_retry_queues { popped.write_queue_nums.max(1) } else { 1 };
+    let (_, origin) = cx.catalogue.topics.get(Source::popped_topic(&topic_group.topic, &topic_group.group))?;
+    let queues = if options.separate_retry_queues { origin.write_queue_nums.max(1) } else { 1 };
     let is_new = cx.catalogue.topics.get(&name).is_none() && cx.turn.view.queue_range(&name, QueueId(0)).max.0 == 0;
     let (name, config) = cx.catalogue.topics.get_or_create(now, &name, queues, false, 0)?;
     if config.read_queue_nums < queues {

@@ -20,7 +20,7 @@ use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::metadata::handler::{groups, topics};
 use crate::broker::pop;
 use crate::broker::pop::handler::assignment;
-use crate::broker::scheduled::timer::handler;
+use crate::broker::scheduled::timer::handler as timer_handler;
 
 /// The admin requests that also change in-flight POP messages and retries. The broker writes those changes as commit
 /// log records, so it holds the responses until the records are durable.
@@ -43,7 +43,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         if CODES_AFFECTING_IN_FLIGHT_MESSAGES.contains(&command.code) {
-            // Registers the request with POP, which holds the response until its own records are durable.
+            // Tell POP to hold the response to this request until the POP records that the request causes are durable.
             pop::handler::admin::expect_response(self, to)?;
         }
         match command.code {
@@ -128,8 +128,8 @@ impl Core {
                 Outcome::Compute(consumption.request_modes.to_json().map(|body| Command { body: body.into(), ..ok() }))
             }
             request::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(catalogue, consumption, turn, command)?.into(),
-            request::GET_TIMER_CHECK_POINT => handler::checkpoint(turn).into(),
-            request::GET_TIMER_METRICS => Outcome::Compute(handler::metrics(catalogue, turn)),
+            request::GET_TIMER_CHECK_POINT => timer_handler::checkpoint(turn).into(),
+            request::GET_TIMER_METRICS => Outcome::Compute(timer_handler::metrics(catalogue, turn)),
             code => return Err(crate::broker::requests::unsupported::unsupported_code_error(code)),
         })
     }

@@ -16,13 +16,15 @@ enum Event {
     Wait(u64),
     /// Adds a broker, or reports that its topics have changed.
     Update(&'static str),
-    /// Updates a broker without `forceRegister`, which queries its data version before registering.
+    /// Like `Update`, with `forceRegister` off. Such a broker first asks whether the NameServer has its current data
+    /// version, and skips the periodic registration if so.
     UpdateUnforced(&'static str),
     /// Updates a broker that has `enableSlaveActingMaster`, with a heartbeat every 2 s and a member query every 3 s.
     /// The flag marks it as pre-online (still catching up, and not to be registered).
     UpdateActingMaster(&'static str, bool),
     QueryMembers(&'static str),
     Remove(&'static str),
+    /// Gives up the pending unregistration of a removed broker.
     AbandonUnregister(&'static str),
     NameServers(&'static [&'static str]),
     /// A registration, query or unregistration has ended.
@@ -171,7 +173,7 @@ fn check(events: impl IntoIterator<Item = Event>, expected: &[&[&str]], register
 }
 
 #[test]
-fn name_servers_are_registered_with_independently() {
+fn a_slow_name_server_does_not_delay_registration_with_the_others() {
     check(
         [NameServers(&["n1", "n2"]), Update("a"), done("n2", "a"), Wait(31), done("n2", "a"), done("n1", "a")],
         &[&[], &["Register a at n1", "Register a at n2"], &[], &["Register a at n2"], &[], &[]],
@@ -231,7 +233,7 @@ fn lost_connection_triggers_immediate_registration() {
 }
 
 #[test]
-fn unforced_broker_registers_only_when_its_data_version_differs() {
+fn without_force_register_a_broker_registers_only_when_its_data_version_differs() {
     let start = || [NameServers(&["n"]), UpdateUnforced("a"), done("n", "a"), Wait(30)];
     check(
         start().into_iter().chain([Completed("n", "a", Outcome::Changed(false)), Wait(30)]),
@@ -393,7 +395,7 @@ fn member_is_removed_when_every_reachable_name_server_has_dropped_it() {
 }
 
 #[test]
-fn a_broker_that_leaves_is_unregistered_where_it_may_be_registered() {
+fn a_removed_broker_is_unregistered_from_each_name_server_that_may_know_it() {
     check(
         [
             NameServers(&["n", "m", "o"]),
@@ -506,8 +508,8 @@ fn slave_registers_frequently_until_it_learns_its_master() {
     // The latest response that names a master wins, from any NameServer; a response without one changes nothing.
     check(&[("n", Some("x"), 0), ("m", Some("y"), 0)], &initial_calls, Some("y"));
     check(&[("n", Some("x"), 0), ("m", None, 0)], &initial_calls, Some("x"));
-    // A slave that knows its master returns to its normal period and sends a NameServer that already has its
-    // registration only a data version query.
+    // A slave that knows its master returns to its normal period of 30 s. If a NameServer already has its registration,
+    // the slave then only queries the data version.
     check(&[("n", Some("x"), 29), ("m", Some("x"), 0)], &initial_calls, Some("x"));
     check(
         &[("n", Some("x"), 30), ("m", Some("x"), 0)],
@@ -544,7 +546,7 @@ fn slave_polls_for_a_lost_master_until_it_is_found() {
 }
 
 #[test]
-fn only_a_refusal_by_every_name_server_from_the_start_is_reported() {
+fn refusal_is_reported_only_if_all_name_servers_respond_and_none_has_ever_accepted() {
     use super::NameServerStatus;
     use crate::protocol::ids::Millis;
 

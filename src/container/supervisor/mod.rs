@@ -82,7 +82,7 @@ impl Supervisor {
 
     /// Starts all configured brokers concurrently.
     pub(super) fn start_all(&self) {
-        // A process without brokers, such as a NameServer, needs its limits too.
+        // A process without brokers, such as a NameServer, needs its connection and memory limits too.
         self.allocate_resources(self.config.brokers.len());
         let mut table = self.table();
         for broker in &self.config.brokers {
@@ -250,6 +250,7 @@ impl Supervisor {
             upstream: entry.lifecycle.upstream(),
             group: entry.config.dledger.as_ref().map(|dledger| dledger.group.as_str().into()),
             member: display_name::member(&entry.config),
+            // `standing` is a DLedger member's role, term and leader.
             standing: entry.lifecycle.raft_status(),
         };
         self.table().brokers.values().map(status).collect()
@@ -277,8 +278,8 @@ impl Supervisor {
     }
 
     /// Divides the file descriptors and the memory budget for in-flight requests among `broker_count` brokers, and
-    /// applies the new limits to the transport. Each broker or service gets one share of that budget for each lane
-    /// (class of requests). Returns the open file limit for one store.
+    /// applies the new limits to the transport. Each broker, and each of the `NON_BROKER_SERVICES`, gets one share of
+    /// that budget for each lane (class of requests). Returns the open file limit for one store.
     fn allocate_resources(&self, broker_count: usize) -> usize {
         let connections = self.config.container.limits.connections;
         let descriptors = fd_budget::allocate(fd_budget::limit(), broker_count, connections);

@@ -30,7 +30,8 @@ const DEPTH_MAX: usize = 128;
 /// body's size. For comparison, a heartbeat body has a few KiB.
 const DEDUP_BODY_BYTES_MAX: usize = 1 << 20;
 
-/// The largest header or body in which invalid text is repaired. A repair can multiply the size by six.
+/// The largest header or body in which invalid text is repaired. A repair can multiply the size by six, because one
+/// byte may become a `\u00XX` escape.
 pub(super) const REPAIR_BYTES_MAX: usize = 1 << 20;
 
 /// An error in decoding a JSON body.
@@ -83,8 +84,8 @@ fn decode<T: DeserializeOwned>(body: &[u8], invalid_text: InvalidText) -> Result
     {
         return Ok(value);
     }
-    // Report the error from before deduplication, which reorders the members. Its position refers to the rewritten
-    // body, which keeps the order of the received one.
+    // Report the error from before deduplication. Deduplication reorders the members, so the position in a later error
+    // would not help to find the fault in the received body.
     Ok(result?)
 }
 

@@ -110,8 +110,9 @@ async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: Accep
     let Some(mut connection) = Box::pin(handshake(&shared, socket.clone())).await else { return };
     shared.metrics.open_connections.fetch_add(1, Relaxed);
     let mut calls = Calls::new();
-    // `corked` combines the output of each poll into one write. `coalesce_wakes` handles the wake-ups between the
-    // connection and its calls without the runtime.
+    // `corked` combines the output of each poll into one write. The connection and its calls share this task and often
+    // wake each other. `coalesce_wakes` handles those wake-ups in place, because the runtime would wake a second thread
+    // for them.
     match socket.corked(coalesce_wakes(pin!(accept_calls(&peer, &socket, &mut connection, &mut calls)))).await {
         Ok(Ok(())) => {}
         failure => tracing::debug!(remote = %peer.remote, ?failure, "gRPC connection failed"),
@@ -128,8 +129,8 @@ type Connection = h2::server::Connection<BufferedSocket, Bytes>;
 async fn handshake(shared: &Shared, socket: BufferedSocket) -> Option<Box<Connection>> {
     let handshake = h2::server::Builder::new()
         .max_concurrent_streams(shared.options.calls_per_connection)
-        // After a stall, the client may have cancelled all of its calls before the Proxy accepted any. By default, `h2`
-        // closes the connection after 20 such resets.
+        // If the Proxy stalls, the client may cancel (reset) all of its calls before the Proxy has accepted any. Allow
+        // that: by default, `h2` closes the connection after 20 such resets.
         .max_pending_accept_reset_streams(shared.options.calls_per_connection as usize)
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
@@ -152,7 +153,8 @@ async fn accept_calls(
     calls: &mut Calls,
 ) -> Result<(), h2::Error> {
     let options = &peer.shared.options;
-    // Each connection has its own task group, so that connections do not contend for one lock whenever they wake.
+    // Polling `cancelled()` takes the task group's lock. Each connection therefore uses its own child group, so that
+    // connections do not contend for one lock whenever they wake.
     let tasks = peer.shared.env.tasks.child();
     let (mut shutdown, mut timer) = (pin!(tasks.cancelled()), pin!(sleep(options.connection_idle)));
     let mut pings = connection.ping_pong();
@@ -169,9 +171,10 @@ async fn accept_calls(
                 // A call keeps running after its client cancels it, but no longer counts against the HTTP/2 stream
                 // limit. To leave room for such calls and still bound them, allow twice the stream limit in total.
                 match calls.len() / 2 < options.calls_per_connection as usize {
-                    // Calls are exempt from Tokio's cooperative budget, because the budget that socket reads consume
-                    // already limits them. Tokio defers the wake-up of a future that has used up its budget, and that
-                    // wake-up would be delayed if the thread then blocked on a disk (see env/tasks/fair_task.rs).
+                    // `unconstrained` exempts the call from Tokio's cooperative budget. A future that exhausts that
+                    // budget is woken later by the same thread, so it would stall if that thread blocked on a disk (see
+                    // env/tasks/fair_task.rs). The task still yields, because the socket reads that start new calls do
+                    // count against the budget.
                     true => calls.push(Box::pin(unconstrained(methods::serve(peer, metadata, request, respond)))),
                     false => respond.send_reset(h2::Reason::REFUSED_STREAM),
                 }
@@ -182,6 +185,8 @@ async fn accept_calls(
                 if is_closing {
                     return Ok(());
                 }
+                // The connection is not idle if a call has started since the last check, or if calls are still open and
+                // the client responds to pings.
                 if std::mem::take(&mut was_used) || !calls.is_empty() && pings.as_mut().is_some_and(try_ping) {
                     timer.set(sleep(options.connection_idle));
                     continue;

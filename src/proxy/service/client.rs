@@ -15,16 +15,16 @@ use crate::proxy::grpc::{Call, Caller, GrpcFailure, Responses};
 use crate::proxy::receipts::VisibilityChange;
 use crate::proxy::session::{self, Session};
 
-/// How long the telemetry stream stays open after its session has ended or access control has refused it. A terminating
-/// client closes the stream itself, but would open a new one if the Proxy closed it first.
+/// How long the telemetry stream stays open after its session has ended or access control has refused it. The delay
+/// lets a terminating client close the stream itself. If the Proxy closed it first, the client would open a new one.
 const STREAM_CLOSE_DELAY: Duration = Duration::from_secs(5);
 
 /// How long, and at what interval, the Proxy retries the handling of a client's settings while brokers are starting.
 /// The Proxy must retry by itself, because some clients send their settings only once.
 const BROKER_STARTUP_WAIT: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(500));
 
-/// How long the unacknowledged messages of a terminating consumer stay invisible, as in Java, because its last acks may
-/// still be in transit.
+/// How long the unacknowledged messages of a terminating consumer stay invisible. As in Java, they are not released at
+/// once, because the consumer's last acks may still be in transit.
 const FINAL_ACK_GRACE_MILLIS: i64 = 1_000;
 
 pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFailure> {
@@ -52,8 +52,8 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFai
 }
 
 /// Sends a refusal as a command with only a status, and ends the stream after a delay. The delay keeps the client from
-/// reconnecting in a tight loop. The stream's gRPC status is OK, because an error crashes a Node client that is
-/// closing.
+/// reconnecting in a tight loop. The stream's gRPC status is OK, because an error status crashes a Node.js client that
+/// is closing.
 async fn refuse(Call { caller, requests, responses }: &mut Call, refusal: Error) -> Result<Code, GrpcFailure> {
     responses.send(&TelemetryCommand { status: Some(refusal.status()), command: None }).await?;
     tokio::select! {
@@ -63,7 +63,7 @@ async fn refuse(Call { caller, requests, responses }: &mut Call, refusal: Error)
     Ok(refusal.code())
 }
 
-/// Serves the stream until the client closes it, or until access control refuses it, in which case it returns why.
+/// Serves the stream. Returns `None` when the client closes it, or the refusal when access control ends it.
 async fn run_telemetry(
     Call { caller, requests, responses }: &mut Call,
     session: &Arc<Session>,
@@ -149,8 +149,9 @@ pub(in crate::proxy) async fn heartbeat(
             ));
         }
         ClientType::Unspecified | ClientType::Producer => {}
-        // Record the group, so that this Proxy registers the consumer with its brokers. Another Proxy may be renewing
-        // the invisible time of the consumer's messages, and asks the brokers whether the consumer is still registered.
+        // Record the group, so that this Proxy registers the consumer with its brokers. The consumer may have received
+        // its messages through another Proxy, which keeps renewing their invisible time as long as the brokers list the
+        // consumer as registered.
         kind @ (ClientType::PushConsumer | ClientType::LitePushConsumer) => {
             session.observe_group(required_group(&request.group)?, kind == ClientType::LitePushConsumer);
         }

@@ -4,7 +4,7 @@
 //! `queue` is one queue and `table` holds all of them. The newest entries are in memory (`tail`), and `queue_files`
 //! loads the rest at startup. When the broker becomes master, `next_offsets` finds each queue's next offset in the log,
 //! and `end_offsets` supplies the max offsets of queues that have no message in the log. `lmq` assigns offsets in light
-//! message queues, which include the queues of lite topics, and `lite_deletions` deletes the latter. Topic deletions
+//! message queues. A lite topic is stored as such a queue, and `lite_deletions` deletes lite topics. Topic deletions
 //! are recorded in a local file (`deleted_topics`) and as commit log records (`tombstones`).
 //!
 //! Invariants:

@@ -127,8 +127,8 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: Physi
         let header_and_slots: Vec<u8> = [0; Header::BYTES].into_iter().chain(slots).collect();
         write_slots(file, &header_and_slots)?;
         file.write_all_at(0, &header.to_bytes())?;
-        // Zero the stale items, which would look valid once the log has grown past their positions. The index is
-        // fsynced before the checkpoint next advances.
+        // Zero the stale items, which would look valid once the log has grown past the offsets that they point to. No
+        // fsync is needed here, because the index is fsynced before the store's checkpoint next advances.
         let items_end = index.item_offset(header.next_item_number);
         file.zero(items_end, index.file_bytes() - items_end)?;
     }

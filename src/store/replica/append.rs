@@ -8,13 +8,13 @@
 //! ```
 //!
 //! Only whole records are written. Recovery detects a torn (partly written) record by a disk sector of only zeros,
-//! which works only if each write starts at a record boundary. If a write ended within a record, its last sector would
-//! hold data followed by zeros. After a crash, that record could look complete, and the replica would diverge from its
-//! master.
+//! which works only if each write starts at a record boundary. If a write ended within a record, the sector at that
+//! point would hold data followed by zeros. If a crash then lost the rest of the record, recovery might find no
+//! all-zero sector and accept the record, and the replica would diverge from its master.
 //!
-//! Data that is not a valid record for its position is rejected and not written, but the valid records before it are.
-//! If the master sends the same invalid data again, its own log is corrupt there. The replica then writes a repaired
-//! record, either the restored original or a placeholder (`recovery/corruption.rs`), and continues after it.
+//! Data that is not a valid record for its position is rejected. The valid records before it are still written. If the
+//! master sends the same invalid data again, its own log is corrupt there. The replica then writes a repaired record,
+//! either the restored original or a placeholder (`recovery/corruption.rs`), and continues after it.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -53,8 +53,8 @@ pub(crate) struct ReplicaStream {
     partial: BytesMut,
     /// The log position up to which bytes have been received.
     received: PhysicalOffset,
-    /// Set after an end-of-file blank. The rest of the file is padding and is discarded. In a new file it is zeros on
-    /// both master and replica.
+    /// Set after an end-of-file blank. The rest of the file is padding and is discarded. The logs still match, because
+    /// the unwritten part of a new file is zeros on both master and replica.
     in_padding: bool,
     /// Position of and reason for the last rejection.
     last_rejection: Option<(PhysicalOffset, String)>,
@@ -258,13 +258,13 @@ impl Store {
     /// Appends bytes of the master's log, which may begin and end within a record. Complete records are written to the
     /// page cache in the caller's task, and an incomplete one is buffered in memory. Returns [`Store::received`].
     ///
-    /// `at` must be [`Store::received`], or [`Store::written`] to restart from there. An empty log may also begin at
-    /// the start of any file that is not before its end, because a Java master sends a new slave only its newest file.
-    /// The padding after an end-of-file blank is received but not stored.
+    /// `at` must be [`Store::received`], or [`Store::written`] to restart from there. If the log is empty, `at` may
+    /// also be any later file boundary, because a Java master sends a new slave only its newest file. The padding after
+    /// an end-of-file blank is received but not stored.
     ///
     /// # Errors
-    /// On any error, at most some complete records at the beginning of `bytes` were written. Continue at
-    /// [`Store::written`]. The store remains usable even after [`AppendError::Corrupt`].
+    /// After an error, some complete records from the beginning of `bytes` may have been written, but nothing else.
+    /// Continue at [`Store::written`]. The store remains usable even after [`AppendError::Corrupt`].
     pub fn append_raw(
         &mut self,
         at: PhysicalOffset,
@@ -301,9 +301,10 @@ impl Store {
             }
             Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
                 // Accept the master's data even above `diskSpaceWarningLevelRatio`, up to `pending_until`, the higher
-                // limit for finishing work that was already accepted. Otherwise the replica could not free space:
-                // retention deletes a file only after its undelivered messages have been delivered or appended again,
-                // and a replica receives the records that do so from its master.
+                // limit for finishing work that was already accepted. Otherwise the replica could never free space.
+                // Retention keeps a file while it holds pending messages, such as timers. The master delivers those or
+                // copies them to the end of the log, and the replica can delete the file only after it has replicated
+                // the resulting records.
                 let is_admitted = self.written() < self.admission.byte_limits.pending_until;
                 self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
             }),

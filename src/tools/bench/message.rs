@@ -28,7 +28,8 @@ pub(super) struct RequestBuilder {
     group: String,
     shape: RequestShape,
     random_bytes: Bytes,
-    /// The ID of the last message: the run's ID, which distinguishes it from those of other runs, then its number.
+    /// The ID of the last message. It consists of the run's ID, to make it unique across runs, and the message's
+    /// number.
     message_id: String,
     /// The properties of the last message.
     properties: String,
@@ -57,8 +58,8 @@ pub(super) const SENT_TIME_PROPERTY: &str = "BENCH_SENT";
 pub(super) struct SendTimes {
     /// The born timestamp of its messages.
     pub(super) born: Millis,
-    /// The time from which the request's latency is measured, in microseconds since the Unix epoch. It is either the
-    /// time when the request was due or the time when it was sent.
+    /// The time from which the request's latency is measured, in microseconds since the Unix epoch. It is the due time
+    /// if the request was held up by a late response to an earlier one, and otherwise the time of sending.
     pub(super) due_us: i64,
 }
 
@@ -99,7 +100,7 @@ impl RequestBuilder {
 
     /// Makes the command a batch, and returns the total size of its message bodies.
     fn set_batch(&mut self, number: u64, times: SendTimes) -> u64 {
-        // Drop the previous body first, so that `batch_body` gets its memory back.
+        // Drop the previous body first, so that `batch_body` can reuse the allocation that the two share.
         self.command.body = Body::Empty;
         let mut bytes = 0;
         for index in 0..self.messages_per_request() {
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_fill_the_range() {
+    fn every_body_size_in_the_range_occurs() {
         let builder = builder(1, 100, 103);
         let sizes: std::collections::BTreeSet<usize> = (0..100).map(|number| builder.body_length(number)).collect();
         assert_eq!(sizes, (100..=103).collect());

@@ -119,8 +119,9 @@ pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool)
     let mut interrupt = Interrupt::install()?;
     let (mut warmup, mut separate_warmup_time) = (common.warmup, Duration::ZERO);
     if matches!(workload, Workload::Send(send) if send.mode == Mode::Oneway) && warmup != Warmup::Time(Duration::ZERO) {
-        // One-way messages are verified by comparing queue offsets before and after the measurement. The warm-up
-        // therefore runs as a separate load, whose messages must be stored before the measurement starts.
+        // One-way sends get no response, so the stored messages are counted by comparing queue offsets before and after
+        // the measurement. To keep warm-up messages out of that count, the warm-up runs as a separate load, and the
+        // measurement starts only once they are stored.
         let warmup_result = Monitor::new(env, &load, &pids, &mut interrupt, show_progress)?.warm_up(warmup).await;
         load.cluster.worker_tasks.cancel();
         load.cluster.worker_tasks.ended().await;

@@ -1,6 +1,6 @@
 //! The commands of Java's `mqadmin` 5.5.0 that are not built in, and what to use instead.
 
-/// Java's commands, separated by spaces, and the `mqcontainer` command that serves the same purpose.
+/// Each entry has Java commands, separated by spaces, and the `mqcontainer` command that serves the same purpose.
 const EQUIVALENTS: [(&str, &str); 23] = [
     ("updateTopicList", "topic create TOPIC"),
     ("updateTopicPerm", "topic update TOPIC"),
@@ -27,7 +27,8 @@ const EQUIVALENTS: [(&str, &str); 23] = [
     ("getAcl listAcl", "acl list"),
 ];
 
-/// Java's commands for a feature that mqcontainer brokers do not have: the feature, and what to do.
+/// Java commands for features that mqcontainer brokers do not have. The second text of an entry names the feature and
+/// says what to do instead.
 const UNSUPPORTED: [(&str, &str); 3] = [
     ("updateStaticTopic remappingStaticTopic", "static topics; create an ordinary topic with updateTopic"),
     ("dumpCompactionLog", "compaction; keep compacted topics on a Java broker"),

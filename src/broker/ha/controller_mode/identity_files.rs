@@ -13,7 +13,7 @@ use crate::protocol::ids::{BrokerId, BrokerIdentity};
 pub enum ReplicaFile {
     /// `brokerIdentity`, which contains `cluster#name#id`.
     Identity,
-    /// `brokerIdentity-temp`, which exists while the replica applies for an id and contains
+    /// `brokerIdentity-temp`, which exists while the replica waits for the Controller to grant its id. It contains
     /// `cluster#name#id#check code`.
     TempIdentity,
     /// `inDoubt`, which is created at startup if acknowledged messages may have been lost, and removed once the replica
@@ -35,8 +35,8 @@ impl ReplicaFile {
     }
 }
 
-/// A replica's id. Until the Controller has granted the id, it has a check code: a token by which the Controller
-/// recognizes a repeated application from the same replica.
+/// A replica's id. While the replica is still requesting the id from the Controller, it also has a check code: a token
+/// by which the Controller recognizes a repeated request from the same replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub(super) id: BrokerId,
@@ -65,9 +65,9 @@ impl Identity {
     }
 }
 
-/// Returns the saved identity, if any, and whether log loss is suspected. `may_have_lost_log` is true if the current
-/// startup found that messages may be lost, in which case the marker file is created, provided that the replica already
-/// has an identity file. Blocks on disk I/O.
+/// Returns the saved identity, if any, and whether log loss is suspected. `may_have_lost_log` says that this startup
+/// found that messages may be lost. If so, and the replica already has an identity file, the marker file is created, so
+/// that the suspicion survives a restart. Blocks on disk I/O.
 ///
 /// # Errors
 /// Fails if a file cannot be read or written, or belongs to another broker.

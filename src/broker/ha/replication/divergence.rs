@@ -2,13 +2,14 @@
 //! (`/readyz`), so that an operator who replaces disks one by one stops before erasing the slave's copy of that data.
 //!
 //! There are two cases:
-//! - A slave repeats its handshake and never replicates. It counts as diverged until it does replicate.
+//! - A slave refuses to replicate because its log is different or longer. The master sees only that the slave repeats
+//!   its handshake. The slave counts as diverged until it does replicate.
 //! - The master started with an empty log, and the NameServers report other brokers of its name. The master is not
 //!   ready until each of them has connected or is no longer reported.
 //!
 //! A master that starts empty is ready at once if the NameServers report no other broker with its `brokerName`. The
-//! container skips this check if the only NameServer is its own and has just started, because that NameServer cannot
-//! know of any slave yet.
+//! container does not wait for the NameServers' report if the only NameServer is its own and has just started, because
+//! that NameServer cannot know of any slave yet.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +25,8 @@ const HANDSHAKES_MAX: u32 = 3;
 pub struct DivergenceDetector {
     /// The handshakes of each slave since it last replicated.
     handshakes: BTreeMap<BrokerId, Handshakes>,
-    /// For a master that started empty, the members reported by the NameServers that have not connected yet. `None`
-    /// once there is nothing to wait for.
+    /// For a master that started empty, the members reported by the NameServers that have not connected yet. Empty
+    /// until the NameServers' first report, and `None` once there is nothing to wait for.
     awaited: Option<BTreeMap<BrokerId, String>>,
 }
 
@@ -108,7 +109,7 @@ impl DivergenceDetector {
         }
     }
 
-    /// Waits for those of the members reported by the NameServers that have not connected yet.
+    /// Handles the member list from the NameServers: the members that have not connected yet become `awaited`.
     pub(super) fn on_members(&mut self, own_id: BrokerId, Members(members): &Members, progress: &Progress) {
         let has_connected = |id: BrokerId, address: &str| {
             self.handshakes.get(&id).is_some_and(|handshakes| handshakes.is_resolved)

@@ -35,7 +35,7 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The number of entries per page (Java: `splitMetadataSize`).
 const PAGE_SIZE: i32 = 2_000;
-/// If a table changes between its pages more often than this, the fetch fails and is retried later.
+/// A fetch starts over if the table changes between two pages. After this many restarts, it fails and is retried later.
 const RESTARTS_MAX: u32 = 8;
 
 /// A metadata table that a slave fetches from its master.
@@ -74,7 +74,7 @@ pub enum Fetched {
 /// The outcome of handling a response from the master.
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// There is nothing to adopt yet. The next request follows when it is due.
+    /// There is no new table for the slave to apply. The next request follows when it is due.
     Continue,
     /// A complete table has arrived, which differs or may differ from the previous one.
     Fetched(Fetched),
@@ -275,8 +275,8 @@ impl TableProgress {
         }
     }
 
-    /// Discards the pages received so far if the new page has another version. In that case the master has started
-    /// again from the first entry.
+    /// Discards the pages received so far if the new page has another version. The new page is then the first one,
+    /// because a master starts over when a request carries an outdated version.
     fn restart_if_changed(&mut self, table: Table, version: DataVersion) -> Result<(), String> {
         if self.pages.len(table) == 0 || self.pages.version(table) == version {
             return Ok(());

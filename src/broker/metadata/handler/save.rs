@@ -30,9 +30,9 @@ impl Core {
             actions.push(Action::Persist { file, content });
         }
         // Before retention deletes a commit log file, the delayed messages that still wait in it are appended again as
-        // copies. After a crash, recovery detects only the most recent of these copies (`scheduled/delay/copies.rs`)
-        // and relies on the saved delay offsets for the rest. The offsets are therefore saved at once while copying is
-        // in progress.
+        // copies. The saved delay offsets tell a restarted broker which messages it has already copied. It also
+        // searches the log for copies, but finds only the most recent ones (`scheduled/delay/copies.rs`). To avoid
+        // duplicates after a crash, the offsets are therefore saved without delay while copying is in progress.
         let is_reappending = self.turn.view.expiring_before().is_some();
         let interval_millis = if is_reappending { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
         let due = self.schedule.delays.is_dirty()

@@ -40,8 +40,9 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
     let master = &mut broker("", &["a"]);
     assert_eq!(bodies_with_retry_marks(&pop(master, &[])), "a");
     wait(master, INVISIBLE_MILLIS + 500);
-    // The commit log holds the message, its checkpoint, and the three records of the revive: a marker that replaces the
-    // ack if that is lost, the message's copy in the retry topic, and the ack.
+    // The commit log holds the message, its checkpoint, and the three records of the revive: a marker, the message's
+    // copy in the retry topic, and the ack of the original. If the log ends after the copy, the marker counts as the
+    // ack. A new master takes over with only the first `records` of these five.
     for records in 2..=5 {
         let (new_master, mut at) = (&mut broker("", &[]), PhysicalOffset(0));
         new_master.machine.core.metadata.topics.get_or_create(new_master.now.wall, "%RETRY%g_t", 1, false, 0);
@@ -60,7 +61,7 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
 }
 
 #[test]
-fn no_offset_passes_a_message_whose_checkpoint_is_not_on_disk() {
+fn the_consumer_offset_advances_only_after_the_pop_checkpoint_is_on_disk() {
     let test_broker = &mut broker("", &["a"]);
     test_broker.store_jobs_enabled = false;
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a");
@@ -72,7 +73,7 @@ fn no_offset_passes_a_message_whose_checkpoint_is_not_on_disk() {
 }
 
 #[test]
-fn with_sync_flush_a_response_waits_for_its_record() {
+fn with_sync_flush_a_pop_response_waits_until_its_checkpoint_is_flushed() {
     let test_broker = &mut broker("flushDiskType = \"SYNC_FLUSH\"", &["a"]);
     test_broker.store_jobs_enabled = false;
     let waiting = poll(test_broker, &[]);
@@ -88,7 +89,7 @@ fn with_sync_flush_a_response_waits_for_its_record() {
 }
 
 #[test]
-fn old_checkpoints_undo_neither_a_reset_nor_a_deletion() {
+fn replayed_checkpoints_do_not_undo_an_offset_reset_or_a_topic_deletion() {
     let test_broker = &mut broker("", &["a", "b"]);
     pop(test_broker, &[]).iter().for_each(|popped| ack(test_broker, popped));
     reset(test_broker, "1");
@@ -134,7 +135,7 @@ fn a_flush_timeout_does_not_count_as_a_delivery_attempt() {
 const JAVA_CHECKPOINT: &str = r#"{"bm":0,"bn":"b","c":"g","d":[0,1,2],"it":10000,"n":3,"pt":1699999999000,"q":0,"reviveTime":1700000009000,"ro":0,"so":0,"sp":false,"t":"t"}"#;
 
 #[test]
-fn java_handles_are_valid_while_their_checkpoint_is_in_a_timer() {
+fn java_receipt_handles_work_while_their_checkpoint_is_a_pending_timer_message() {
     let test_broker = &mut broker("", &["acked", "extended", "left"]);
     test_broker.create_group("g");
     test_broker.commit_offset("t", "g", 3);

@@ -10,7 +10,7 @@ use crate::remoting::ConnectionId;
 
 /// The number of requests in one observation window.
 const WINDOW_REQUESTS: u32 = 32;
-/// A window has many connections if its requests come from at least this number of them.
+/// The number of distinct connections in one window that counts as "many".
 const MANY_CONNECTIONS: u32 = 4;
 
 /// Tracks whether recent requests came from many connections.

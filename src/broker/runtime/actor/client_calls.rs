@@ -1,7 +1,6 @@
 //! Requests from the broker to clients: forwarded admin requests, and pushed reply messages (request-reply messaging).
 //!
-//! A slot is the handle through which the response to one request is sent. The core is the broker's state and logic,
-//! without I/O.
+//! A slot is the handle through which the response to one request is sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +43,7 @@ impl ActorHost {
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
     }
 
-    /// Pushes a reply message to the requesting client and reports the client's response to the core.
+    /// Pushes a reply message to the requesting client and reports the client's response to the Core.
     pub(super) fn push_reply(&self, to: ConnectionId, command: Command, reply: Box<PendingReply>) {
         let (connection, results) = (self.connections.get(&to).cloned(), self.resources.results.clone());
         let task = async move {

@@ -90,7 +90,7 @@ impl ActorHost {
         });
     }
 
-    /// Publishes the Raft status to the container, waking it only if more than the commit offset changed.
+    /// Publishes the Raft status to the container, waking it only if a field other than the commit offset changed.
     pub(super) fn publish_raft_status(&self, core: &Core) {
         let status = core.ha.raft_status();
         self.resources.raft_status.send_if_modified(|current| {

@@ -142,9 +142,9 @@ impl ActorHost {
         self.backpressure.on_response_sent(to);
     }
 
-    /// Sends a transaction check to one of `producers`, chosen by `index`. Any user may join any producer group, so
-    /// producers that access control does not allow to receive this check are skipped. They would otherwise use up the
-    /// limited number of checks that a transaction gets.
+    /// Sends a transaction check to one of `producers`, chosen by `index`. Any user may join any producer group, so the
+    /// group may contain producers that lack the right to receive this check. They are skipped, because a transaction
+    /// is checked only a limited number of times and each such attempt would be wasted.
     fn check_transaction(&self, mut producers: Vec<ConnectionId>, index: usize, command: Command) {
         producers.retain(|id| self.connections.get(id).is_some_and(|connection| connection.may_receive(&command)));
         if let Some(position) = index.checked_rem(producers.len()) {

@@ -1,4 +1,5 @@
-//! Tests that a message that a consumer received and sends again with all its properties is treated as a new message.
+//! Tests of forwarding: a consumer sends a message that it received, with all its properties, to another topic. The
+//! broker must treat it as a new message.
 
 use crate::broker::testing::messages::{advance_seconds, bodies, broker_with_topic, messages, property, send};
 use crate::broker::testing::{TestBroker, send_fields};
@@ -63,9 +64,10 @@ fn a_timer_that_an_acting_slave_forwards_does_not_wait_again() {
 
 #[test]
 fn a_committed_message_is_forwarded_as_an_ordinary_one() {
-    // A committed message keeps TRAN_MSG. If the same producer group (`p`) sends it again, it is indistinguishable from
-    // a new transaction. A half message is uncommitted, so it stays transactional whichever group forwards it. Each
-    // case is (source topic, forwarding producer group, bodies that become visible in topic `u`).
+    // A committed message keeps the property TRAN_MSG, which marks a send as transactional. If the same producer group
+    // (`p`) sends it again, it is indistinguishable from a new transaction. A half message is uncommitted, so it stays
+    // transactional whichever group forwards it. Each case is (source topic, forwarding producer group, bodies that
+    // become visible in topic `u`).
     for (from, group, expected) in [("t", "relay", "again"), ("t", "p", ""), (TRANSACTION_HALF, "relay", "")] {
         let mut broker = broker_with_topic("");
         let half = prepare(&mut broker, "a", &[]);

@@ -2,7 +2,7 @@
 //!
 //! A `Sample` holds the cached metrics snapshots of all brokers. In the JSON, "in" means stored messages and "out"
 //! means delivered ones, a history is a list of past rates, and `age_ms` is the time since the sample was collected. A
-//! consumer group is "behind" if its lag counts as a problem.
+//! consumer group is "behind" if it lags far enough to be listed as a problem.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -79,7 +79,7 @@ pub(super) fn build(components: &Components, collected: &Collected<Sample>, upti
         totals.disk_used_ratio = Some(brokers::disk_used_ratio(snapshot).max(totals.disk_used_ratio.unwrap_or(0.0)));
         totals.disk_health = totals.disk_health.max(Some(brokers::disk_health(snapshot)));
     }
-    // The pair says whether the Controller is ready, and describes its state.
+    // `readiness` returns whether the Controller is ready, and a description of its state.
     let controller = components.controller.as_ref().map(|controller| controller.readiness());
     if let Some((false, status)) = &controller {
         let description = status.trim_start_matches("Controller ").to_owned();

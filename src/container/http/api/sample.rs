@@ -32,7 +32,7 @@ impl Sample {
         let (mut snapshots, mut is_complete, mut work) = (BTreeMap::new(), true, Work::default());
         for (broker, snapshot) in collect_snapshots(&components.supervisor, &components.env).await {
             work.brokers += 1;
-            // Skip a hung broker. It provides its last snapshot, whose rates and lags are no longer true.
+            // Skip a hung broker. Only its snapshot from before the hang is available, with outdated rates and lags.
             let Some(snapshot) = snapshot.filter(|_| !broker.state.hangs(components.env.clock.monotonic())) else {
                 is_complete &= !matches!(broker.state, State::Serving(_));
                 continue;

@@ -2,8 +2,8 @@
 //!
 //! - A DLedger leader waits until everything that it wrote, including the last consumer offsets, is committed and has
 //!   reached every responsive follower.
-//! - A DLedger follower waits until its leader is gone, because the leader may be stopping at the same time and need
-//!   the follower to commit.
+//! - A DLedger follower waits until its leader is gone or a short timeout expires. The leader may be stopping at the
+//!   same time, and need this follower's acknowledgement to commit its last writes.
 //! - A master waits until its slaves have its log, because one of them may be the next master.
 //!
 //! `Core` is the state of the whole broker, and `Leadership` is its HA state in any role. `log.member` is set only in
