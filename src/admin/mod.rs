@@ -18,7 +18,7 @@
 //! - An operation that involves several brokers returns a [`Partial`]. Every registered broker that did not contribute
 //!   to the value is named in its errors.
 //! - Changes go to masters only. A query uses a slave only if there is no master, and reports that as an error.
-//!   Users and policies are the exception, because Java does not replicate them.
+//!   Operations on users and policies are the exception and include slaves, because Java does not replicate that data.
 //! - The client sends no heartbeats, so it never joins a consumer group or causes a rebalance.
 //!
 //! This module must not depend on broker internals or stores, and it prints nothing.

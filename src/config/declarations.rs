@@ -15,8 +15,8 @@ use crate::protocol::ids::BrokerIdentity;
 
 /// The key that lists the broker files in a Java container's configuration.
 const CONFIG_PATHS_KEY: &str = "brokerConfigPaths";
-/// Tells the operator of a process that runs the built-in configuration to export that configuration to a file before
-/// editing it. Starting from an empty file would lose the built-in brokers.
+/// A hint for a process that runs the built-in configuration: the operator must first export it to a file. Starting
+/// from an empty file would lose the built-in brokers.
 const CREATE_FILE_HINT: &str =
     " (this file does not exist yet: create it with `mqcontainer check --built-in > container.toml`)";
 

@@ -18,7 +18,8 @@ use super::rules::check_broker;
 use super::update::{Change, NOT_SAVED, is_blacklisted, is_live, needs_restart};
 use super::values::Entry;
 
-/// Keys that an existing store depends on. With another value, the next start would refuse the store or open another.
+/// Keys that an existing store depends on. If one of them changed, the next start would refuse the store or open a
+/// different store.
 const FIXED_BY_THE_STORE: [&str; 14] = [
     "brokerClusterName",
     "brokerName",
@@ -38,7 +39,8 @@ const FIXED_BY_THE_STORE: [&str; 14] = [
 
 /// Substrings, in lower case, that mark a key as protected: it concerns paths, access control or TLS. Such a key is
 /// never skipped or saved for a restart, so a change that cannot be applied at once is refused. Matching by name also
-/// covers the keys that only Java implements, so that a request never appears to have secured a broker.
+/// covers the keys that only Java implements, because skipping one would report success and let the operator believe
+/// that the broker is secured.
 const PROTECTED_NAME_PARTS: [&str; 7] = ["path", "auth", "acl", "tls", "secret", "security", "quota."];
 
 /// Java's keys that contain one of those substrings only across two words, as `DataClean` contains `acl`.
@@ -64,9 +66,11 @@ pub(crate) struct BrokerUpdate {
     pub applied: Vec<Change>,
     /// The changes that are only written to the broker's file.
     pub after_restart: Vec<Change>,
-    /// A value that is already in effect. It is written all the same, because the file may have been edited.
+    /// Set if the request's only key already has the requested value. The value is still written to the broker's file,
+    /// which may have been edited since it was loaded.
     pub confirmed: Option<Change>,
-    /// Applied keys that are not saved, although the broker has a `.conf` file and container.toml does not set them.
+    /// Keys that were applied in memory only, although the operator would expect them to be saved: the broker has a
+    /// `.conf` file, and container.toml does not override them.
     pub not_saved: Vec<&'static str>,
     /// The keys that have no effect in mqcontainer.
     pub skipped: Vec<String>,
@@ -111,7 +115,8 @@ enum Treatment {
     ApplyOrRefuse,
     SaveForRestart(Change, Entry),
     Skip,
-    /// The key configures the whole process, and only a start can show whether the value works.
+    /// Refused, because the key configures the whole process and its value can be validated only by starting the
+    /// process.
     RefuseProcessKey,
     /// The key already has the requested value, and keeps it after a restart.
     Unchanged,
@@ -152,9 +157,11 @@ impl Broker {
         if applied.iter().chain(&after_restart).any(|change| MAY_CONFLICT.contains(&change.key)) {
             config.check_saved_ports(&mut errors);
         }
-        // A request with several keys may repeat the whole configuration, whose defaults do not belong in the file.
+        // An unchanged value is saved only if it is the request's only key. A request with several keys may repeat the
+        // whole configuration, and saving that would fill the file with defaults.
         let confirmed = immediate.keys().next().filter(|_| request.len() == 1 && applied.is_empty());
-        let confirmed = confirmed.and_then(|name| self.confirmation(name));
+        let confirmed = confirmed.and_then(|name| self.resave_current_value(name));
+        // `origin` is the broker's `.conf` file.
         let not_saved = applied.iter().filter(|change| change.file.is_none()).map(|change| change.key);
         let not_saved =
             not_saved.filter(|key| self.origin.is_some() && (self.is_standalone || !self.is_set_elsewhere(key)));
@@ -171,13 +178,14 @@ impl Broker {
         }))
     }
 
-    /// Returns whether container.toml or an option sets `key`, so that a value in the `.conf` file does not count.
+    /// Returns whether container.toml or a command-line option sets `key`, which overrides any value in the `.conf`
+    /// file.
     fn is_set_elsewhere(&self, key: &str) -> bool {
         self.values.is_set(key) && self.origin.as_deref() != Some(&*self.values.location(key).file)
     }
 
     /// Returns the file in which a request may save `text` as the value of `key`, if there is one.
-    fn file_for(&self, key: &Key, text: &str) -> Option<&Path> {
+    fn file_to_save(&self, key: &Key, text: &str) -> Option<&Path> {
         // The next start would take `${` for the beginning of a placeholder.
         let can_be_saved = key.kind != Kind::Path && !FIXED_BY_THE_STORE.contains(&key.name) && !text.contains("${");
         // In a container, the port could belong to another broker at the next start.
@@ -186,10 +194,12 @@ impl Broker {
     }
 
     /// Returns a change that writes the current value of the key `name` to the file, if a request may save that key.
-    fn confirmation(&self, name: &str) -> Option<Change> {
+    fn resave_current_value(&self, name: &str) -> Option<Change> {
+        // `idle` is set for a key that has no effect in mqcontainer.
         let key = Section::Broker.key(name).filter(|key| key.idle.is_none())?;
         let value = self.values.entries.get(name)?.value.to_string();
-        let file = self.file_for(key, &value).filter(|_| !self.is_protected(name) && !MAY_CONFLICT.contains(&name))?;
+        let file =
+            self.file_to_save(key, &value).filter(|_| !self.is_protected(name) && !MAY_CONFLICT.contains(&name))?;
         Some(Change { key: key.name, from: value.clone(), to: value, file: Some(file.to_owned()) })
     }
 
@@ -209,10 +219,12 @@ impl Broker {
         if let Some(key) = Section::Broker.key(name) {
             return self.treatment_of_implemented(key, value).unwrap_or(Treatment::ApplyOrRefuse);
         }
+        // `refused` lists Java's keys for unsupported features. Each is accepted only with its one `allowed` value.
         match Section::Broker.refused().iter().find(|refused| refused.name == name) {
             Some(refused) if value.eq_ignore_ascii_case(refused.allowed) => Treatment::Unchanged,
             Some(_) => Treatment::ApplyOrRefuse,
-            // Java's mqadmin hides the remark of a success, so a request with only a misspelt key has to fail.
+            // Java's mqadmin does not print the remark of a successful response, so the operator would not see that a
+            // misspelled key was skipped. A request without any known key therefore has to fail.
             None if !has_known_key => Treatment::ApplyOrRefuse,
             None => Treatment::Skip,
         }
@@ -231,7 +243,7 @@ impl Broker {
         if key.idle.is_some() {
             return Some(Treatment::Skip);
         }
-        let file = self.file_for(key, text)?.to_owned();
+        let file = self.file_to_save(key, text)?.to_owned();
         let location = running.and_then(|running| running.location.clone());
         let from = saved.or(running).map_or_else(String::new, |old| old.value.to_string());
         let change = Change { key: key.name, from, to: value.to_string(), file: Some(file) };

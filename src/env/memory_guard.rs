@@ -1,17 +1,19 @@
 //! Detects that the process is close to the memory limit of its cgroup.
 //!
-//! Buffers have budgets that follow that limit. The tables of topics and groups have none, and those of several brokers
-//! together can exceed any limit. Brokers therefore stop adding to them during a [`MemoryShortage`].
+//! The memory budgets for buffers are derived from that limit. The tables of topics and groups have no budget, and the
+//! tables of several brokers together can exceed any limit. Brokers therefore stop adding topics and groups during a
+//! [`MemoryShortage`].
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::usage::anonymous_memory_bytes;
 
-/// The most memory that is kept free for buffers. The default budgets add up to less than this.
+/// Half of the memory limit is reserved for buffers, but at most this many bytes. The default buffer budgets add up to
+/// less than this.
 const BUFFER_RESERVE_MAX: u64 = 2 << 30;
 
-/// How long a measurement is reused. Reading `/proc` costs more than a send.
+/// How long a measurement is reused. Reading `/proc` takes longer than handling a send request.
 const MEASUREMENT_INTERVAL_MILLIS: u64 = 100;
 
 const WARNING_INTERVAL_MILLIS: u64 = 60_000;

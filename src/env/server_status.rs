@@ -83,13 +83,13 @@ impl ServerProcess {
             return Err(io::Error::other("/proc belongs to another PID namespace"));
         }
         let own_namespace = fs::read_link("/proc/self/ns/pid")?;
-        let is_peer = |dir: &Path| {
+        let has_same_user_and_namespace = |dir: &Path| {
             fs::metadata(dir).is_ok_and(|metadata| metadata.uid() == geteuid().as_raw())
                 && fs::read_link(dir.join("ns/pid")).is_ok_and(|namespace| namespace == own_namespace)
         };
         let processes = fs::read_dir("/proc")?.flatten().filter_map(|entry| {
             let pid = entry.file_name().to_str()?.parse().ok()?;
-            is_peer(&entry.path()).then(|| ServerProcess::inspect(pid, &entry.path()))?
+            has_same_user_and_namespace(&entry.path()).then(|| ServerProcess::inspect(pid, &entry.path()))?
         });
         let mut servers: Vec<ServerProcess> = processes.collect();
         servers.sort_by_key(|server| server.pid);

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_of_one_name_do_not_collide() {
+    fn brokers_with_the_same_name_get_separate_series() {
         check(
             |out| {
                 out.add(&catalogue::TOPIC_NUMBER, Some(&owner("a", "0")), &[], 3.0);
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn names_with_quotes_stay_one_label() {
+    fn quotes_and_newlines_in_a_label_value_are_escaped() {
         check(
             |out| out.add(&catalogue::NAMESERVER_REACHABLE, None, &["a\"b\nc\\d"], 1.0),
             &[r#"mqcontainer_nameserver_reachable{nameserver="a\"b\nc\\d"} 1"#],
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recorded_histogram_is_rendered_like_a_counted_one() {
+    fn histograms_from_single_values_and_from_bucket_counts_render_identically() {
         let family = &catalogue::PROXY_CALL_SECONDS;
         let process = ProcessMetrics::new(vec![(family, vec![0.25, 3.0])]);
         for seconds in [0.25, 0.125, 4.0] {

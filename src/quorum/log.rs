@@ -57,9 +57,9 @@ impl ReplicatedLog {
     /// Runs the timers that are due and advances a promotion to leader that is in progress.
     pub fn tick(&mut self, extent: LogExtent, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
-        let is_saved = self.epoch_log.is_saved();
+        let are_epochs_saved = self.epoch_log.is_saved();
         if let Some(member) = &mut self.member {
-            member.tick(end, extent, is_saved, effects);
+            member.tick(end, extent, are_epochs_saved, effects);
         }
     }
 
@@ -80,7 +80,8 @@ impl ReplicatedLog {
     }
 
     /// Reports the result of appending the term's marker (its first entry): the marker's end offset, or an error.
-    /// Without the marker this leader can never commit anything.
+    /// Without the marker this leader can never commit anything, because Raft commits older entries only together with
+    /// one of the current term.
     pub fn on_marker_appended(
         &mut self,
         extent: LogExtent,
@@ -96,8 +97,8 @@ impl ReplicatedLog {
 
     /// Returns the log's last epoch and end offset, which elections compare.
     fn log_end(&self, end: PhysicalOffset) -> LogEnd {
-        let newest = PhysicalOffset(end.0 - 1);
-        let epoch = if end.0 > 0 { self.epoch_log.epochs().number_at(newest).unwrap_or(0) } else { 0 };
+        let last_byte = PhysicalOffset(end.0 - 1);
+        let epoch = if end.0 > 0 { self.epoch_log.epochs().number_at(last_byte).unwrap_or(0) } else { 0 };
         LogEnd { epoch: Term(epoch), end }
     }
 }

@@ -23,19 +23,19 @@
 //! |---|---|---|
 //! | currentTerm, votedFor | [`HardState`], on disk before any response ([`Action::Save`], [`Event::Saved`]) | 5.1, 5.2, figure 2 |
 //! | log\[\], entry | the bytes of the commit log; the term of a byte is its epoch's number (`replication::epochs`) | 5.3 |
-//! | lastLogIndex, lastLogTerm | [`LogEnd`]: epoch of the last byte, written end | 5.4.1 |
+//! | lastLogIndex, lastLogTerm | [`LogEnd`]: the log's end offset and the epoch of its last byte | 5.4.1 |
 //! | RequestVote: term, candidateId, lastLog... | [`Message::Vote`], its sender, [`LogEnd`] | 5.2, 5.4.1 |
 //! | AppendEntries: entries, prevLog... | the HA link: its handshake compares epochs and truncates, frames carry bytes | 5.3 |
 //! | AppendEntries: empty, leaderCommit | [`Message::Heartbeat`] | 5.2, 5.3 |
-//! | nextIndex\[\] | the offset of the link's sender | 5.3 |
+//! | nextIndex\[\] | the next offset that the leader sends on the HA link | 5.3 |
 //! | matchIndex\[\] | [`Event::Matched`], only from links of the current term | 5.3, 5.4.2 |
 //! | commitIndex | [`Action::Commit`]: `commit.rs` | 5.3, 5.4.2 |
-//! | lastApplied | the store's dispatch, below the commit offset | 5.3 |
+//! | lastApplied | the offset up to which consume queues are built, at most the commit offset | 5.3 |
 //! | no-op at the start of a term | the marker, [`Event::TermOpened`] | 8 |
 //! | pre-vote; leader steps down without a quorum | `election.rs`; `lease.rs` | thesis 9.6; 6.2 |
 //! | leadership transfer, TimeoutNow | [`Event::Transfer`], [`Message::TakeOver`]: `transfer.rs` | thesis 3.10 |
 //! | learner (non-voting member) | [`Membership::learners`] | thesis 4.2.1 |
-//! | stable storage | not assumed: `log_loss.rs` | 5.1 |
+//! | stable storage | not assumed; a member may lose acknowledged data: `log_loss.rs` | 5.1 |
 //! | one server at a time (C-old, C-new) | [`Event::Change`]: `membership_change.rs`, without a log record | thesis 4.1 |
 //!
 //! The log has Java's format, so it cannot hold membership records. The membership is stored beside the log and
@@ -51,7 +51,7 @@
 //! - A vote or other promise is sent only after it is on disk.
 //! - A leader commits older bytes only by committing bytes of its own term.
 //! - The commit offset never decreases.
-//! - The vote of a member that may have lost data counts only if all voters agree.
+//! - The vote of a member that may have lost data counts only if all voters vote for the same candidate.
 //! - No two members may accept writes at the same time, provided that each clock drifts by less than 5 %.
 //!
 //! This module must not depend on brokers, stores or sockets. The caller supplies the time and the random seed.

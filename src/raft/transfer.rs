@@ -12,8 +12,8 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 pub(super) struct Transfer {
     pub(super) to: MemberId,
     pub(super) deadline: Moment,
-    /// Whether the successor has been told to start an election. Voters then disregard this leader's lease, so it must
-    /// not accept another write in its term.
+    /// Whether the successor has been told to start an election. Voters then disregard this leader's lease, so this
+    /// leader must not accept another write in its term.
     pub(super) is_take_over_sent: bool,
 }
 
@@ -63,8 +63,8 @@ impl Raft {
         progress.acked_heartbeat.is_some_and(|acked_at| now.since(acked_at) < self.options.lease_millis())
     }
 
-    /// Returns whether a responsive follower lacks data below `end`. This matters because a member that is still
-    /// catching up cannot help to elect a leader once this one is gone.
+    /// Returns whether a responsive follower lacks data below `end`. A leader that is shutting down waits for such a
+    /// follower, which may be unable to help elect the next leader until it has caught up.
     #[must_use]
     pub fn has_lagging_follower(&self, now: Moment, end: PhysicalOffset) -> bool {
         self.progress().any(|(_, progress)| progress.matched < end && self.is_responsive(now, progress))
@@ -103,8 +103,9 @@ impl Raft {
         }
     }
 
-    /// Enforces the transfer's deadline. The leader steps down if it has already sent `TakeOver`, because the successor
-    /// may still win, or if it is no longer a voter. Otherwise it abandons the transfer and keeps leading.
+    /// Enforces the transfer's deadline. The leader steps down if it is no longer a voter or has already sent
+    /// `TakeOver`, after which the successor may still win its election. Otherwise the leader abandons the transfer and
+    /// keeps leading.
     pub(super) fn tick_transfer(&mut self, now: Moment) {
         let is_voter = self.is_voter();
         let State::Leader(leader_state) = &mut self.state else { return };

@@ -9,8 +9,8 @@ use std::time::Duration;
 /// thousands of connections is bounded too.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Maximum number of open connections in the process. Further incoming ones are closed. The shared connections of a
-    /// `Client` count, but are opened even above the limit.
+    /// Maximum number of open connections in the process. Further incoming ones are closed. The outgoing connections
+    /// that a `Client` shares among its callers count too, but are opened even above the limit.
     pub connections: u64,
     /// Maximum number of requests in flight per connection. Reading pauses at the limit. Pulls and pops that have passed
     /// admission control do not count, because they may be held for a long time.
@@ -19,17 +19,18 @@ pub struct Limits {
     pub request_bytes: usize,
     /// Maximum bytes of partially received frames in the process. It must be at least twice the maximum frame length.
     ///
-    /// A frame of 64 KiB or more counts with its whole length, and reading it waits until it fits. Once half of the
-    /// limit is used, connections with slow frames are closed. Smaller frames and the first read of a big one
-    /// are counted apart. Once they take half of the limit, reads shrink to 4 KiB, and frames count as big from that size.
+    /// A big frame (64 KiB or more) counts with its whole length, and is read only once it fits. When half of the limit
+    /// is used, connections that exceed `slow_frame` are closed. Smaller frames and the first bytes of big ones have a
+    /// separate budget of half this limit. While that budget is exhausted, both the read size and the threshold for a
+    /// big frame drop to 4 KiB.
     pub partial_bytes: usize,
     /// Pushes and calls to a peer are refused while this many frames wait in its outbox (its queue of frames to write).
     /// Responses are never refused, because the limit on requests in flight bounds them.
     pub outbox_frames: usize,
     /// Reading from a peer pauses while more than this many bytes wait to be written to it.
     pub outbox_pause_bytes: usize,
-    /// A connection is closed when more than this many bytes wait to be written to its peer. Responses that passed the
-    /// read throttle do not count.
+    /// A connection is closed when more than this many bytes wait to be written to its peer. Responses that are subject
+    /// to the read throttle do not count, because the throttle already bounds them.
     pub outbox_bytes: usize,
     /// Maximum bytes waiting to be written in the process. At the limit, connections whose peers do not read are
     /// closed.

@@ -76,7 +76,7 @@ fn a_large_heartbeat_is_decoded_outside_the_turn() {
     let reads = broker.reads;
     let (id, decoded) = broker.send_in_single_turn(heartbeat_with_topics(5_000));
     assert!(broker.take_response(id).is_none());
-    assert_eq!(broker.reads, reads, "a read would wait for a hung disk");
+    assert_eq!(broker.reads, reads, "decoding must not run as a store read, which a hung disk could delay");
     decoded.into_iter().for_each(|event| broker.handle_event(event));
     assert_eq!(broker.take_response(id).unwrap().code, 0);
     assert_eq!(broker.machine.core.clients.consumers.get("g").unwrap().subscriptions.len(), 5_000);
@@ -99,7 +99,8 @@ fn a_large_heartbeat_has_no_effect_if_its_connection_closes_during_decoding() {
 #[test]
 fn later_requests_of_a_connection_do_not_overtake_a_large_heartbeat() {
     let unregister = || command(UNREGISTER_CLIENT, &[("clientID", "a"), ("consumerGroup", "g")], "");
-    // Each case has the later requests, whether the connection then closes, and the group's subscriptions at the end.
+    // Each case has the later requests, whether the connection then closes, and the group's final number of
+    // subscriptions (`None` if the group is gone).
     for (later, closes, expected) in [
         (vec![unregister()], false, None),
         (vec![heartbeat_with_topics(1)], false, Some(1)),
@@ -126,7 +127,8 @@ fn later_requests_of_a_connection_do_not_overtake_a_large_heartbeat() {
 #[test]
 fn a_batch_of_heartbeats_is_spread_over_turns() {
     let mut broker = TestBroker::new();
-    // Each has about 42 KiB, so two of them exceed the budget of a turn.
+    // Each heartbeat has about 42 KiB and a turn's budget is 64 KiB of JSON, so the actor yields after every second
+    // one.
     broker.send_together(&vec![heartbeat_with_topics(2_000); 10], true);
     assert_eq!((broker.replies.len(), broker.yields), (10, 5));
 }
@@ -148,7 +150,7 @@ fn clients_without_heartbeats_are_disconnected() {
 }
 
 #[test]
-fn locks_are_granted_once() {
+fn a_queue_lock_is_held_by_one_client_at_a_time() {
     let mut broker = TestBroker::new();
     let mut check = |client: &str, code: i32, expected: &str| {
         let body = format!(

@@ -1,9 +1,9 @@
 //! POP_LITE_MESSAGE (200070): a long poll that waits until one of its client's queues has messages (Java:
 //! `PopLiteMessageProcessor`).
 //!
-//! Messages are first *leased* to the poll, which records them as in flight and blocks their queue for the group, and
-//! are then read from the store. A *turn* is one batch of events processed by the broker's actor. Nothing is delivered
-//! until the *journal* of lite topic deletions (`journal.rs`) has been replayed.
+//! The broker first *leases* messages to the poll: it records them as in flight and blocks their queue for the group.
+//! It then reads them from the store. A *turn* is one batch of events processed by the broker's actor. Nothing is
+//! delivered until the *journal* of lite topic deletions (`journal.rs`) has been replayed.
 //!
 //! Each lite topic is stored as one queue, and a `pair` is a queue name with a consumer group. A queue is *ready* if it
 //! may have messages for a client, and a consumer is *woken* if it has a new poll or a new ready queue. A *wildcard*
@@ -245,7 +245,7 @@ impl Lite {
     }
 
     /// Serves only as many consumers of a wildcard group as it takes to examine the group's ready queues, so that the
-    /// cost of a message does not depend on the size of the group.
+    /// cost of delivering a message does not depend on the size of the group.
     fn serve_wildcard(&mut self, context: &mut LiteContext<'_>, wildcard: TopicGroup, examined_limit: usize) {
         // No subscriber has an empty client id, so this sorts before all subscribers of the group.
         let mut previous = LiteConsumer { group: Arc::clone(&wildcard.group), client: Arc::default() };
@@ -343,8 +343,9 @@ impl Lite {
         PopResult(leased_read, queue_scans): PopResult,
     ) {
         let (LeasedRead { consumer, poll, queues }, now) = (*leased_read, context.turn.time);
-        // A journal record that awaits replay may have deleted a lite topic during the read, so the messages may come
-        // from a new queue of the same name. In that case, or if the read failed, give the leased messages back.
+        // If the journal has records that are not replayed yet, a lite topic may have been deleted and recreated during
+        // the read, so the messages read may not be the leased ones. In that case, or if the read failed, make the
+        // leased messages visible again.
         let may_be_stale = self.is_serving && !self.journal.is_replayed();
         if may_be_stale || queue_scans.is_err() {
             for (pair, ..) in &queues {

@@ -27,7 +27,7 @@ const COLLECT_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// For the first snapshot, a caller waits up to this many periods of `COLLECT_TIMEOUT`, because there is no cached
 /// snapshot to fall back on. A broker with thousands of topics on a busy machine needs that long.
-const FIRST_COLLECT_ATTEMPTS: usize = 8;
+const FIRST_SNAPSHOT_WAITS_MAX: usize = 8;
 
 /// A broker that has started no turn for this long is assumed to be blocked on disk I/O, because even an idle broker
 /// has a turn every second.
@@ -39,7 +39,8 @@ const COLD_READ_BATCH_MAX: usize = 16;
 /// The latest snapshot of a broker, and the lock that allows one collection at a time.
 #[derive(Default)]
 pub(crate) struct MetricsCollector {
-    /// The pairs that have their own lag series. Holding this lock grants the right to run a collection.
+    /// The pairs that have their own lag series. A collection holds this lock while it runs, so only one runs at a
+    /// time.
     slots: Arc<Mutex<SeriesSlots>>,
     latest: watch::Sender<LatestSnapshot>,
 }
@@ -77,7 +78,7 @@ impl Handle {
             let (handle, owner) = (self.clone(), self.identity().to_string().into());
             drop(env.tasks.spawn(TaskKind::Http, &owner, async move { handle.collect_and_publish(slots).await }));
         }
-        for _ in 0..FIRST_COLLECT_ATTEMPTS {
+        for _ in 0..FIRST_SNAPSHOT_WAITS_MAX {
             let is_first = latest.borrow().snapshot.is_none();
             if self.stages().time_since_last_turn(env.clock.monotonic()) >= STALLED_AFTER {
                 break;
@@ -120,13 +121,13 @@ impl Handle {
             builder.add(chunk, readers.view(), ReadMode::CacheOnly);
         }
         let (mut snapshot, cold) = builder.finish();
-        let is_oldest_cold = snapshot.store.earliest_store_time.is_none() && snapshot.store.log_bytes > 0;
-        if !cold.is_empty() || is_oldest_cold {
+        let is_oldest_message_cold = snapshot.store.earliest_store_time.is_none() && snapshot.store.log_bytes > 0;
+        if !cold.is_empty() || is_oldest_message_cold {
             // Reading the missing times from disk may be slow, so publish the snapshot without them first.
             self.collector.latest.send_modify(|latest| latest.snapshot = Some(Arc::new(snapshot.clone())));
-            read_ages(&mut snapshot.lags, cold, now, &readers).await;
+            read_message_ages(&mut snapshot.lags, cold, now, &readers).await;
         }
-        if is_oldest_cold {
+        if is_oldest_message_cold {
             let read = readers.read_cold(|view| view.earliest_store_time(ReadMode::Blocking)).await;
             snapshot.store.earliest_store_time = read.ok().flatten();
         }
@@ -193,7 +194,7 @@ impl<'a> SnapshotBuilder<'a> {
 
 /// Completes the time lags (`lag_millis` and `queueing_millis`) of the pairs for which the store times of the messages
 /// must be read from disk.
-async fn read_ages(lags: &mut [GroupLag], mut cold_pairs: Vec<GroupProgress>, now: Millis, readers: &Readers) {
+async fn read_message_ages(lags: &mut [GroupLag], mut cold_pairs: Vec<GroupProgress>, now: Millis, readers: &Readers) {
     while !cold_pairs.is_empty() {
         let batch = cold_pairs.split_off(cold_pairs.len().saturating_sub(COLD_READ_BATCH_MAX));
         let read = readers.read_cold(move |view| {

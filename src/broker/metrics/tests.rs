@@ -120,7 +120,7 @@ fn consumers_that_store_their_own_offsets_have_no_lag() {
     heartbeat(&mut broker, 1, "g", &["t"], (ConsumeType::ConsumePassively, MessageModel::Broadcasting));
     assert_eq!(lags(&mut broker), [lag("t", [0; 3], [0; 2])]);
     broker.commit_offset("t", "g", 0);
-    assert_eq!(lags(&mut broker), [lag("t", [0; 3], [0; 2])], "an offset that a reset has left is ignored");
+    assert_eq!(lags(&mut broker), [lag("t", [0; 3], [0; 2])], "a broadcasting group's stored offset is ignored");
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn retry_messages_count_as_lag() {
 
 /// Checks the counters of a topic and group before their first use and after one message.
 #[test]
-fn counters_begin_at_0() {
+fn counters_are_exported_as_zero_before_their_first_use() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
     heartbeat(&mut broker, 1, "g", &["t"], PUSH);

@@ -31,7 +31,8 @@ const READS_MAX: usize = 32;
 /// Maximum number of polls that one read serves.
 const POLLS_PER_READ_MAX: usize = 32;
 
-/// No read starts while POP responses of this total size are waiting for the records of their leases to become durable.
+/// A POP response waits until the records of its leases are durable. No new read starts while the waiting responses
+/// total at least this many bytes.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 
 /// A poll that was delayed by a congested connection gets an empty response once it is this long past its deadline,
@@ -81,7 +82,8 @@ impl PopService {
         let mut read = ReadMessages::new(self.id, topic_group.clone());
         if !self.plan_duplicate_poll(&mut read) {
             read.backlogs = self.prepare_backlogs(topic_group, &topic, &mut read.new_queues, cx);
-            // No poll gets an empty response until the group has a cursor in every queue.
+            // The polls wait until the group's initial offset is known in every queue. Otherwise a poll could get an
+            // empty response although one of the `new_queues` has messages.
             if read.new_queues.is_empty() {
                 self.plan_polls(&mut read, priority_percent(&topic, &group), cx);
             }
@@ -150,7 +152,8 @@ impl PopService {
         let mut backlogs: Vec<QueueBacklog> = Vec::new();
         let first_pops = FirstPops::new(self.polls.iter_for(topic_group));
         for name in [Arc::clone(&topic_group.topic)].into_iter().chain(retries) {
-            // After a crash, a retry topic may exist in the commit log but not in the topic table.
+            // After a crash, a retry topic may exist in the commit log but not in the topic table. It is then assumed
+            // to have this many queues.
             let default_queue_count = if options.separate_retry_queues { topic.write_queue_nums } else { 1 };
             let queues =
                 cx.catalogue.topics.get(&name).map_or(default_queue_count, |(_, config)| config.read_queue_nums);
@@ -194,7 +197,8 @@ impl PopService {
                 new_queues.push(NewQueue { queue: queue.clone(), range });
                 return None;
             }
-            // A notification or peek creates no cursor, so it does not fix the group's initial offset.
+            // A notification or peek creates no cursor, so the group's initial offset is left for the first pop to
+            // decide.
             let from = cx.offsets.committed(&queue.topic_group, queue.id).unwrap_or_default().max(range.min);
             return (from < range.max).then(|| QueueBacklog::new(queue.clone(), is_retry, from..range.max));
         };
@@ -285,8 +289,9 @@ impl PopService {
 struct FirstPops {
     /// For the queues of retry topics, which every pop reads.
     retry_queues: Option<bool>,
-    /// For the queues that a pop names before the first pop of all queues.
+    /// From the pops that ask for one specific queue, unless an earlier pop asks for all queues.
     named_queues: BTreeMap<QueueId, bool>,
+    /// For the remaining queues, from the first pop that asks for all queues.
     other_queues: Option<bool>,
 }
 
@@ -331,11 +336,12 @@ impl QueueOrder {
         let percent = pop_count % 100 * PERCENT_STEP % 100;
         if !poll.is_ordered && percent < priority_percent {
             let retries_first = percent < options.priority_retries_first_percent;
+            // If the priority ascends with the queue id, descending order reads the highest priority first.
             return QueueOrder { rotation: 0, is_descending: options.priority_ascends, retries_first };
         }
-        // The rotation advances by one extra step every 100 pops, because `percent` repeats with that period. Otherwise
-        // the pops that read the retry queues first would always be those that start at the same queues of the topic,
-        // and these queues would never be read first.
+        // `percent` repeats every 100 pops, so the rotation takes one extra step per 100 pops to stay out of phase with
+        // it. Otherwise a queue of the topic might be rotated to the front only in pops that read the retry queues
+        // first, and so never be read first.
         let rotation = pop_count.wrapping_add(pop_count / 100);
         // Ordered pops read retries first, because retries are older than the topic's unread messages.
         QueueOrder {

@@ -1,9 +1,10 @@
-//! POP checkpoints and acks that reach the revive topic as timer messages. They come from a Java broker that used the
-//! store before, or are *twins*. A twin is a second copy of a checkpoint with a long invisible time, which this broker
-//! writes as a timer message in case a Java broker later uses the store.
+//! POP checkpoints and acks that reach the revive topic as timer messages. Some come from a Java broker that used the
+//! store before. The others are *twins* and their acks: if a checkpoint has a long invisible time, this broker writes a
+//! second copy, the twin, as a timer message, in case a Java broker later uses the store.
 //!
-//! An ack is due after its checkpoint, but when many timers share a slot, the timer wheel may deliver later timers
-//! first. An ack that finds no checkpoint (an *early ack*) is therefore kept until every earlier timer has been read.
+//! An ack's timer is due after that of its checkpoint, but when many timers share a slot, the timer wheel may deliver
+//! later timers first. An ack that finds no checkpoint (an *early ack*) is therefore kept until every earlier timer has
+//! been read.
 //!
 //! A *lease* is the record of one in-flight message, and the *table* holds all leases. The *journal* collects the
 //! records that are to be written to the revive topic. A *run* of the POP service lasts until the next restart,
@@ -100,8 +101,7 @@ impl PopService {
     /// Removes the messages that are known to be finished from a checkpoint that came out of a timer.
     pub fn drop_finished(&mut self, checkpoint: &mut Checkpoint, timer_origin: TimerOrigin) {
         let key = &checkpoint.key;
-        // The table already has every lease that this run of the service created, so the twins that it wrote add
-        // nothing.
+        // A twin that this run of the service wrote is redundant, because the table already has all leases of this run.
         let is_own_twin =
             !timer_origin.is_from_java && self.can_write && self.is_loaded && key.pop_time > self.started_at;
         checkpoint.leases.retain(|lease| {
@@ -128,14 +128,14 @@ impl PopService {
         }
     }
 
-    /// Sends an ack through a timer if the receipt handle may have been issued by a Java broker, whose checkpoint stays
-    /// in a timer until it is due. No ack is sent if the message is already known to be finished. Returns whether an
-    /// ack was sent.
+    /// Sends an ack through a timer if the receipt handle may have been issued by a Java broker, which keeps each
+    /// checkpoint in the timer wheel until the checkpoint is due. No ack is sent if the message is already known to be
+    /// finished. Returns whether an ack was sent.
     pub fn ack_timer_checkpoint(&mut self, handle_key: &CheckpointKey, offset: QueueOffset, cx: &Context<'_>) -> bool {
         let may_be_in_timer = handle_key.pop_time < self.started_at
             && (0..REVIVE_QUEUES_MAX).contains(&handle_key.revive_queue.0)
             && cx.turn.time.wall.since(handle_key.visible_at()) < LATE_TIMER_MILLIS
-            && self.may_have_timed_checkpoints(cx.turn)
+            && self.may_have_checkpoints_in_timers(cx.turn)
             && cx.catalogue.group_or_light_group(cx.turn, &handle_key.queue.topic_group.group).is_ok()
             && !self.timer_records.is_finished(handle_key, offset);
         if may_be_in_timer {
@@ -150,7 +150,7 @@ impl PopService {
     }
 
     /// Returns whether any checkpoint may still be in a timer, or delivered by one but not yet read into the table.
-    fn may_have_timed_checkpoints(&self, turn: &Turn) -> bool {
+    fn may_have_checkpoints_in_timers(&self, turn: &Turn) -> bool {
         let has_had_timers = turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0)).max.0 > 0;
         let wheel_metrics = turn
             .view
@@ -166,7 +166,8 @@ impl PopService {
 /// Wraps the twin or an ack of a checkpoint in a timer message. Returns `None` if timers are disabled or the delay
 /// exceeds their maximum.
 ///
-/// `timerCongestNumEachSlot` does not apply: if the ack of a twin were rejected, the twin would cause a redelivery.
+/// The limit on timers per slot (`timerCongestNumEachSlot`) is not enforced here: if the ack of a twin were rejected,
+/// the twin would cause a redelivery.
 pub(super) fn to_timer_message(turn: &Turn, key: &CheckpointKey, mut record: NewMessage) -> Option<NewMessage> {
     let (options, now) = (&turn.config.timers, turn.time.wall);
     if !options.enabled || key.remaining_millis(now) > options.delay_max_millis {

@@ -34,7 +34,8 @@ fn a_message_is_shown_only_under_its_own_topic() {
     let mut broker = broker_with_topic("");
     send(&mut broker, "t", "a", &[]);
     assert_eq!(["t", "other", ""].map(|topic| can_view(&mut broker, "0", topic)), [true, false, true]);
-    assert_eq!(broker.call(VIEW_MESSAGE_BY_ID, &[("offset", "0"), ("topic", "other")], "").code, 0, "not bound");
+    let unbound = broker.call(VIEW_MESSAGE_BY_ID, &[("offset", "0"), ("topic", "other")], "");
+    assert_eq!(unbound.code, 0, "the topic of an unbound request is not checked");
 
     let delayed = send(&mut broker, "t", "b", &[("DELAY", "3")]);
     let offset = message_id::decode(delayed.ext.get("msgId").unwrap()).unwrap().1.to_string();
@@ -64,7 +65,7 @@ fn a_consumer_sends_back_only_messages_of_the_named_topic() {
 }
 
 #[test]
-fn a_consumer_is_handed_only_messages_of_the_named_topic_and_no_signature() {
+fn consume_message_directly_checks_the_topic_and_does_not_forward_the_callers_signature() {
     let mut broker = broker_with_topic("");
     let id = send(&mut broker, "t", "a", &[]).ext.get("msgId").unwrap().to_owned();
     broker.heartbeat(1, "g", &["t"]);
@@ -85,7 +86,7 @@ fn a_consumer_is_handed_only_messages_of_the_named_topic_and_no_signature() {
 }
 
 #[test]
-fn a_transaction_is_resumed_only_under_its_topic_and_ended_only_with_its_id() {
+fn resuming_a_transaction_check_requires_the_right_topic_and_committing_requires_the_right_id() {
     let mut broker = broker_with_topic("");
     let half = prepare(&mut broker, "hidden-id", &[]);
     for guess in ["", "guess"] {
@@ -100,7 +101,7 @@ fn a_transaction_is_resumed_only_under_its_topic_and_ended_only_with_its_id() {
 }
 
 #[test]
-fn a_copy_saved_from_retention_is_sent_back_only_by_the_group_that_holds_it() {
+fn only_the_group_that_popped_a_message_may_send_back_its_copy_after_the_original_expired() {
     let mut broker = broker_with_topic("");
     broker.create_group("g");
     send(&mut broker, "t", "a", &[]);
@@ -116,7 +117,8 @@ fn a_copy_saved_from_retention_is_sent_back_only_by_the_group_that_holds_it() {
 
     let checkpoints = broker.machine.core.pop.leases().unwrap().checkpoints();
     let offset = checkpoints.values().next().unwrap().leases[1].physical_offset.to_string();
-    // A restart keeps only the lowest commit log offset of the two leases.
+    // A checkpoint saves only the lowest commit log offset of its messages, so after a restart the lease of "b" no
+    // longer has the exact `offset`. The broker must still recognize the copy as in flight for group `g`.
     let mut broker = broker.crash_and_reopen();
     broker.advance_millis(1_000);
     let accepted = [("h", "t"), ("g", "other"), ("g", "t")].map(|(group, topic)| {

@@ -5,8 +5,8 @@
 //! revision to 8 and completes the watch. The slave fetches the table and watches again with revision 8. Only then does
 //! a SYNC_MASTER acknowledge the creation.
 //!
-//! Java slaves poll once a minute, so later changes are lost when such a slave is promoted. They do not watch, and no
-//! response waits for them. DLedger members get topics and groups from their log and watch only for offsets.
+//! Java slaves poll once a minute, so promoting one loses the changes since its last poll. Java slaves do not watch,
+//! and no response waits for them. DLedger members get topics and groups from their log and watch only for offsets.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const WATCHES_MAX: usize = 64;
 /// The minimum interval between notifications of offset changes to a slave, since offsets change constantly.
 const OFFSET_NOTIFY_INTERVAL_MILLIS: i64 = 100;
 /// Responses stop waiting for a slave that has been silent this long. A live slave renews its watch at least every 10
-/// s.
+/// seconds.
 const SLAVE_EXPIRY_MILLIS: i64 = 15_000;
 
 /// The revision of each table: the number of times that it has changed.
@@ -142,7 +142,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         eligible.map(|(_, slave)| slave).filter(move |slave| now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS)
     }
 
-    /// Restricts the slaves that responses wait for to these.
+    /// Makes responses wait only for the given slaves.
     pub fn set_eligible_slaves(&mut self, slaves: impl Iterator<Item = BrokerId>) {
         let eligible = self.eligible.get_or_insert_default();
         eligible.clear();
@@ -164,7 +164,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         }
     }
 
-    /// Returns whether an active slave has older topic or group revisions than these.
+    /// Returns whether `slave` is active and its topic or group revision is older than that in `revisions`.
     #[must_use]
     pub fn is_behind(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
         self.slaves.get(&slave).is_some_and(|slave| {

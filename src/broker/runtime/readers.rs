@@ -70,7 +70,7 @@ pub(crate) struct Readers {
     io_share: PoolShare,
     cold_read_permits: Arc<Semaphore>,
     /// Held while a large response is computed. A broker computes one at a time, so that a flood of requests for its
-    /// tables cannot fill the queue of the compute pool, which all brokers need for saving their files.
+    /// metadata tables cannot fill the queue of the compute pool, which all brokers need for saving their files.
     large_response_lock: Arc<tokio::sync::Mutex<()>>,
     /// Decodes large heartbeats, which must not wait behind a series of large responses.
     compute_queue: ComputeQueue,
@@ -146,8 +146,8 @@ impl Readers {
         InlineRead::Deferred
     }
 
-    /// Spawns a reader for a pull. If it finds messages, it responds directly. `may_read` first waits until the
-    /// connection has outbound capacity, and returns false if it has closed.
+    /// Spawns a reader for a pull. If it finds messages, it responds directly. The reader first waits until the
+    /// connection has outbound capacity, and gives up if the connection closes.
     pub(crate) fn pull(&self, pull: Box<Pull>, mut slot: ReplySlot) {
         let readers = self.clone();
         self.spawn(async move {
@@ -168,7 +168,8 @@ impl Readers {
                 }
                 Ok(batch) => {
                     if pull.sql_search.is_some() {
-                        // A filtering pull may read again at once, so the runtime must poll its sockets in between.
+                        // A pull whose filter matched nothing may read again at once. Yield first, so that a series of
+                        // such reads does not starve the runtime's network I/O.
                         let_sockets_be_polled().await;
                     }
                     readers.report(Inbound::PullEmpty { pull, read: batch.read, slot }).await;
@@ -202,9 +203,10 @@ impl Readers {
     {
         let view = self.view.clone();
         let attempt = Computation::new(queue_count, move || (read(&view, ReadMode::CacheOnly), read));
-        // The lock is not held while reading from the disk, because the slaves' requests for tables need it too.
+        // The lock is not held while reading from the disk, because a slow disk would then delay the slaves' requests
+        // for metadata tables, which take the same lock.
         let (result, read) = {
-            let _only_one = self.large_response_lock.lock().await;
+            let _guard = self.large_response_lock.lock().await;
             self.tasks.compute_pool().run(attempt).await
         };
         match result {
@@ -218,7 +220,7 @@ impl Readers {
         let readers = self.clone();
         self.spawn(async move {
             if slot.may_read().await {
-                let _only_one = readers.large_response_lock.lock().await;
+                let _guard = readers.large_response_lock.lock().await;
                 slot.respond(readers.tasks.compute_pool().run(response).await);
             }
         });

@@ -65,8 +65,8 @@ impl ReplicationTasks<'_> {
         }
     }
 
-    /// On a slave, spawns the task that polls the master's offset. DLedger members get that offset from their leader
-    /// instead.
+    /// On a slave, spawns the task that polls the master's max commit log offset. DLedger members get that offset from
+    /// their leader instead.
     pub(super) fn spawn_master_poller(
         &self,
         client: Client,
@@ -79,8 +79,9 @@ impl ReplicationTasks<'_> {
         }
     }
 
-    /// Spawns the task that replicates the commit log. Its source is the elected leader, a slave's master, or, for a
-    /// master that must catch up before it goes online (pre-online), a replica that is ahead.
+    /// Spawns the task that replicates the commit log. With elections, the task copies from the leader. Otherwise a
+    /// slave copies from its master, and a master that must catch up before it goes online (pre-online) copies from a
+    /// replica that is ahead.
     pub(crate) fn spawn_log_follower(
         &self,
         leader: watch::Receiver<LeaderEndpoint>,

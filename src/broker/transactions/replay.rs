@@ -63,8 +63,8 @@ struct ReplayedHalf {
     immunity_millis: Option<i64>,
     fingerprint: Fingerprint,
     is_copy: bool,
-    /// The queue offset of the original, which Java stores when it copies a half message that is still within its check
-    /// immunity time. The original's op record also ends the copy.
+    /// The queue offset of the original, which Java stores in the copy when it copies a half message that is still
+    /// within its check immunity time. An op record for the original marks the copy as finished too.
     original_offset: Option<QueueOffset>,
 }
 
@@ -76,7 +76,8 @@ pub(super) struct Replay {
     next: Option<ReplayStart>,
     /// The time of the next read, or `None` while a read is running.
     due: Option<Moment>,
-    /// For each `ReplayedHalf::original_offset`, the fingerprint through which the original's op record finds the copy.
+    /// The fingerprints of copied half messages, by the queue offset of their originals. An op record may name only the
+    /// original's offset, and this map then leads to the open copy.
     fingerprints_of_originals: BTreeMap<QueueOffset, Fingerprint>,
     /// Finished half messages that have no op record. A Java broker would check them again.
     missing_op_records: BTreeSet<QueueOffset>,
@@ -93,20 +94,21 @@ impl Replay {
 }
 
 impl Transactions {
-    /// Starts the replay or requests its next chunk. `saved` returns the checkpoint, the position from which to replay.
+    /// Starts the replay or requests its next chunk. `load_checkpoint` returns the checkpoint, the position from which
+    /// to replay.
     pub(super) fn continue_replay(
         &mut self,
         turn: &Turn,
-        saved: impl FnOnce() -> CheckpointOffsets,
+        load_checkpoint: impl FnOnce() -> CheckpointOffsets,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
         let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= turn.view.dispatched()) else { return };
         if replay.next.is_none() {
             let [halves, op_records] =
                 [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| turn.view.queue_range(topic, QUEUE));
-            let saved = saved();
+            let saved = load_checkpoint();
             // Ignore a checkpoint that lies beyond the end of either queue. It was saved before the commit log lost its
-            // tail, so it may have passed half messages that are open again.
+            // tail. If that tail held commits or rollbacks, half messages before the checkpoint are open again.
             let is_ahead = saved.half_offset > halves.max || saved.op_offset > op_records.max;
             let trusted = if is_ahead { CheckpointOffsets::default() } else { saved };
             // Half messages already in the table arrived after the role change and need no replay.
@@ -249,7 +251,8 @@ fn collect_entries(record: &RecordView<'_>, entries: &mut Vec<ReplayEntry>) {
                 .and_then(|original_offset| original_offset.parse().ok())
                 .map(QueueOffset),
         })),
-        // Verify the CRC, because a corrupt digit would end the wrong transaction.
+        // Verify the CRC, because the body lists half message offsets as decimal text, and a corrupt digit would end
+        // the wrong transaction.
         (_, TRANSACTION_OP_HALF) if crate::protocol::record::body_crc(record.body) == record.body_crc => {
             entries.extend(records::parse_op_offsets(record.body).map(ReplayEntry::OpRecord));
         }

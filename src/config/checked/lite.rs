@@ -3,7 +3,7 @@
 
 use crate::config::values::Values;
 
-/// Upper limit on a broker's lite topics, regardless of its quota.
+/// Upper limit on a broker's lite topics, regardless of `maxLmqConsumeQueueNum`.
 const TOPICS_MAX: usize = 1_000_000;
 
 /// Limits and timeouts of lite topics.

@@ -138,18 +138,18 @@ fn secrets_come_from_files_and_the_environment_and_are_never_shown() {
 }
 
 #[test]
-fn no_path_secret_or_access_key_can_change_at_run_time() {
-    let is_access_key = |name: &str| {
+fn paths_secrets_and_access_control_settings_cannot_change_at_run_time() {
+    let is_access_control_key = |name: &str| {
         let name = name.to_lowercase();
         ["auth", "acl", "quota."].iter().any(|part| name.contains(part))
     };
     for section in Section::ALL {
         for key in section.keys().filter(|key| key.reloadable) {
-            let is_protected = matches!(key.kind, Kind::Path | Kind::Secret) || is_access_key(key.name);
+            let is_protected = matches!(key.kind, Kind::Path | Kind::Secret) || is_access_control_key(key.name);
             assert!(!is_protected && section != Section::Security, "{} of {}", key.name, section.title());
         }
     }
-    // A right and a wrong guess get the same response.
+    // An update is refused even if it repeats the current value, so the response cannot confirm a guessed secret.
     let (config, _) = load(&format!("{BROKER}initAuthenticationUser = \"right\""), &host()).unwrap();
     for guess in ["right", "wrong"] {
         assert!(config.brokers[0].update(&format!("initAuthenticationUser={guess}")).unwrap_err().is_black_listed());
@@ -157,7 +157,7 @@ fn no_path_secret_or_access_key_can_change_at_run_time() {
 }
 
 #[test]
-fn a_quota_has_a_default_and_exceptions() {
+fn a_quota_has_a_default_rate_and_per_topic_overrides() {
     let text = format!(
         "{BROKER}quota.topic.send_messages_per_second = [100, \"orders=0\"]\n\
          quota.topic.send_bytes_per_second = \"1MiB; logs=2MiB\"\nquota.topic.receive_bytes_per_second = 7"
@@ -173,7 +173,7 @@ fn a_quota_has_a_default_and_exceptions() {
 }
 
 #[test]
-fn authentication_in_a_container_file_does_not_hide_the_warning_about_an_open_broker() {
+fn authentication_in_a_container_file_does_not_hide_the_warning_about_an_unprotected_broker() {
     let host_env = fake_host(&[("a.conf", "brokerName=a\n")], &[]);
     let text = b"brokerConfigPaths=a.conf\nauthenticationEnabled=true\n";
     let (config, mut warnings) = Config::load(Path::new("x.conf"), text, &host_env).unwrap();
@@ -184,7 +184,7 @@ fn authentication_in_a_container_file_does_not_hide_the_warning_about_an_open_br
 }
 
 #[test]
-fn open_ports_beyond_loopback_cause_warnings() {
+fn unauthenticated_ports_cause_warnings_unless_bound_to_loopback() {
     let warned_keys = |text: &str| {
         let (config, mut warnings) = load(text, &host()).unwrap();
         config.warn_open_ports(&mut warnings);

@@ -70,7 +70,7 @@ fn the_file_kind_is_detected_from_its_keys() {
 }
 
 #[test]
-fn a_key_of_the_controller_in_a_name_server_is_not_reported_as_unimplemented() {
+fn a_controller_key_in_a_name_server_file_causes_a_warning_only_if_the_controller_is_disabled() {
     let warnings = |is_enabled: bool| {
         let text = format!("kvConfigPath=/kv.json\nconfigStorePath=x.conf\nenableControllerInNamesrv={is_enabled}\n");
         diagnostic_lines(Config::load(Path::new("x.conf"), text.as_bytes(), &fake_host(&[], &[])))
@@ -174,7 +174,7 @@ fn broker_files_supply_namesrv_addr_when_the_container_has_none() {
 }
 
 #[test]
-fn a_stock_file_keeps_java_defaults_under_the_built_in_configuration() {
+fn a_java_broker_file_added_to_the_built_in_configuration_keeps_java_defaults() {
     let text = format!("{BUILT_IN}\n[[broker]]\ninclude = \"stock.conf\"\n");
     let host_env = fake_host(&[("stock.conf", "brokerName=stock\nlistenPort=30911\n")], &[("HOME", "/home/mq")]);
     let (config, _) = load(&text, &host_env).expect("a valid configuration");

@@ -82,8 +82,8 @@ mod base64_text {
     }
 }
 
-/// The body of a revive topic record. It covers Java's `PopCheckPoint`, `AckMsg` and `BatchAckMsg`, which share their
-/// key fields; the record's tag identifies the type.
+/// The body of a revive topic record. It covers Java's `PopCheckPoint`, `AckMsg` and `BatchAckMsg`, which share the
+/// fields that identify a checkpoint; the record's tag identifies the type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ReviveBody<'a> {

@@ -22,8 +22,8 @@ use super::ids::QueueId;
 /// acknowledgements in a 32-bit mask.
 pub const BATCH_MAX: usize = 32;
 
-/// Part of the remark with which a broker rejects a pop that arrives after its poll time. The response code is that of
-/// an empty poll, so only this text distinguishes the two.
+/// Part of the remark with which a broker rejects a pop that arrives after its long-polling timeout has already
+/// expired. The response code is that of an empty poll, so only this text distinguishes the two.
 pub(crate) const LATE_POP_REMARK: &str = "pop message is timeout too much";
 
 /// The revive queue id that marks the handle of an ordered pop. No queue with this id exists.

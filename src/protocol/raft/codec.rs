@@ -1,7 +1,7 @@
-//! Big-endian encoding of Raft messages. The format version is the one in the stream's handshake. Each line gives a
-//! message, its first byte and its fields. `XAnswer` is the response to `X`, and `TakeOver` starts a leadership
-//! transfer. `sent` is the leader's send time, `committed` is its commit offset, `log` is the end of the sender's log,
-//! and `id` identifies a membership by its term and version.
+//! Big-endian encoding of Raft messages. A message carries no format version, because the stream's handshake states it.
+//! Each line below gives a message, its first byte and its fields. `XAnswer` is the response to `X`, and `TakeOver`
+//! starts a leadership transfer. `sent` is the leader's send time, `committed` is its commit offset, `log` is the end
+//! of the sender's log, and `id` identifies a membership by its term and version.
 //!
 //! ```text
 //! PreVote 1          term i32 | log | membership
@@ -64,9 +64,9 @@ impl Message {
                 out.push(u8::from(*granted));
                 put_membership(membership, out);
             }
-            Message::Vote { log, membership, takes_over, .. } => {
+            Message::Vote { log, membership, takes_over: is_transfer, .. } => {
                 put_log_end(*log, out);
-                out.push(u8::from(*takes_over));
+                out.push(u8::from(*is_transfer));
                 put_membership(membership, out);
             }
             Message::VoteAnswer { granted, .. } => out.push(u8::from(*granted)),
@@ -75,10 +75,10 @@ impl Message {
                 out.extend_from_slice(&committed.0.to_be_bytes());
                 put_membership(membership, out);
             }
-            Message::HeartbeatAnswer { sent, membership, has_room, .. } => {
+            Message::HeartbeatAnswer { sent, membership, has_room: has_disk_space, .. } => {
                 out.extend_from_slice(&sent.0.to_be_bytes());
                 put_membership_id(*membership, out);
-                out.push(u8::from(*has_room));
+                out.push(u8::from(*has_disk_space));
             }
             Message::TakeOver { .. } => {}
         }
@@ -99,8 +99,8 @@ impl Message {
                 Message::PreVoteAnswer { term, asked: requested_term, granted, membership: reader.membership()? }
             }
             3 => {
-                let (log, takes_over) = (reader.log_end()?, reader.bool()?);
-                Message::Vote { term, log, membership: reader.membership()?, takes_over }
+                let (log, is_transfer) = (reader.log_end()?, reader.bool()?);
+                Message::Vote { term, log, membership: reader.membership()?, takes_over: is_transfer }
             }
             4 => Message::VoteAnswer { term, granted: reader.bool()? },
             5 => {
@@ -211,6 +211,7 @@ impl<'a> Reader<'a> {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
+            // `Truth` is the error for an invalid boolean.
             other => Err(MessageError::Truth(other)),
         }
     }

@@ -23,7 +23,7 @@ use super::metadata::{CallMetadata, PendingMetadata};
 use crate::env::Stream;
 use crate::proxy::locked;
 
-/// The size of one read, and the amount of buffered output at which it is written without waiting for more.
+/// The size of one read. Buffered output that reaches this size is written without waiting for more.
 const BUFFER_BYTES: usize = 64 << 10;
 
 thread_local! {
@@ -78,8 +78,8 @@ impl BufferedSocket {
             let polled = Pin::new(&mut future).poll(context);
             let mut state = locked(&self.0);
             state.is_corked = false;
-            // A stalled write is left to `h2`, which may be waiting for it and flushes whenever the socket wakes the
-            // task.
+            // Do not finish a stalled write here: `h2` may be waiting for the socket to become writable, and could miss
+            // that wake-up. `h2` flushes by itself whenever the socket wakes the task.
             if !state.is_stalled {
                 let _may_be_pending = state.poll_send(context)?;
             }

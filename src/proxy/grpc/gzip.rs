@@ -34,7 +34,8 @@ impl Inflater {
         Ok(Box::new(Inflater { decoder: MultiGzDecoder::new(compressed.reader()), inflated: Vec::new(), limit }))
     }
 
-    /// Decompresses the next part and adds it to `charge`. Returns the request once it is complete.
+    /// Decompresses the next part and adds its size to `charge`, the call's reservation in the memory budget. Returns
+    /// the request once it is complete.
     pub(super) fn step(&mut self, charge: &mut Charge) -> Result<Option<Bytes>, GrpcFailure> {
         let added = (&mut self.decoder)
             .take(STEP_BYTES as u64)

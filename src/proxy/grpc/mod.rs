@@ -8,17 +8,17 @@
 //! call             the headers, messages and trailers of one call
 //! frames           converts between bytes and messages, without I/O
 //! gzip             decompresses a request
-//! authority        masks a header that h2 would reject
+//! authority        overwrites the :authority header, whose value the h2 crate might reject
 //! header_filter    removes headers that h2 need not decode
 //! metadata         the headers that the Proxy uses
 //! buffered_socket  batches reads and writes
-//! wake_coalescing  handles wake-ups within the task without the runtime
+//! wake_coalescing  lets a connection and its calls wake each other without involving the runtime
 //! ```
 //!
 //! Invariants:
 //! - No memory is allocated for a length that a client has only announced.
-//! - Data that waits to be read or written is charged to its connection's account in the memory budget.
-//! - A client that does not read its responses loses its own call and delays no other.
+//! - Data that waits to be read or written counts against its connection's share of the Proxy's memory budget.
+//! - If a client does not read the responses of a call, only that call fails, and no other call is delayed.
 
 pub mod authority;
 mod buffered_socket;

@@ -22,7 +22,8 @@ use crate::proxy::budget::{Budget, Charge};
 /// The maximum size of a heartbeat's body.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// The maximum size of a heartbeat's header, which is stored too but not charged. Clients send a few hundred bytes.
+/// The maximum size of a heartbeat's header, which is stored too but does not count against the budget. Clients send a
+/// few hundred bytes.
 const HEADER_BYTES_MAX: usize = 16 << 10;
 
 /// Identical heartbeats within this window count as one. A client sends each heartbeat once for every broker that it
@@ -32,6 +33,7 @@ const DEDUP_WINDOW: Duration = Duration::from_secs(1);
 /// A client's heartbeat.
 pub(super) struct Heartbeat {
     pub(super) command: Command,
+    /// The result of the access check that allowed this heartbeat.
     pub(super) grant: Grant,
     /// Whether the Proxy has changed the body, which invalidates the client's signature.
     pub(super) is_edited: bool,
@@ -44,6 +46,7 @@ pub(super) struct Heartbeat {
 struct Content {
     body: Bytes,
     topics_by_group: HashMap<String, Vec<String>>,
+    /// Counts this content against the budget until it is dropped.
     _charge: Charge,
 }
 
@@ -111,8 +114,9 @@ impl Content {
         for consumer in data.consumer_data_set {
             let mut topics: Vec<String> =
                 consumer.subscription_data_set.iter().map(|data| data.topic.clone()).collect();
-            // Descending order puts the retry topic, which starts with `%`, last. A broker that has only that topic may
-            // not know a new member yet.
+            // Descending order puts the retry topic, which starts with `%`, last. Requests about the group try the
+            // brokers in the order of these topics, and a broker that hosts only the retry topic may not know a new
+            // group member yet.
             topics.sort_by(|one, other| other.cmp(one));
             // Each name counts twice, because the heartbeat's grant may hold a copy.
             let names = topics.iter().chain([&consumer.group_name]);

@@ -2,9 +2,9 @@
 //!
 //! The rules are those of Java's `CommitLog.checkMessageAndReturnSize`. In addition, PHYSICALOFFSET must equal the
 //! record's position, so that stale bytes in a file are never taken for messages. Topic and properties come from the
-//! client, so their content never makes a record invalid. That includes Java's CRC property (`enabledAppendPropCRC`):
-//! clients resend the properties they have received, and Java checks it only with `forceVerifyPropCRC`, which is off by
-//! default.
+//! client, so their content never makes a record invalid. Even a mismatch of Java's CRC property
+//! (`enabledAppendPropCRC`) is accepted, because a client that resends a consumed message includes the old record's CRC
+//! property. Java checks that property only with `forceVerifyPropCRC`, which is off by default.
 //!
 //! No CRC covers topic and properties, so a power loss can leave the body intact while the disk sector that holds them
 //! is still all zeros. [`has_zero_sector`] identifies the records that could be affected. That check is left to
@@ -60,8 +60,8 @@ pub(crate) fn parse_at(bytes: &[u8], position: PhysicalOffset, crc: BodyCrc) -> 
 const SECTOR_BYTES: usize = 512;
 
 /// Returns whether the topic or the properties look like the result of a torn write. Each of the two is split at the
-/// disk's sector boundaries, and the result is true if any piece is all zeros. Either that sector was never written, or
-/// the client sent zeros.
+/// disk's sector boundaries, and the result is true if any piece is all zeros. That is no proof of an unwritten sector,
+/// because the client may have sent the zeros.
 pub(crate) fn has_zero_sector(record: &RecordView<'_>) -> bool {
     let end = record.physical_offset + i64::try_from(record.bytes.len()).unwrap_or(0);
     topic_or_properties_have_zero_sector(end, record.topic.as_bytes(), record.properties)

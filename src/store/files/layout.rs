@@ -26,8 +26,8 @@ pub(crate) fn queue_dir(consume_queue: &Path, topic: &str, queue: i32) -> PathBu
     consume_queue.join(topic).join(queue.to_string())
 }
 
-/// Checks that a topic is safe as a directory name. This is looser than the rule for clients, because every store
-/// written by Java must open.
+/// Checks that a topic is safe as a directory name. This is looser than the rule for topic names in client requests,
+/// because every store written by Java must open.
 pub(crate) fn check_topic(topic: &str) -> Result<(), TopicError> {
     if topic.is_empty() {
         return Err(TopicError::Empty);

@@ -7,7 +7,7 @@
 //!
 //! A large batch touches slots all over the 20 MB slot table. The slots are visited in file order, one block at a time,
 //! so a write needs only 12 extra bytes of memory per key. Queries and the task that owns the store keep running,
-//! because the lock is held only while a chunk of keys is copied.
+//! because the lock on the pending keys is held only while a chunk of keys is copied.
 
 use std::io;
 use std::iter::zip;
@@ -117,7 +117,7 @@ impl Index {
     }
 
     /// Returns copies of the pending keys in this range, in chunks. The range stays valid between chunks because only
-    /// `complete_write` removes keys from the front.
+    /// `complete_write` removes keys from the front, and it runs after this write has ended.
     fn pending_chunks(&self, keys: Range<usize>) -> impl Iterator<Item = Vec<Key>> {
         let end = keys.end;
         keys.step_by(KEYS_PER_CHUNK)

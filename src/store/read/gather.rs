@@ -19,8 +19,8 @@ pub(crate) struct RecordGatherer<'a> {
     log: &'a CommitLog,
     blocks: &'a BlockCache,
     read_mode: ReadMode,
-    /// How often the log had been truncated when gathering began. A block that is read across a truncation is not
-    /// cached.
+    /// How often the log had been truncated when gathering began. If the count has changed by the time a block is read,
+    /// the block may be stale and is not cached.
     truncations: u64,
     /// The block in which the previous record ended.
     block: Option<Arc<Block>>,
@@ -178,7 +178,7 @@ mod tests {
         assert!(matches!(blocks.lookup(PhysicalOffset(0), 0, 0), BlockLookup::Hit(_)));
         assert!(
             matches!(blocks.lookup(PhysicalOffset(3 * BLOCK_BYTES), 0, 0), BlockLookup::Bypass),
-            "the log ends in it"
+            "the block in which the log ends is not cached"
         );
         assert_eq!(
             gather(&log, &blocks, &[(10, 60_000), (LOG_END - 5, 5), (LOG_END - 5, 6), (100, 0)]),

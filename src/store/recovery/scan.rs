@@ -21,8 +21,8 @@ use crate::store::read::view::store_time_of;
 const RECORD_HEADER_BYTES: usize = 91;
 
 /// Collects the facts from which recovery chooses where to start replaying the log. If the checkpoint has no usable
-/// position, it collects a substitute: after a graceful shutdown, the highest log position in the consume queues; after
-/// a crash or without queues, the first store time of each log file (segment).
+/// position, this function collects a substitute: after a graceful shutdown, the highest log position in the consume
+/// queues; after a crash or without queues, the first store time of each log file (segment).
 pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<DiskState, Error> {
     let disk = shared_disk.as_ref();
     let store = &options.store;
@@ -108,8 +108,8 @@ fn classify_data_at_checkpoint(
     let header = read_header(options, disk, position)?;
     Ok(match record::parse_at(&header, position, BodyCrc::Trust) {
         RecordParseResult::Record(_) | RecordParseResult::Blank => AtCheckpoint::Record,
-        // The header is enough to check that the record states this position as its own, in bytes 28 to 36
-        // (PHYSICALOFFSET).
+        // Only the header was read, so a record normally parses as incomplete. It is accepted if its PHYSICALOFFSET
+        // field (bytes 28 to 36) equals this position.
         RecordParseResult::Incomplete { .. } if header.get(28..36) == Some(&position.0.to_be_bytes()[..]) => {
             AtCheckpoint::Record
         }

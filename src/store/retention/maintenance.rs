@@ -34,7 +34,8 @@ use crate::store::shared::{Shared, index_file_name};
 use crate::store::store::{Event, Store};
 
 /// Maximum number of buffered queue entries, at 24 bytes each, before dispatch waits for them to be written. From half
-/// this number on, all tails are written regardless of length; forty thousand busy queues then have fifty entries each.
+/// this number on, all tails are written regardless of length. Even with 40,000 busy queues, each write then covers
+/// about 50 entries.
 pub(crate) const TAIL_UNITS_MAX: usize = 4 * 1024 * 1024;
 /// Interval at which long tails, those with at least `TAIL_UNITS_LONG` entries, are written.
 const TAIL_INTERVAL_MILLIS: i64 = 1_000;
@@ -43,8 +44,8 @@ const TAIL_INTERVAL_MILLIS: i64 = 1_000;
 const INDEX_INTERVAL_MILLIS: i64 = 5_000;
 /// Log growth after which a checkpoint is due. It bounds how much recovery has to replay.
 const CHECKPOINT_BYTES_MIN: i64 = 1 << 30;
-/// Log growth required per modified queue before a checkpoint is due, because each such queue costs a write and a disk
-/// page.
+/// With many modified queues, a checkpoint is due only after this much log growth per modified queue, because each of
+/// them costs the checkpoint a write of at least one disk page.
 const CHECKPOINT_BYTES_PER_QUEUE: i64 = 64 << 10;
 /// Log growth after which a checkpoint is due regardless of the number of queues.
 const CHECKPOINT_BYTES_MAX: i64 = 4 << 30;
@@ -82,7 +83,7 @@ pub(crate) struct Maintenance {
     /// creates the files of the others.
     queues_with_files: u64,
     /// The value that `queues_with_files` gets once the running checkpoint is done.
-    queues_being_checkpointed: u64,
+    next_queues_with_files: u64,
     /// Whether the warning that the disk is too small for the log file size has been logged.
     has_warned_disk_too_small: bool,
     /// Number of remaining disk usage checks that delete expired files regardless of the hour.
@@ -108,8 +109,8 @@ pub(crate) struct Maintenance {
     /// Queues whose stale entries a job is erasing. They stay here until the job has succeeded.
     being_trimmed: Vec<Arc<Queue>>,
     pub(crate) topics_to_delete: Vec<String>,
-    /// Set when the queues' max offsets that another broker reported need saving. The value is the log position of the
-    /// reporting broker.
+    /// Set when another broker has reported the max offsets of its queues and they are not saved yet. The value is that
+    /// broker's log position at the time of the report.
     pub(crate) ends_to_save: Option<PhysicalOffset>,
     segments_to_delete: Vec<i64>,
     /// Start position of the log file that a job is creating ahead of time.
@@ -160,7 +161,7 @@ impl Maintenance {
                 .queues
                 .created_count()
                 .saturating_sub(shared.queues.dirty_queues_upper_bound().unsigned_abs()),
-            queues_being_checkpointed: 0,
+            next_queues_with_files: 0,
             has_warned_disk_too_small: false,
             manual_checks_left: 0,
             is_queue_cleanup_requested: false,
@@ -264,9 +265,9 @@ impl Store {
         DiskCheckInput { started_at: now.steady, written: self.written(), queues_with_files, backlog }
     }
 
-    /// Deletes the queue and index files whose entries all point to deleted log files (request code 306). Retention
-    /// does this only when it deletes log files itself. Unlike in Java, the newest file of a queue is kept, because the
-    /// queue would otherwise restart at offset 0, below its consumer offsets.
+    /// Deletes the queue and index files whose entries all point to deleted log files (request code 306). Without this
+    /// request, such files are deleted only when retention deletes log files. Unlike in Java, the newest file of a
+    /// queue is kept, because the queue would otherwise restart at offset 0, below its consumer offsets.
     pub fn request_queue_cleanup(&mut self) {
         self.maintenance.is_queue_cleanup_requested = true;
     }
@@ -336,7 +337,7 @@ impl Store {
             || uncheckpointed_bytes >= CHECKPOINT_BYTES_MIN && uncheckpointed_bytes >= bytes_for_dirty_queues()
     }
 
-    /// Fixes the position of the next checkpoint and requests a log flush up to it, since a checkpoint may cover only
+    /// Chooses the position of the next checkpoint and requests a log flush up to it, since a checkpoint may cover only
     /// durable data. Records dispatched during that flush are left out, or a busy store would never reach a checkpoint.
     pub(crate) fn plan_checkpoint(&mut self, now: Moment) {
         if self.maintenance.checkpoint_target.is_none() && self.is_checkpoint_due(now) {
@@ -376,7 +377,7 @@ impl Store {
         let checkpoint_work = with_checkpoint.then(|| {
             self.maintenance.last_checkpoint = now.steady;
             self.maintenance.is_checkpoint_requested = false;
-            self.maintenance.queues_being_checkpointed = self.shared.queues.created_count();
+            self.maintenance.next_queues_with_files = self.shared.queues.created_count();
             let planned = self.maintenance.checkpoint_target.take();
             CheckpointWork {
                 // Clone the lists, because all these files still need an fsync if the job fails.
@@ -400,17 +401,18 @@ impl Store {
 
     /// Returns the checkpoint to save once everything dispatched so far is durable.
     fn next_checkpoint(&self, planned: Option<QueueTotals>) -> Checkpoint {
-        // With ASYNC_FLUSH, messages are dispatched before they are durable, so a busy store knows the sum of its max
-        // offsets only at the planned position. Without that sum, recovery would not notice a queue whose files are
-        // missing. All these positions are record boundaries.
+        // Recovery needs the sum of the queues' max offsets at the checkpoint's position to notice missing queue files.
+        // The current sum is usable only if everything dispatched is durable. In a busy store with ASYNC_FLUSH,
+        // dispatch is ahead of the flush, so the planned position and its sum are used. The last resort is the flushed
+        // position without a sum. All three positions are record boundaries.
         let flushed = self.flush.flushed();
         let is_valid =
             |totals: &QueueTotals| totals.position <= flushed && totals.removals == self.shared.queues.removal_count();
         let totals =
             if self.reput.dispatched() <= flushed { Some(self.queue_totals()) } else { planned.filter(is_valid) };
         let position = totals.map_or(flushed, |totals| totals.position);
-        // `commits` is `None` if the store does not track a committed position, for example after it has left a DLedger
-        // group. The checkpoint then keeps the old committed position, because the log still has that data.
+        // A store may not track a committed position, for example after it has left a DLedger group. The checkpoint
+        // then keeps the old committed position, because the log still holds the data that was committed.
         let confirm_offset = match self.shared.options.commits {
             Some(_) => self.flush.committed().min(self.flush.flushed()).0,
             None => self.maintenance.checkpoint.confirm_offset,
@@ -449,7 +451,7 @@ impl Store {
         }
         if let Some(checkpoint) = written.saved_checkpoint {
             self.maintenance.is_out_of_space = false;
-            self.maintenance.queues_with_files = self.maintenance.queues_being_checkpointed;
+            self.maintenance.queues_with_files = self.maintenance.next_queues_with_files;
             if std::mem::take(&mut self.maintenance.check_disk_after_checkpoint) {
                 self.maintenance.last_disk_check = None;
             }
@@ -495,7 +497,8 @@ impl Store {
         let copy_forward_before = first_pinned_file_end.filter(|_| is_copying && has_space);
         self.shared.expiring_before.store(copy_forward_before.unwrap_or_default().0, Ordering::Relaxed);
         // Delivering pending messages makes their old records deletable. That frees space only if forced cleaning then
-        // deletes their files.
+        // deletes their files. `PendingWork` says whether such deliveries may write to a disk that is too full for
+        // sends.
         let frees_space = disk.is_leader && retention.clean_forcibly && !decision.is_queue_disk_full();
         self.set_byte_limits(disk.limits(match first_pinned_file_end {
             Some(_) if disk.is_leader && !is_copying => PendingWork::MustProceed,
@@ -565,8 +568,8 @@ impl Store {
         now: Moment,
     ) -> bool {
         let interval = millis(self.shared.settings().retention.clean_interval);
-        // Pause only briefly when there is no space for deliveries, because then only the next copy pass can free
-        // space.
+        // Pause only briefly when there is no space to deliver pending messages, because then only the next copy pass
+        // can free space.
         let pause_millis =
             COPY_PAUSE_CHECKS * if disk.is_exhausted() { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         let pinned_file_end = first_pinned_file_end.filter(|_| disk.is_leader);
@@ -591,7 +594,7 @@ impl Store {
         (self.maintenance.segments_to_delete, self.maintenance.is_deleting) = (segments, true);
     }
 
-    /// Handles the end of a job that deletes the queues of topics. The returned checkpoint is the one on disk, even if
+    /// Handles the end of a job that deletes the queues of topics. The job's `checkpoint` is the one on disk, even if
     /// the job failed.
     pub(crate) fn on_topics_deleted(&mut self, (checkpoint, result): (Checkpoint, Result<(), Error>)) {
         self.maintenance.is_job_running = false;

@@ -26,7 +26,7 @@ pub(crate) enum DiskPressure {
     None,
     /// A leader rejects sends until files are deleted.
     Full,
-    /// A follower is short of space, and waits for its leader's copies.
+    /// A follower is short of space, but keeps pinned files until it has replicated its leader's copies.
     FollowerLow,
     /// A follower has no space left for its leader's copies.
     FollowerExhausted,
@@ -68,8 +68,9 @@ impl RetentionPins {
     }
 
     /// Starts, continues or ends the copy pass, and returns whether the pinned file should be copied forward now.
-    /// `pinned_file_end` is the result of [`RetentionPins::exclude_pinned`]. After a full pass, copying pauses for
-    /// `pause_millis` or until the log has grown by one file. A pause resets the timer of the `Stall`.
+    /// `pinned_file_end` is the end of the first pinned file that is due for deletion, as
+    /// [`RetentionPins::exclude_pinned`] returns it. After a full pass, copying pauses for `pause_millis` or until the
+    /// log has grown by one file. A pause ends the `Stall`, so it does not count towards dropping pending work.
     pub(super) fn advance_copy_pass(
         &mut self,
         pinned_file_end: Option<PhysicalOffset>,
@@ -127,8 +128,8 @@ impl RetentionPins {
         Some(end)
     }
 
-    /// Tracks how long the pinned record at position `from` has blocked a full disk. Returns `true` once that has
-    /// lasted `STALL_MILLIS_MAX`, so that its file must be deleted.
+    /// Tracks how long the pinned record at position `from` has prevented deletion on a full disk. Returns `true` once
+    /// that has lasted `STALL_MILLIS_MAX`, so that its file must be deleted.
     fn track_stall_and_check_timeout(&mut self, from: PhysicalOffset, pressure: DiskPressure, now: Moment) -> bool {
         if pressure != DiskPressure::Full {
             self.stall = None;
@@ -173,21 +174,21 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_gives_up_one_file_after_ten_minutes_without_progress() {
+    fn a_leader_deletes_one_pinned_file_after_ten_minutes_without_progress() {
         let pins = &mut RetentionPins::default();
         assert_eq!(check_disk(pins, 1, DiskPressure::Full, 0), (0, Some(100)));
         assert_eq!(check_disk(pins, 1, DiskPressure::Full, STALL_MILLIS_MAX - 1), (0, Some(100)));
         assert_eq!(
             check_disk(pins, 2, DiskPressure::Full, STALL_MILLIS_MAX),
             (0, Some(100)),
-            "progress resets the time"
+            "the timeout restarts when the pin moves"
         );
         assert_eq!(check_disk(pins, 2, DiskPressure::Full, 2 * STALL_MILLIS_MAX), (1, None));
         assert_eq!(check_disk(pins, 2, DiskPressure::Full, 2 * STALL_MILLIS_MAX + 1), (0, Some(100)));
     }
 
     #[test]
-    fn a_follower_waits_until_its_disk_is_exhausted_and_only_once_for_a_record() {
+    fn a_follower_honors_a_pin_until_its_disk_is_exhausted_and_ignores_it_afterwards() {
         let pins = &mut RetentionPins::default();
         assert_eq!(check_disk(pins, 1, DiskPressure::FollowerLow, 0), (0, Some(100)));
         assert_eq!(check_disk(pins, 1, DiskPressure::FollowerLow, 2 * STALL_MILLIS_MAX), (0, Some(100)));

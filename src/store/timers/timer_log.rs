@@ -43,8 +43,8 @@ pub(super) struct TimerLog {
 }
 
 impl TimerLog {
-    /// Opens the timer log, which must contain the `needed` range from the checkpoint. Erases anything that a crash
-    /// left after that range.
+    /// Opens the timer log, whose files must cover `needed`, the range that the checkpoint refers to. Erases anything
+    /// that a crash left after that range.
     pub(super) fn open(
         shared: &Shared,
         disk: &dyn Disk,
@@ -63,6 +63,7 @@ impl TimerLog {
                 _ => {}
             }
         }
+        // Walk back from the end of the last file to find where the unbroken sequence of files starts.
         let mut start = log.base_of(TimerLogOffset(end.0 + file_bytes - 1));
         while bases.contains(&(start - file_bytes)) {
             start -= file_bytes;

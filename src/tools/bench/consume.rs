@@ -37,7 +37,7 @@ struct Worker {
     env: Env,
     /// The task group of all workers, which is cancelled when the run ends.
     workers: Tasks,
-    /// The connection. A pull's data is the index of its queue in `queues`.
+    /// The connection. Each pull on it is tagged with the index of its queue in `queues`.
     pipeline: Pipeline<usize>,
     /// The broker index and the connection index, which select this worker's statistics in `recorders`.
     recorder_key: (usize, usize),
@@ -53,8 +53,8 @@ struct Worker {
 struct QueueProgress {
     id: QueueId,
     next_offset: QueueOffset,
-    /// With `--drain`, which stops the run once the existing messages are read, the queue's max offset at the start.
-    /// Cleared once the worker reaches it.
+    /// The queue's max offset when the run started. Set only with `--drain`, which stops the run once the existing
+    /// messages are read, and cleared when the worker reaches this offset.
     drain_until: Option<QueueOffset>,
 }
 
@@ -170,8 +170,8 @@ impl Worker {
     }
 
     async fn pull_loop(&mut self) {
-        // The indexes of the queues without an open pull: those that can be pulled now, and those that pause after a
-        // failure, with the end of the pause.
+        // Both lists hold indexes of queues without an open pull. A `ready` queue can be pulled now. A `paused` queue
+        // has had a failure, and waits until the time stored with it.
         let mut ready: VecDeque<usize> = (0..self.queues.len()).collect();
         let mut paused: VecDeque<(usize, Duration)> = VecDeque::new();
         // All pulls reuse the buffers of one command.

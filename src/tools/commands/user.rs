@@ -1,7 +1,7 @@
 //! `mqcontainer user`: lists, shows, creates, updates and deletes users.
 //!
-//! A `Partial` result holds what some brokers returned and the errors of the others. `Output::accept` warns about those
-//! errors and returns the value. A `>` before a column title aligns the column to the right.
+//! A `Partial` result holds what some brokers returned and the errors of the others. `Output::warn_and_unwrap` warns
+//! about those errors and returns the value. A `>` before a column title aligns the column to the right.
 
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};

@@ -12,7 +12,7 @@ use crate::protocol::body::route::TopicRouteData;
 use crate::tools::commands::{Error, Output};
 
 /// The width of the table.
-const RULE_LENGTH: usize = 158;
+const TABLE_WIDTH: usize = 158;
 
 #[derive(Args)]
 pub(super) struct Arguments {
@@ -63,7 +63,7 @@ fn print_table(route: &TopicRouteData, out: &mut Output) -> Result<(), Error> {
         read_total += read;
         write_total += write;
     }
-    out.line("-".repeat(RULE_LENGTH))?;
+    out.line("-".repeat(TABLE_WIDTH))?;
     out.line(row([&"Total:", &route.queue_datas.len(), &"", &read_total, &write_total, &""]))
 }
 

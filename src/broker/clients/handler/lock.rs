@@ -41,6 +41,7 @@ pub(crate) fn lock_queues(
         &lock_request.client_id,
         &lock_request.mq_set,
     );
+    // A majority of `totalReplicas`.
     let quorum = turn.config.replication.total as usize / 2 + 1;
     if !turn.config.group.strict_lock || lock_request.only_this_broker || quorum == 1 {
         actions.push(Action::Reply { to, response: ok_json(&LockResponse { locked: granted }) });
@@ -72,6 +73,8 @@ pub(in crate::broker) fn on_vote_response(
     }
 }
 
+/// Responds with the queues that a majority granted. The other queues are unlocked on all brokers, because a minority
+/// may have locked them.
 fn finish_vote(
     clients: &mut Clients,
     leadership: &Leadership,

@@ -1,5 +1,5 @@
 //! The list of a master's slaves, saved in `<storePathRootDir>/slaves`. After an unclean shutdown, the master queries
-//! these slaves before it goes online.
+//! these slaves before it goes online, because they may have messages that it has lost.
 //!
 //! The file has one broker id per line. A leading line `*` means that a resync is pending: the master has discarded its
 //! log because an operator had created the file `give-way` in the store, and must copy one slave's complete log before
@@ -75,7 +75,8 @@ impl KnownSlaves {
     }
 
     /// Keeps only the slaves whose logs the master compared with its own, and ends a pending resync. Called when the
-    /// master starts its new epoch, after which it can fetch nothing from the other slaves.
+    /// master starts its new epoch. From then on it writes new messages, so it can no longer recover lost ones from the
+    /// slaves that it did not compare with.
     pub(in crate::broker) fn reset_to(&mut self, compared: &BTreeSet<BrokerId>) {
         self.current = SlavesFile { ids: compared.clone(), ..SlavesFile::default() };
     }
@@ -86,8 +87,8 @@ impl KnownSlaves {
         self.current.source = Some(source);
     }
 
-    /// Starts a write if the content has changed, and returns the text to write. The list itself is not changed. At
-    /// most one write runs at a time.
+    /// If the content has changed since it was last saved, marks a write as running and returns the text that the
+    /// caller must write. At most one write runs at a time.
     pub(in crate::broker) fn take_unsaved(&mut self, now: Moment) -> Option<String> {
         self.save_tracker.begin_write(now, &self.current).then(|| self.current.to_file())
     }

@@ -1,9 +1,9 @@
 //! Commit rounds, which turn the cursors of POP groups into committed consumer offsets. A *cursor* holds a group's next
 //! offset to pop in one queue, and its *leases*, one per in-flight message.
 //!
-//! The offset table is saved and replicated independently, possibly ahead of the commit log. If an offset passed a
-//! message whose checkpoint is then lost in a crash, the message would be lost too. Offsets are therefore committed in
-//! rounds:
+//! The offset table is saved and replicated independently, possibly ahead of the commit log. If a committed offset
+//! moved past an in-flight message and a crash then lost that message's checkpoint, the message would never be
+//! redelivered. Offsets are therefore committed in rounds:
 //!
 //! 1. Note the offsets of the cursors that moved.
 //! 2. Append their checkpoints and acks to the commit log.
@@ -44,8 +44,8 @@ pub struct OffsetCommits {
 }
 
 impl OffsetCommits {
-    /// Notes that a cursor has moved or a lease has ended. The offset is committed at once if recovery would not need a
-    /// checkpoint or a message copy that may still be lost. Otherwise it waits for the next round.
+    /// Notes that a cursor has moved or a lease has ended. The offset waits for the next round if recovery would depend
+    /// on a checkpoint or a message copy that may not be durable yet. Otherwise it is committed at once.
     pub fn moved(&mut self, now: Millis, queue: &GroupQueue, cursor: &mut Cursor, offsets: &mut ConsumerOffsets) {
         let can_commit_now = !cursor.relies_on_log() && self.rounds_finished >= cursor.durable_in_round;
         let is_committed = can_commit_now && commit(now, queue, cursor.committable_offset(), cursor, offsets);
@@ -54,8 +54,8 @@ impl OffsetCommits {
         }
     }
 
-    /// Defers the cursor's offset commits until the next round has finished, and keeps retention from deleting the
-    /// commit log from `physical` on until then. This is needed, for example, after the message at that offset was
+    /// Until the next round has finished, defers the cursor's offset commits and keeps retention from deleting the
+    /// commit log at or after offset `physical`. This is needed, for example, after the message at that offset was
     /// copied to a retry topic or to the internal topic `POP_KEPT`: the original is needed until the copy is durable.
     pub fn retain_until_next_round(&mut self, cursor: &mut Cursor, physical: PhysicalOffset) {
         cursor.durable_in_round = self.rounds_started + 1;

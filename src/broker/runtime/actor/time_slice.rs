@@ -8,8 +8,8 @@
 /// enough to amortize a commit log write. A limit of 512 produced turns of 7 ms.
 pub(super) const TURN_REQUESTS_MAX: usize = 128;
 
-/// The total request size at which a batch is split into a further turn. A turn's records are then still in the CPU
-/// cache when the kernel copies them.
+/// Once the requests of a turn total this many bytes, the rest of the batch goes into another turn. This keeps a turn's
+/// records small enough to still be in the CPU cache when the commit log write copies them.
 pub(super) const TURN_BYTES_MAX: usize = 256 << 10;
 
 /// Counts the requests that the actor has handled since it last yielded.

@@ -53,7 +53,7 @@ const BATCH_TOPIC_BYTES_MAX: usize = 127;
 pub struct PendingSend {
     /// The request to respond to.
     pub to: RequestId,
-    /// The topic as stored.
+    /// The topic in which the message is stored, such as the schedule topic for a delayed message.
     pub topic: Arc<str>,
     /// The topic of each message, for a batch with delayed messages; otherwise empty.
     batch_topics: Vec<Arc<str>>,
@@ -163,7 +163,8 @@ impl Core {
         let topic = Arc::clone(&message.topic);
         let response_draft =
             SendResponseDraft { recall_handle, ..SendResponseDraft::new(reported_queue, Some(unique_key)) };
-        // A retry may have been redirected to a new dead letter topic, so it waits for the whole topic table.
+        // A retry may have been redirected to a new dead letter topic, so its response waits until all changes to the
+        // topic table are durable.
         let topic_revision =
             self.metadata.topics.revision_of(header.topic).filter(|_| !topic_name::is_retry(header.topic));
         let pending =
@@ -276,8 +277,8 @@ impl Core {
         self.respond_when_stored(to, response, (durability, end), pending.topic_revision, actions);
     }
 
-    /// Picks a queue for a producer that leaves the choice to the broker. It uses round robin so that the broker's
-    /// logic stays deterministic.
+    /// Picks a queue for a producer that leaves the choice to the broker. It uses round robin instead of a random
+    /// choice, so that the broker's logic stays deterministic.
     pub(crate) fn next_queue(&mut self, queues: i32) -> QueueId {
         self.next_queue_index = self.next_queue_index.wrapping_add(1) & i32::MAX;
         QueueId(self.next_queue_index % queues.max(1))
@@ -289,8 +290,8 @@ impl Core {
 ///
 /// Operators remove the write bit from `brokerPermission` to drain a broker. Producers see the route change within 30
 /// seconds, and until then their sends are accepted, except to ordered topics. A topic without the write bit rejects
-/// sends immediately. Java relies on the route for topics too, so it stores messages sent to a read-only topic by a
-/// client with a stale route or none.
+/// sends immediately. Java enforces a topic's write bit only through the route, so it stores messages for a read-only
+/// topic if the client has a stale route or uses none.
 pub(super) fn check_send_and_resolve_topic(
     catalogue: &mut Catalogue,
     turn: &Turn,
@@ -350,7 +351,8 @@ fn find_or_create_topic(
         queues: header.default_topic_queue_nums,
         sys_flag,
     };
-    // Retries and dead letters are exempt, because their messages were accepted earlier.
+    // No topic is created while memory is low. Retry and dead letter topics are exempt, because their messages were
+    // accepted earlier.
     if !is_retry && !topic_name::is_dlq(header.topic) {
         turn.check_memory(|| catalogue.topics.template_for(&new_topic, turn.config.topics.auto_create).is_some())?;
     }

@@ -1,9 +1,8 @@
 //! `/api/v1/brokers`: the state and metrics of each broker, and the rules that decide whether it has a problem.
 //!
-//! A `BrokerStatus` is a broker's current lifecycle state, and its field `standing` is the Raft status of a DLedger
-//! member. A `Snapshot` holds one broker's metrics, and a `Sample` holds the cached snapshots of all brokers. A
-//! replica's "upstream" is its master or leader. In the JSON, "in" means stored messages and "out" means delivered
-//! ones.
+//! A `BrokerStatus` is a broker's current lifecycle state. A `Snapshot` holds one broker's metrics, and a `Sample`
+//! holds the cached snapshots of all brokers. A replica's "upstream" is its master or leader. In the JSON, "in" means
+//! stored messages and "out" means delivered ones.
 
 use std::time::Duration;
 
@@ -140,7 +139,8 @@ pub(super) fn find_problem(
     }
 }
 
-/// Returns the problem that `/readyz` would report, or that a replica's master is unreachable.
+/// Returns the problem that `/readyz` would report, or a warning if the broker is a replica that cannot reach its
+/// master.
 fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(Health, String)> {
     let is_master_unreachable =
         broker.replication_progress().is_some_and(|progress| progress.upstream == UpstreamStatus::Unreachable);

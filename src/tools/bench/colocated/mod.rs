@@ -1,6 +1,6 @@
 //! `mqcontainer bench colocated`: compares three deployments of the same brokers: all in one process, each in its own
 //! process, and all in the Java container. A round measures every deployment once, and a trial is the measurement of
-//! one deployment in one round. The `Trial` type runs all trials.
+//! one deployment in one round.
 //!
 //! ```text
 //! run: for each round, both mqcontainer deployments (in reverse order every second round); then all Java rounds:
