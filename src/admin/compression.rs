@@ -112,7 +112,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn bodies_survive_and_corruption_stays_bounded(body: Vec<u8>, at: prop::sample::Index, byte: u8) {
+        fn bodies_round_trip_and_corrupt_ones_obey_the_size_limit(body: Vec<u8>, at: prop::sample::Index, byte: u8) {
             for format in FORMATS {
                 prop_assert_eq!(Compression::from_sys_flag(format.sys_flag()).unwrap(), Some(format));
                 let mut compressed = format.compress(&body).unwrap();

@@ -1,8 +1,8 @@
 //! Audit records, their JSON lines, and the summaries that replace repeated records.
 //!
-//! A record is written when it first occurs. Its repeats are counted, and [`AuditSummaries::take_summaries`] turns
-//! each count into one line. Refusals and allowed requests have separate tables, so that a flood of refusals cannot
-//! hide what an administrator did.
+//! A record is written when it first occurs. Its repeats are counted, and [`AuditSummaries::take_summaries`] turns each
+//! count into one line. Refusals and allowed requests are counted in separate tables of limited size, so that a flood
+//! of refusals cannot hide what an administrator did.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use serde::Serialize;
 /// Maximum number of distinct records that each table remembers between two summaries.
 pub const DISTINCT_RECORDS_MAX: usize = 1_000;
 
-/// Maximum length of one text in a record, in bytes.
+/// Maximum length of one text field in a record, in bytes.
 pub const TEXT_BYTES_MAX: usize = 300;
 
 /// Maximum number of resources in a record.
@@ -76,7 +76,7 @@ impl AuditRecord {
         }
     }
 
-    /// Limits the texts whose length the caller controls.
+    /// Truncates the fields whose size the sender of the request controls.
     fn truncate(&mut self) {
         if self.resources.len() > RESOURCES_MAX {
             let omitted = self.resources.len() - (RESOURCES_MAX - 1);
@@ -101,8 +101,8 @@ pub fn shorten(text: &str) -> String {
     format!("{}...", &text[..end])
 }
 
-/// One JSON line of the audit log: a record, a record with its repeat count, or the number of refusals that were
-/// counted without a record because their table was full.
+/// One JSON line of the audit log: a record, a record with its repeat count, or the number of refusals that were not
+/// logged individually because the table of refusals was full.
 #[derive(Serialize)]
 struct Line<'a> {
     time: &'a str,
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(lines.iter().map(|line| parse(line)).collect::<Vec<_>>(), [first]);
         assert_eq!(log.take_summaries(0).iter().map(|line| parse(line)["repeats"].clone()).collect::<Vec<_>>(), [4]);
         assert_eq!(log.take_summaries(0), [""; 0]);
-        assert!(log.record(0, record("ann", AuditVerdict::Refused)).is_some(), "a quiet record is forgotten");
+        assert!(log.record(0, record("ann", AuditVerdict::Refused)).is_some(), "logged anew after an idle period");
     }
 
     #[test]
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_callers_stays_text_and_is_limited() {
+    fn caller_supplied_text_is_json_escaped_and_truncated() {
         let name = format!("\"}}\n{{\"verdict\":\"allowed\"{}", "é".repeat(10_000));
         let long = AuditRecord { resources: vec![name.clone(); 100], ..record(&name, AuditVerdict::Refused) };
         let line = parse(&AuditSummaries::default().record(0, long).unwrap());

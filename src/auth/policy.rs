@@ -45,14 +45,14 @@ pub struct PolicyEntry {
 impl PolicyEntry {
     fn matches(&self, resource: &Resource<'_>, actions: Actions, source: IpAddr) -> bool {
         // A resource without a name stands for all resources of its type, such as all topics. A Deny entry for any one
-        // of them then refuses the request. List is exempt, because it only returns names.
-        let denies_one_of_all = || {
+        // of them then refuses the request. The List action is exempt, because it only returns names.
+        let denies_any_of_type = || {
             resource.name.is_none()
                 && self.effect == Effect::Deny
                 && !actions.contains(Action::List)
                 && self.resource.applies_to(resource.kind)
         };
-        (self.resource.matches(resource) || denies_one_of_all())
+        (self.resource.matches(resource) || denies_any_of_type())
             && self.actions.iter().any(|action| *action == Action::All || actions.contains(*action))
             && (self.sources.is_empty() || self.sources.contains(source))
     }
@@ -86,8 +86,8 @@ pub(super) fn deciding_entry<'e>(
     actions: Actions,
     source: IpAddr,
 ) -> Option<&'e PolicyEntry> {
-    // If the caller has asked for it (`Actions::separately`), decide each action on its own. One allowed action then
-    // suffices: `Allow` sorts before `Deny`, so the minimum is an Allow entry if there is one.
+    // For a set built with `Actions::separately`, each action is decided on its own, and the request is allowed if any
+    // action is. `Allow` sorts before `Deny`, so the minimum is an Allow entry if there is one.
     if actions.is_separate() {
         let entry_per_action =
             actions.iter().filter_map(|action| deciding_entry(entries, resource, action.into(), source));

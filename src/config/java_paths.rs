@@ -13,17 +13,18 @@ use super::raw::RawEntry;
 use super::resolve::Diagnostics;
 use super::values::{Entry, Value, Values};
 
-/// Files of which every store has at least one. The lock file is not listed, because the check opens each file, and
+/// Files of which every store has at least one. The lock file is not listed, because `holds_data` opens each file, and
 /// closing the lock file would release this process's lock on it.
 const STORE_FILES: [&str; 3] = ["checkpoint", "abort", "config/topics.json"];
 
 /// Looks for data under both the UTF-8 and the ISO-8859-1 (Java) reading of each path in `values`. Switches to Java's
 /// reading if the data is only there, and reports an error if both directories hold data. `entries` are the lines from
-/// which the values came. `computed` derives the defaults that depend on a replaced path.
+/// which the values came. `computed_default` recomputes the default of a key, because it may depend on a path that was
+/// switched.
 pub(super) fn follow_existing_data<'a>(
     values: &mut Values,
     entries: impl IntoIterator<Item = &'a RawEntry>,
-    computed: impl Fn(&str, &Values) -> Option<Value>,
+    computed_default: impl Fn(&str, &Values) -> Option<Value>,
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
 ) {
@@ -48,7 +49,7 @@ pub(super) fn follow_existing_data<'a>(
     let derived =
         values.section.keys().filter(|key| key.kind == Kind::Path && matches!(key.default, Default::Computed(_)));
     for key in derived.filter(|_| is_any_replaced) {
-        if let Some(value) = computed(key.name, values).filter(|_| !values.is_set(key.name)) {
+        if let Some(value) = computed_default(key.name, values).filter(|_| !values.is_set(key.name)) {
             values.entries.insert(key.name, Entry { value, location: None });
         }
     }

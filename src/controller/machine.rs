@@ -30,12 +30,12 @@ use crate::raft::Event;
 /// Maximum number of responses that may wait for a commit or a handover.
 const WAITING_MAX: usize = 4_096;
 
-/// The size of a log entry (a snapshot of all broker groups) at which the Controller accepts no more replicas. It
-/// corresponds to about 10,000 groups of three.
+/// The size of a log entry (a snapshot of all broker groups) at which the Controller lets no further replicas register.
+/// It corresponds to about 10,000 groups of three.
 pub(super) const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// A leader runs five turns a second. A gap this long between two turns is a stall: the leader's own process was
-/// paused, so missing heartbeats do not show that a master has failed.
+/// A leader runs five turns a second, so a gap this long between two turns is a stall: its own process was paused.
+/// Heartbeats that it missed during a stall do not show that a master has failed.
 const STALL_MILLIS: i64 = 1_000;
 
 /// Identifies one [`Output::Probe`].
@@ -127,7 +127,7 @@ pub struct Machine<R> {
     leader_requests: Vec<(Command, R)>,
     /// Broker names whose state has changed and must be checked in this turn.
     dirty_groups: Vec<String>,
-    /// Whether the groups differ from the newest entry.
+    /// Whether the broker groups have changed since the newest log entry, so that this turn must append another.
     has_changes: bool,
     /// Outputs that are held back until the entry with the given index is committed.
     awaiting_commit: Vec<(PhysicalOffset, Output<R>)>,
@@ -135,9 +135,10 @@ pub struct Machine<R> {
     now: Moment,
     /// Time since which this Controller has run without a stall.
     awake_since: Moment,
-    /// Time of the next scan of all groups, which is no later than the earliest deadline of any group.
+    /// When all broker groups are next checked for a failed master. It is no later than the earliest deadline of any
+    /// group.
     next_scan_at: Moment,
-    /// Whether a scan of all groups is due. It waits until this Controller is certain to be the leader.
+    /// Whether a scan of all groups is due. The scan waits until this Controller is certain that it is the leader.
     is_scan_pending: bool,
 }
 
@@ -146,7 +147,7 @@ impl<R> Machine<R> {
     /// start to start.
     ///
     /// # Errors
-    /// Fails if the file is corrupt or belongs to a group with other members.
+    /// Fails if the file is corrupt or was written by a Controller group whose members differ from the configured ones.
     pub fn open(config: config::Controller, file: Option<&[u8]>, now: Moment, seed: u64) -> Result<Self, OpenError> {
         Ok(Machine {
             log: Log::open(&config, file, now, seed)?,
@@ -166,8 +167,8 @@ impl<R> Machine<R> {
         })
     }
 
-    /// Restarts from the state file. Keeps the changed configuration, and keeps the probe counter so that a probe in
-    /// progress is not mistaken for a later one.
+    /// Restarts from the state file. Keeps the configuration changes made at run time, and keeps the probe counter so
+    /// that a probe in progress is not mistaken for a later one.
     pub(super) fn reopen(&mut self, file: Option<&[u8]>, now: Moment, seed: u64) -> Result<(), OpenError> {
         *self = Machine { probe_count: self.probe_count, ..Machine::open(self.config.clone(), file, now, seed)? };
         Ok(())
@@ -201,8 +202,8 @@ impl<R> Machine<R> {
             None => {
                 self.is_scan_pending = true;
                 self.dirty_groups.clear();
-                // A leader keeps its pending requests: within one election timeout it either confirms its leadership or
-                // steps down.
+                // A leader that is not certain of its leadership keeps its pending requests: within one election
+                // timeout it either confirms its leadership or steps down.
                 if self.leadership.is_none() {
                     self.reject_pending(outputs);
                 }
@@ -321,6 +322,8 @@ impl<R> Machine<R> {
         }
     }
 
+    /// Returns `Ok(None)`, which makes `handle_input` queue the request in `leader_requests`, or an error if too many
+    /// requests are waiting.
     fn defer_to_leader(&self) -> Result<Option<Command>, Error> {
         if self.leader_requests.len() + self.awaiting_commit.len() < WAITING_MAX {
             Ok(None)
@@ -346,8 +349,8 @@ impl<R> Machine<R> {
         response
     }
 
-    /// Rejects all waiting requests, redirecting them to the leader. Changes that they already made may still be
-    /// committed.
+    /// Rejects all waiting requests, redirecting them to the leader. Changes that those requests have already made may
+    /// still be committed.
     pub(super) fn reject_pending(&mut self, outputs: &mut Vec<Output<R>>) {
         let leader = self.log.member().raft().leader().filter(|leader| leader.0 != self.config.me);
         let error =
@@ -374,13 +377,14 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Returns the context for elections, or `None` unless this Controller is certain to be the only leader.
+    /// Returns the context for elections, or `None` unless this Controller is certain that it is the only leader.
     fn election_context(&self) -> Option<ElectionContext> {
         Some(ElectionContext {
             now: self.now,
             majority_acked_at: self.log.majority_acked_at()?,
             inherited_lease_start: self.log.inherited_lease_start().max(self.awake_since),
             first_heartbeat_deadline: self.awake_since.plus(millis(self.config.heartbeat_timeout)),
+            // `enableElectUncleanMaster`: whether a replica outside the SyncStateSet may be elected.
             elects_unclean: self.config.elects_unclean,
             rebalance_delay_millis: self.config.rebalance_delay.map(millis),
         })
@@ -416,11 +420,12 @@ impl<R> Machine<R> {
         let name = broker_name(&command);
         let response = match self.decide(context, name, |handler| handler.handle(&command)) {
             Ok(Some(response)) => response,
+            // An election request that waits for a handover is handled again in the next turn.
             Ok(None) => return self.leader_requests.push((command, reply)),
             Err(error) => error.to_response(),
         };
-        // A heartbeat response waits only for its own group's last change, so a slow disk does not delay the leases of
-        // other groups.
+        // A heartbeat response waits only until its own group's last change and the term's first entry are committed. A
+        // slow write of one group's change therefore does not delay the lease renewals of other groups.
         let required_index = match self.liveness.groups.get(name).zip(self.leadership) {
             Some((liveness, (_, term_first_index))) if command.code == request::BROKER_HEARTBEAT => {
                 liveness.master_state.last_change_index.max(term_first_index)
@@ -471,6 +476,8 @@ impl<R> Machine<R> {
     /// brokers send a heartbeat and take their role from its response.
     fn notify_replicas(&mut self, name: &str) {
         let Some((group, liveness)) = self.log.groups.get(name).zip(self.liveness.groups.get(name)) else { return };
+        // `config.notifies` is `notifyBrokerRoleChanged`. It does not affect mqcontainer brokers, which are recognized
+        // by the `report` in their heartbeats.
         let notifies_java = self.config.notifies && group.master.is_some() && !liveness.master_state.is_handing_over;
         for replica in &group.replicas {
             if liveness

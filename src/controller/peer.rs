@@ -16,7 +16,7 @@ pub(super) enum Payload {
     Raft(Message),
     /// The leader's newest Raft log entry, which is a snapshot of the whole state.
     Snapshot(Bytes),
-    /// An entry has reached the sender's disk.
+    /// Reports that the sender has saved a log entry. `PeerMessage::saved` says which one.
     Saved,
 }
 

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Two clocks: the wall clock that is stored in messages, and one that never goes back, for measuring and waiting.
+/// Two clocks: the wall clock, for the timestamps in messages, and a monotonic clock, for measuring and waiting.
 pub trait Clock: Send + Sync {
     /// Milliseconds since the Unix epoch; may jump when the operator sets the clock.
     fn now_millis(&self) -> i64;
 
-    /// Returns the microseconds since the Unix epoch, for measuring between processes of one machine. The default
-    /// implementation has only the precision of [`Clock::now_millis`].
+    /// Returns the microseconds since the Unix epoch, for measuring latencies between processes on one machine. The
+    /// default implementation has only the precision of [`Clock::now_millis`].
     fn now_micros(&self) -> i64 {
         self.now_millis().saturating_mul(1_000)
     }

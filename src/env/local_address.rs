@@ -4,21 +4,22 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 /// Destinations with which to look up the default route. They are reserved for documentation (RFC 5737 and RFC 3849),
 /// so no more specific route covers them.
-const ROUTED_V4: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
-const ROUTED_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
+const ROUTE_PROBE_V4: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+const ROUTE_PROBE_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
 
 /// Returns this machine's address, or 127.0.0.1 if it has no other. IPv4 is preferred, because older clients do not
 /// support IPv6. Within a family, the source address of the default route is preferred.
 #[must_use]
 pub fn local_address() -> IpAddr {
-    let routed = [
-        source_address(Ipv4Addr::UNSPECIFIED.into(), ROUTED_V4.into()),
-        source_address(Ipv6Addr::UNSPECIFIED.into(), ROUTED_V6.into()),
+    let route_sources = [
+        source_address(Ipv4Addr::UNSPECIFIED.into(), ROUTE_PROBE_V4.into()),
+        source_address(Ipv6Addr::UNSPECIFIED.into(), ROUTE_PROBE_V6.into()),
     ];
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-    let running = interfaces.iter().filter(|interface| interface.is_oper_up()).map(if_addrs::Interface::ip);
-    let candidates = routed.into_iter().flatten().chain(running.filter(|ip| !is_link_local(*ip)));
-    // An IPv6 link-local address is unusable without its interface, even if the default route has it as its source.
+    let interface_ips = interfaces.iter().filter(|interface| interface.is_oper_up()).map(if_addrs::Interface::ip);
+    let candidates = route_sources.into_iter().flatten().chain(interface_ips.filter(|ip| !is_link_local(*ip)));
+    // An IPv6 link-local address is unusable without an interface name, so exclude it even if it is the source address
+    // of the default route.
     let usable =
         candidates.filter(|ip| !(ip.is_loopback() || ip.is_unspecified() || ip.is_ipv6() && is_link_local(*ip)));
     usable.min_by_key(IpAddr::is_ipv6).unwrap_or(Ipv4Addr::LOCALHOST.into())

@@ -11,8 +11,8 @@ const ENTRIES_MAX: usize = 100;
 /// Number of directory levels that are checked below a data directory.
 const DEPTH_MAX: usize = 2;
 
-/// Returns `error`, followed by the command or step that makes the first unwritable of `dirs` writable, if there is one.
-/// It reads the file system, so call it only after a failure.
+/// Returns the text of `error`. If one of `dirs` is not writable, appends advice on how to fix the first such
+/// directory. This function reads the file system, so call it only after a failure.
 #[must_use]
 pub fn with_write_advice(error: impl ToString, dirs: &[&Path]) -> String {
     let error = error.to_string();
@@ -35,14 +35,15 @@ fn advice(dir: &Path) -> Option<String> {
     Some(format!("user {user} may not write to {path}: as root, run: {create}chown -R {user}:{group} {quoted}"))
 }
 
-/// Returns the first of `path` and the entries up to `depth` levels below it that may not be written, and the cause.
+/// Checks `path` and the entries up to `depth` levels below it. Returns the first one that this process cannot write,
+/// and the cause.
 fn first_unwritable(path: &Path, depth: usize) -> Option<(PathBuf, Errno)> {
     if let Err(cause @ (Errno::ACCESS | Errno::ROFS)) = accessat(CWD, path, Access::WRITE_OK, AtFlags::EACCESS) {
         return Some((path.to_owned(), cause));
     }
     let depth = depth.checked_sub(1)?;
     let entries = std::fs::read_dir(path).ok()?.flatten().take(ENTRIES_MAX);
-    // The root directory of an ext4 volume has a `lost+found` that belongs to root.
+    // Skip `lost+found`: every ext4 volume has one that belongs to root, and nothing needs to write to it.
     entries.filter(|entry| entry.file_name() != "lost+found").find_map(|entry| first_unwritable(&entry.path(), depth))
 }
 

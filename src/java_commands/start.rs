@@ -66,11 +66,12 @@ fn load(options: &JavaOptions, host_env: &HostEnv, warnings: &mut Vec<String>) -
     let [broker] = loaded.0.brokers.as_slice() else { return Ok(loaded) };
     let marker = owner::read_marker(&SystemDisk, &broker.store.root);
     let Some(marker) = marker.filter(|marker| marker.broker != broker.identity.name) else { return Ok(loaded) };
-    // The host name is only a default, so this changes nothing if the file sets `brokerName`.
+    // Load again with the stored broker name in place of the host name. This changes nothing if the file sets
+    // `brokerName`.
     let renamed = Config::load_java(&JavaOptions { host_name: marker.broker.clone(), ..options.clone() }, host_env);
-    let opens_store =
+    let matches_store =
         |renamed: &config::Broker| renamed.identity.name == marker.broker && renamed.store.root == broker.store.root;
-    let Some(renamed) = renamed.ok().filter(|(config, _)| config.brokers.iter().all(opens_store)) else {
+    let Some(renamed) = renamed.ok().filter(|(config, _)| config.brokers.iter().all(matches_store)) else {
         return Ok(loaded);
     };
     warnings.push(format!(
@@ -92,7 +93,7 @@ fn start_logging(server: JavaServer, config: &Config, host_env: &HostEnv, filter
     Ok(logs::start_with_copy(&copy, filter, env_filter.as_deref())?)
 }
 
-/// Returns the keys of the command's own server with their values, without secrets.
+/// Returns the configuration keys and values of the server that the command starts, without secrets.
 fn effective_values(server: JavaServer, config: &Config) -> BTreeMap<String, String> {
     let values = match server {
         JavaServer::NameServer => config.namesrv.as_ref().map(config::Namesrv::effective),

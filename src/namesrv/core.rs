@@ -99,7 +99,7 @@ impl Core {
         }
     }
 
-    /// Returns the number of topics that handling a request visits.
+    /// Estimates the cost of a request as the number of topics that its handler iterates over.
     #[must_use]
     pub fn topics_visited_by(&self, request: &Request) -> usize {
         match request {
@@ -170,7 +170,8 @@ impl Core {
     }
 
     /// Returns the delay until the next scan for expired brokers: `scanNotActiveBrokerInterval`, or less if a broker
-    /// expires earlier, so that a slave can act as master as soon as its master times out. Java scans up to 5 s later.
+    /// expires earlier, so that a slave can become acting master as soon as its master times out. Java scans only at
+    /// the fixed interval, and so notices a timeout up to 5 s late.
     #[must_use]
     pub fn next_scan_delay(&self, now: Duration) -> Duration {
         // A broker expires only when its timeout is exceeded, hence the extra millisecond.
@@ -247,7 +248,8 @@ impl Core {
         }
     }
 
-    /// Fills in a missing broker name. The Java NameServer identifies a broker by its cluster and address alone.
+    /// Looks up the broker name if the request has none. Requests may omit it, because the Java NameServer identifies a
+    /// broker by its cluster and address alone.
     fn with_broker_name(&self, mut broker: BrokerAddress) -> BrokerAddress {
         if broker.name.is_empty() {
             broker.name = self.table.broker_name_at(&broker.cluster, &broker.address).unwrap_or_default().to_owned();
@@ -304,7 +306,7 @@ impl Core {
             TopicsRequest::Delete { topic, cluster } => {
                 self.table.delete_topic(&topic, cluster.as_deref());
                 // Also delete the topic's queue layout, in which Proxies record the queues that message groups are
-                // hashed over. It would otherwise use space forever and apply to a new topic of this name.
+                // hashed over. The layout would otherwise use space forever and apply to a new topic of this name.
                 if !self.table.has_topic(&topic) && self.kv.get(header::QUEUE_LAYOUTS, &topic).is_some() {
                     self.kv.delete(header::QUEUE_LAYOUTS, &topic);
                     effects.persist = Some(File::KeyValues);

@@ -61,8 +61,8 @@ pub struct Options {
 
 impl From<&config::Namesrv> for Options {
     fn from(config: &config::Namesrv) -> Options {
-        let shown = config.effective();
-        let black_list = shown.get("configBlackList").map(|list| list.split(';').map(str::to_owned).collect());
+        let effective = config.effective();
+        let black_list = effective.get("configBlackList").map(|list| list.split(';').map(str::to_owned).collect());
         Options {
             kv_config: config.kv_config.clone(),
             settings: Settings {
@@ -75,7 +75,7 @@ impl From<&config::Namesrv> for Options {
                 },
                 scan_interval: config.scan_interval,
                 black_list: black_list.unwrap_or_default(),
-                shown,
+                shown: effective,
             },
             limits: Limits::default(),
         }
@@ -127,7 +127,7 @@ struct QueuedRequest {
     request: request::Request,
     reply: ReplySlot,
     connection: Connection,
-    /// The NameServer's networks, as seen on the port that received the request.
+    /// The client networks, which determine the broker addresses that this client gets.
     networks: Arc<ClientNetworks>,
 }
 
@@ -196,7 +196,8 @@ pub async fn start_with_credentials(
 }
 
 impl Handle {
-    /// Returns a handle that gives each client the brokers' addresses for its network. Serve the ports with it.
+    /// Returns a handle that gives each client the broker addresses for the client's network. Only listeners that use
+    /// the returned handle do so.
     #[must_use]
     pub fn with_networks(&self, networks: ClientNetworks) -> Handle {
         Handle { networks: Arc::new(networks), ..self.clone() }
@@ -259,6 +260,7 @@ impl Handle {
 
 impl Service for Handle {
     fn request(&self, request: Request) {
+        // Large registrations are parsed on another thread. `parse_queues` keeps related requests from overtaking them.
         if request::is_topic_deletion(&request.command) {
             let handle = self.clone();
             return self.parse_queues.submit_after_all(Computation::new(0, move || handle.parse_and_queue(request)));
@@ -293,7 +295,8 @@ struct NameServerTask {
     core: Core,
     env: Env,
     pool_share: PoolShare,
-    /// Runs the steps that visit many topics. It is not the process's pool, because route queries wait for each step.
+    /// Runs the steps that visit many topics. Route queries wait for each step, so a step must not queue behind other
+    /// work in the process's shared compute pool.
     compute_pool: ComputePool,
     files: Arc<Files>,
     requests: Receiver<QueuedRequest>,
@@ -347,8 +350,8 @@ impl NameServerTask {
         }
     }
 
-    /// Runs a step that visits this many topics. For a long step, the task's state moves to another thread and back, so
-    /// that the runtime's thread can serve the brokers of this process meanwhile.
+    /// Runs `step`, which visits `topic_count` topics. For a long step, the task's state moves to another thread and
+    /// back, so that the runtime's thread can serve the brokers of this process meanwhile.
     async fn step(mut self, topic_count: usize, step: impl FnOnce(&mut Self) + Send + 'static) -> NameServerTask {
         if topic_count <= INLINE_ITEMS_MAX {
             step(&mut self);
@@ -422,7 +425,7 @@ impl NameServerTask {
                     second = holder,
                     "two live masters have the same broker name; routing to the one that {reason}"
                 );
-                // Notifying the displaced master makes it register again, and so learn why it is refused.
+                // Notifying the displaced master makes it register again; the refusal then tells it why it lost.
                 self.pusher.push(MinBrokerChanged {
                     to: vec![holder],
                     name,

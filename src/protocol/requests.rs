@@ -85,7 +85,8 @@ pub enum Requirement {
     Rewind,
     /// The broker must be allowed to serve messages to consumers.
     Read,
-    /// The broker must know the latest consumer offset, or the offset at which a new consumer starts.
+    /// The broker must be able to respond to a consumer offset query: it must know the group's latest consumer offset,
+    /// or the offset at which a new consumer starts.
     Position,
     /// The broker must know both ends of its queues, that is, their min and max offsets.
     Ends,
@@ -208,6 +209,7 @@ macro_rules! table {
 table! {
     /// Java: `BrokerController.registerProcessor`, `AdminBrokerProcessor`.
     broker {
+        // The columns are request code, `Permission`, `Lane` and `Requirement`.
         // Producers and consumers
         SEND_MESSAGE                             | Pub           | Send    | Write;
         SEND_MESSAGE_V2                          | Pub           | Send    | Write;

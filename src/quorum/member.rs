@@ -16,11 +16,11 @@ use crate::raft::{self, Event, HardState, MemberChange, Raft, Role, SuspectedLog
 use super::desired_membership;
 use super::log::LogExtent;
 
-/// Interval at which a leader compares the group with its configuration.
+/// Interval at which a leader checks whether it should change the learners or transfer leadership.
 const RECONCILE_MILLIS: i64 = 1_000;
 
-/// Maximum lag of a member to which leadership may be transferred, for example for `preferredLeaderId`. A busy link
-/// carries this much in a few tenths of a second.
+/// Maximum lag of a member to which leadership may be transferred, for example for `preferredLeaderId`. A busy
+/// replication link carries this much in a few tenths of a second.
 const TRANSFER_LAG_BYTES_MAX: i64 = 16 << 20;
 
 /// A command or notification for the owner of the log. Effects must be handled in order.
@@ -98,8 +98,8 @@ pub struct RaftStatus {
     pub term: Term,
     /// The leader of that term, if known. It may be this member.
     pub leader: Option<MemberId>,
-    /// The commit offset. The container receives a new status only when another field changes, so its copy of this
-    /// value may be outdated.
+    /// The commit offset. The container receives a new status only when another field changes, so the container's copy
+    /// of this value may be outdated.
     pub committed: PhysicalOffset,
     /// Number of elections won since the member started.
     pub elections: u64,
@@ -153,7 +153,8 @@ pub struct Member {
     /// When the leader next checks whether it should change the learners or transfer leadership, because of its
     /// configuration or a full disk.
     reconcile_at: Moment,
-    /// Whether the member is shutting down in order to discard its log at the next start.
+    /// Whether the member is shutting down in order to discard its log at the next start, because the group has deleted
+    /// the data that it needs to catch up.
     is_discarding_log: bool,
     /// Whether no leader can be elected until all voters are back (see [`RaftStatus`]). Also limits the warning to one
     /// per leaderless period.
@@ -182,7 +183,8 @@ impl Member {
         }
     }
 
-    /// Sets whether the log lacks messages. If it does, the member gives up leadership as if its disk were full.
+    /// Sets whether corruption has removed messages from the log. If so, the member gives up leadership as if its disk
+    /// were full.
     #[must_use]
     pub fn with_missing_messages(self, has_missing_messages: bool) -> Member {
         Member { has_missing_messages, ..self }
@@ -337,6 +339,8 @@ impl Member {
         }
     }
 
+    /// On the leader, periodically adjusts the learners to the configuration. If they need no change, transfers
+    /// leadership to a preferred leader, or away from this member if its disk is full.
     pub(super) fn reconcile(&mut self, end: LogEnd, config: &Dledger, effects: &mut Vec<Effect>) {
         if !self.is_leader() || self.now < self.reconcile_at {
             return;
@@ -357,7 +361,8 @@ impl Member {
         }
     }
 
-    /// Returns the next change towards the configured voters, if this member is the leader and the voters differ.
+    /// Returns the next membership change that brings the group's voters closer to the configured ones. Returns `None`
+    /// if they already match or this member is not the leader.
     ///
     /// # Errors
     /// Returns a message for the operator if the change is not possible.
@@ -397,7 +402,7 @@ impl Member {
         &self.raft
     }
 
-    /// Returns the term in which the member is acting.
+    /// Returns the term for which Raft last told this member to lead or follow.
     #[must_use]
     pub fn term(&self) -> Term {
         self.stage.term()

@@ -20,9 +20,9 @@ pub(super) fn majority_matched(
 /// Returns the commit offset, given that a majority holds everything below `replicated`. `marker_end` is the end of the
 /// marker, the first record of the leader's term.
 ///
-/// Bytes of older terms are committed only together with the marker (Raft 5.4.2, figure 8), because a later leader may
-/// truncate them even if a majority holds them. It is not enough for a majority to reach the start of the term, since
-/// that offset covers only bytes of older terms (KAFKA-12619).
+/// Bytes of older terms are committed only once a majority also holds the marker (Raft 5.4.2, figure 8). Until then, a
+/// later leader may truncate them even if a majority holds them. It is not enough for a majority to reach the start of
+/// the term, since that offset covers only bytes of older terms (KAFKA-12619).
 pub(super) fn advance_commit(
     committed: PhysicalOffset,
     replicated: PhysicalOffset,

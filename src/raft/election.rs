@@ -19,8 +19,9 @@ use super::core::State;
 use super::{LogEnd, MemberId, Membership, Message, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// Maximum extension of the vote timeout, as a multiple of `election_max_millis`. An election must end well within the
-/// time for which a voter that lost its disk ignores leaders after its restart (`log_loss.rs`).
+/// Maximum extension of the vote timeout, as a multiple of `election_max_millis`. A voter that lost its disk has
+/// forgotten its vote, so it ignores leaders for a while after its restart (`log_loss.rs`). Any election in which it
+/// voted must end well within that time.
 const VOTE_EXTENSION_TIMEOUTS_MAX: i64 = 2;
 
 /// The votes collected in one election or pre-vote round.
@@ -37,7 +38,8 @@ pub(super) struct VoteTally {
     /// `takes_over`.
     is_transfer: bool,
     started_at: Moment,
-    /// Whether a voter has refused, in which case a longer timeout would not have helped.
+    /// Whether a voter has refused its vote. If so, a failed election is not blamed on slow disks, and the next vote
+    /// timeout is not extended.
     has_rejection: bool,
 }
 
@@ -126,8 +128,8 @@ impl Raft {
     }
 
     fn start_election_if_pre_vote_won(&mut self, now: Moment, log: LogEnd) -> bool {
-        // While a newer membership is being saved, the election would use the wrong voters. The next attempt uses the
-        // right ones.
+        // Votes are counted against the saved membership, so no election starts while a newer one is being saved. A
+        // later pre-vote starts it instead.
         let is_membership_saved = self.hard_state.membership == self.saved.membership;
         let wins = matches!(&self.state, State::PreCandidate(tally) if self.has_won_pre_vote(now, tally, log));
         if wins && is_membership_saved {
@@ -137,13 +139,12 @@ impl Raft {
     }
 
     /// Returns whether the pre-vote succeeded. Until `bootstrap_until`, shortly after its start, a member with an empty
-    /// log needs the pre-votes of all voters, even if `is_elected_by` accepts a majority. Otherwise, when a
-    /// master-slave group is converted to Raft, two empty voters could outvote a third that holds the former master's
-    /// log, of which they know nothing, and truncate that log.
+    /// log needs the pre-votes of all voters, even if `is_elected_by` accepts a majority. This protects a master-slave
+    /// group that is being converted to Raft, in which only one voter may hold the former master's log. Two empty
+    /// voters could otherwise elect one of themselves, and that log would be truncated.
     fn has_won_pre_vote(&self, now: Moment, tally: &VoteTally, log: LogEnd) -> bool {
-        // This condition differs from the method `is_bootstrapping`, which means that the member never knew a leader.
-        let is_bootstrapping = log.end == PhysicalOffset(0) && now < self.bootstrap_until;
-        self.is_elected_by(tally) && (!is_bootstrapping || tally.is_unanimous(&self.saved.membership))
+        let needs_unanimity = log.end == PhysicalOffset(0) && now < self.bootstrap_until;
+        self.is_elected_by(tally) && (!needs_unanimity || tally.is_unanimous(&self.saved.membership))
     }
 
     /// Returns whether a majority would vote for this member, but some of those voters may have lost acknowledged data.
@@ -156,9 +157,9 @@ impl Raft {
     }
 
     /// Returns whether the votes elect this member. That takes a majority of voters without suspected log loss, or all
-    /// voters, in which case no better log exists. If this member has never known a leader (`is_bootstrapping`),
-    /// conditional votes also count towards the majority, because every member of a new group starts with suspected log
-    /// loss. `has_won_pre_vote` adds a stricter rule for pre-votes.
+    /// voters, because a unanimous vote shows that no voter has a more complete log. If this member has never known a
+    /// leader (`is_bootstrapping`), conditional votes also count towards the majority, because every member of a new
+    /// group starts with suspected log loss. `has_won_pre_vote` adds a stricter rule for pre-votes.
     fn is_elected_by(&self, tally: &VoteTally) -> bool {
         let all_votes = || tally.trusted.union(&tally.conditional).copied().collect();
         self.is_quorum(&tally.trusted)
@@ -211,8 +212,8 @@ impl Raft {
         // Equal ids with different content mean that the members were configured with different `dLegerPeers`, so no
         // majority is meaningful.
         let is_membership_current = membership.id > own_membership.id || membership == own_membership;
-        let both_vote = membership.voters.contains(&self.me) && membership.voters.contains(&from);
-        candidate_log >= own_log && is_membership_current && both_vote
+        let both_are_voters = membership.voters.contains(&self.me) && membership.voters.contains(&from);
+        candidate_log >= own_log && is_membership_current && both_are_voters
     }
 
     /// Handles [`Message::PreVote`].
@@ -339,7 +340,7 @@ impl Raft {
     }
 
     /// Counts a vote. Votes that arrive after the timeout are ignored; otherwise a process that was paused for long
-    /// could become leader after another member has.
+    /// could win with old votes although another member has been elected since.
     fn count_vote(&mut self, now: Moment, from: MemberId, is_trusted: bool) {
         if self.is_election_timed_out(now) {
             return;

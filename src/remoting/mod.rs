@@ -25,11 +25,11 @@
 //! - A service sees no difference between a socket peer and an in-process peer: both are a [`Connection`].
 //! - A peer that sends invalid data, sends too slowly or does not read loses its own connection and affects no other.
 //! - A peer that reads steadily keeps its connection however much it requests, because the messages for a response are
-//!   read from the store only once it has received earlier responses (`backpressure`).
+//!   read from the store only once the peer has received earlier responses (`backpressure`).
 //!
 //! The design follows Java's `NettyRemotingServer`, `NettyRemotingClient` and `NettyRemotingAbstract`. This module must
-//! not know about brokers, NameServers or the meaning of request codes; it only responds with SYSTEM_ERROR to an
-//! abandoned request.
+//! not know about brokers, NameServers or the meaning of request codes. It does respond with SYSTEM_ERROR to a request
+//! that a service drops without responding.
 
 use std::time::Duration;
 

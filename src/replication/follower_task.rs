@@ -107,7 +107,7 @@ impl<T> FollowerTask<T> {
         let tasks = self.env.tasks.clone();
         tokio::select! {
             () = tasks.cancelled() => {}
-            _broker = self.reconnect_loop() => {}
+            _broker_stopped = self.reconnect_loop() => {}
         }
     }
 
@@ -270,6 +270,7 @@ impl<T> FollowerTask<T> {
         let Some(to) = result.truncate_to else { return self.finish_handshake(epochs, welcome).await };
         tracing::debug!(broker = %self.owner, from = %state.end, %to, leader = %welcome.end, "the local log has diverged from the leader's");
         self.notify_broker(LinkEvent::Truncate { to, term }).await?;
+        // Wait until the log is truncated, the broker reports a rejection, or the term changes.
         let is_done =
             |log: &LogState| log.end <= to || log.rejected_frames != state.rejected_frames || log.term != term;
         let log = self.log.wait_for(is_done).await.map_err(|_| DisconnectReason::BrokerStopped)?.clone();
@@ -289,8 +290,8 @@ impl<T> FollowerTask<T> {
         }
     }
 
-    /// Asks the broker to save the leader's epochs, and waits until it has. They must be on disk before the first byte
-    /// is requested.
+    /// Asks the broker to save the leader's epochs, and waits until it has. The epochs must be on disk before the
+    /// follower requests any log data.
     async fn adopt_epochs(&mut self, epochs: Epochs, term: Option<Term>) -> Result<(), DisconnectReason> {
         self.notify_broker(LinkEvent::AdoptEpochs { epochs: epochs.clone(), term }).await?;
         let is_done = |log: &LogState| log.epochs_saved && *log.epochs == epochs || log.term != term;
@@ -322,6 +323,7 @@ impl<T> FollowerTask<T> {
                     let frame = frame?;
                     follower.on_frame(self.now(), &frame.header)?;
                     let (epoch, at) = (frame.header.epoch, frame.header.at);
+                    // `confirms()` returns the leader's confirmed offset, if the frame announces one.
                     let event = match leader.term.zip(frame.header.confirms()) {
                         Some((term, end)) => LinkEvent::Confirmed { term, end },
                         None if frame.body.is_empty() => LinkEvent::Heartbeat,
@@ -353,7 +355,8 @@ impl<T> FollowerTask<T> {
     }
 }
 
-/// Fails if the term has changed while the link was waiting, since a link ends with its term.
+/// Fails if the broker's term is no longer `link`, the term in which the link was opened. A link is valid for only one
+/// term.
 fn check_term(link: Option<Term>, log: &LogState) -> Result<(), LinkCloseReason> {
     if log.term == link { Ok(()) } else { Err(LinkCloseReason::TermMismatch { link, now: log.term }) }
 }

@@ -44,7 +44,7 @@ struct AccountEntry {
     group_perms: Option<Vec<String>>,
 }
 
-/// The keys of [`AccountEntry`].
+/// The YAML keys of [`AccountEntry`].
 const ACCOUNT_KEYS: [&str; 8] = [
     "accessKey",
     "secretKey",
@@ -56,7 +56,7 @@ const ACCOUNT_KEYS: [&str; 8] = [
     "groupPerms",
 ];
 
-/// The keys that each account of a file has, including unknown ones.
+/// The YAML keys that each account of a file has, including unknown ones.
 #[derive(Default, Deserialize)]
 struct FileKeys {
     accounts: Vec<BTreeMap<String, IgnoredAny>>,
@@ -102,7 +102,8 @@ impl PlainAcl {
     }
 
     /// Warns of unknown YAML keys in accounts, because the DENY entries under a misspelled key such as `topicPerm`
-    /// would otherwise be ignored silently. The warning does not quote the key, which may be a part of a secret.
+    /// would otherwise be ignored silently. The warning does not quote the unknown key, because a typo can turn part of
+    /// a secret into a YAML key.
     fn warn_unknown_keys(&mut self, content: &str) {
         let FileKeys { accounts } = serde_saphyr::from_str(content).unwrap_or_default();
         for (index, account) in accounts.iter().enumerate() {

@@ -21,8 +21,8 @@ pub enum Presence {
     /// The broker is registered and serves clients.
     Online,
     /// The broker serves the data that it has, but its log has diverged from that of its master or of one of its
-    /// slaves. A master that started with an empty log also has this status while it waits for a registered slave,
-    /// which may have older messages, to connect.
+    /// slaves. A master that started with an empty log also has this status until a registered slave connects, because
+    /// that slave may have older messages.
     Diverged {
         /// A description of how the logs differ and how to resolve it, or of the slave that the master waits for.
         reason: String,

@@ -24,7 +24,7 @@ use crate::broker::engine::request::{RequestId, ok};
 pub struct Remarks {
     /// The remark of a successful response.
     pub on_success: Option<String>,
-    /// The text that precedes the reason for a failed write.
+    /// The start of the remark if the write fails. The reason for the failure is appended to it.
     pub on_failure: String,
 }
 
@@ -40,7 +40,7 @@ impl Remarks {
 /// Pending writes of the properties file, and the requests that wait for them.
 #[derive(Debug, Default)]
 pub struct ConfigFileWrites {
-    /// The newest change of each key that is not in the file.
+    /// The changes that are not yet in the file. Only the newest change of each key is kept.
     unsaved: Vec<Change>,
     /// The changes that the current write is saving.
     writing: Option<Vec<Change>>,

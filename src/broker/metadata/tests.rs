@@ -54,7 +54,7 @@ fn slave_of(master: &TestBroker) -> TestBroker {
 }
 
 #[test]
-fn transaction_commit_goes_to_a_readable_queue() {
+fn transaction_commits_to_a_remaining_queue_after_its_queue_was_removed() {
     for restarts in [false, true] {
         let mut broker = broker_with_topic("");
         let response = broker.produce("t", 1, "a", "TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}a");
@@ -133,7 +133,7 @@ fn acting_master_forwards_no_messages_of_a_deleted_topic() {
 }
 
 #[test]
-fn retention_does_not_copy_a_deleted_message_past_its_tombstone() {
+fn retention_does_not_copy_forward_messages_of_a_deleted_topic() {
     let mut broker = broker_with_topic("transactionCheckInterval = 100000");
     for names in ["ab", "yz"] {
         recreate_topic(&mut broker);
@@ -145,19 +145,19 @@ fn retention_does_not_copy_a_deleted_message_past_its_tombstone() {
 }
 
 #[test]
-fn a_retry_that_was_copied_forward_as_a_timer_can_still_be_discarded() {
-    for (discards, expected) in [(false, "a"), (true, "")] {
+fn group_deletion_discards_a_retry_that_was_copied_forward_as_a_timer() {
+    for (deletes_group, expected) in [(false, "a"), (true, "")] {
         let mut broker = broker_with_topic("");
         send(&mut broker, "t", "a", &[]);
         // Level 6 waits for two minutes.
         let retry = [("offset", "0"), ("group", "g"), ("delayLevel", "6"), ("maxReconsumeTimes", "16")];
         assert_eq!(broker.call(request::CONSUMER_SEND_MSG_BACK, &retry, "").code, 0);
-        // Unless cleaning is forced, retention does not wait for messages with a delay level to be copied forward, but
-        // it does wait for timers. The test sends this timer so that retention waits and the retry is copied forward
-        // too.
+        // Retention postpones the deletion of an expired file until its timers are copied forward. For messages with a
+        // delay level, such as this retry, it does so only if cleaning is forced. This extra timer therefore gives the
+        // retry time to be copied forward too.
         send(&mut broker, "t", "b", &[(key::TIMER_DELAY_SEC, "95")]);
         expire_first_file(&mut broker);
-        if discards {
+        if deletes_group {
             let group = [("groupName", "g"), ("cleanOffset", "true")];
             assert_eq!(broker.call(request::DELETE_SUBSCRIPTIONGROUP, &group, "").code, 0);
         }
@@ -167,7 +167,7 @@ fn a_retry_that_was_copied_forward_as_a_timer_can_still_be_discarded() {
 }
 
 #[test]
-fn deletion_applies_to_the_rest_of_its_turn_and_responds_after_fsync() {
+fn topic_deletion_rejects_a_commit_in_the_same_turn_and_responds_after_fsync() {
     let mut broker = broker_with_topic("flushDiskType = \"SYNC_FLUSH\"");
     let half = send_pending_messages(&mut broker, "abc");
     broker.store_jobs_enabled = false;

@@ -2,8 +2,9 @@
 //! *turn* (one batch of events in the broker's actor), and appends them to the commit log as checkpoint and ack
 //! records. Responses that depend on those changes wait for the append.
 //!
-//! A Java broker expects checkpoints and acks to arrive through timer messages, so those with a long invisible time are
-//! also written in that form. `can_write` is false at a slave that acts as master, which writes no records.
+//! A Java broker may later use this store, and expects checkpoints and acks to reach the revive topic as timer
+//! messages. Those with a long invisible time are therefore also written in that form. `can_write` is false on an
+//! acting master, which is a slave and so writes no records.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,7 +25,7 @@ use crate::protocol::ids::{PhysicalOffset, QueueOffset};
 use crate::protocol::pop::BATCH_MAX;
 use crate::store::{Append, NewMessage};
 
-/// The number of most recent pending acks that are searched for one of the same checkpoint to merge with.
+/// How many of the latest pending acks are searched when a new ack is to be merged with one for the same checkpoint.
 const ACK_MERGE_WINDOW: usize = 32;
 
 /// Bounds the replay at startup to this many revive records, plus [`RECORDS_PER_CHECKPOINT`] for each live checkpoint.
@@ -36,7 +37,7 @@ const RECORDS_PER_CHECKPOINT: i64 = 4;
 /// the start of each round of offset commits.
 const REWRITES_MAX: usize = 4_096;
 
-/// Leases of one checkpoint that have ended.
+/// An ack record that is still to be written. It lists the messages of one checkpoint whose leases have ended.
 #[derive(Debug)]
 struct PendingAck {
     key: CheckpointKey,
@@ -47,7 +48,8 @@ struct PendingAck {
 /// The effects that the end of a lease has in addition to its ack record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct AckOptions {
-    /// Whether an ack is also sent through a timer, because the checkpoint or a copy of it may still be in one.
+    /// Whether the ack is also written as a timer message, because the checkpoint or a copy of it may still be waiting
+    /// in the timer wheel.
     pub needs_timer_ack: bool,
     /// Whether the metrics count this as an ack.
     pub counts_in_metrics: bool,
@@ -59,12 +61,14 @@ pub(super) struct Journal {
     resets: Vec<GroupQueue>,
     /// The checkpoints to write, each with a flag that is true if it is written for the first time.
     checkpoints: BTreeMap<CheckpointId, bool>,
+    /// The acks to write, for the leases that have ended.
     ended: Vec<PendingAck>,
     /// The responses produced in this turn.
     pub responses: Vec<(RequestId, Command)>,
     /// The commit log offset at which the last appended record ends.
     pub end: PhysicalOffset,
-    /// The body size of the responses that wait for durability, with the end offset of their records.
+    /// For each batch of responses that waits for its records to become durable: the commit log offset at which the
+    /// records end, and the total size of the response bodies.
     waiting_responses: VecDeque<(PhysicalOffset, usize)>,
     /// The sum of the sizes in `waiting_responses`. The POP service starts no further reads while this sum is at its
     /// limit.
@@ -107,9 +111,9 @@ impl Journal {
         }
     }
 
-    /// Stops counting the responses whose records end at or before the commit log offset `before`.
-    pub fn on_responses_sent(&mut self, before: PhysicalOffset) {
-        while let Some((_, bytes)) = self.waiting_responses.pop_front_if(|(end, _)| *end <= before) {
+    /// Subtracts from `waiting_bytes` the responses whose records end at or before the commit log offset `up_to`.
+    pub fn on_responses_sent(&mut self, up_to: PhysicalOffset) {
+        while let Some((_, bytes)) = self.waiting_responses.pop_front_if(|(end, _)| *end <= up_to) {
             self.waiting_bytes -= bytes;
         }
     }
@@ -121,7 +125,8 @@ impl PopService {
         checkpoint.leases.iter().for_each(|lease| self.release(&checkpoint.key.queue, lease.offset));
         match self.can_write {
             true => checkpoint.set_revive_position(self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)),
-            // Without a record, the messages survive a crash only if the committed offset stays before them.
+            // No checkpoint record is written, so the messages are redelivered after a crash only if the committed
+            // consumer offset does not advance past them.
             false => checkpoint.pins_offset = true,
         }
         let id = self.leases.insert(checkpoint);
@@ -131,8 +136,9 @@ impl PopService {
     /// Ends the lease of a message.
     pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if let Some(key) = self.leases.release(queue, offset) {
-            // Remember that the message is finished. Its checkpoint is older than this run of the service, so it may
-            // still arrive through a timer, and must not put the message in flight again.
+            // The checkpoint was written before this POP service started, so a timer may still deliver it to the revive
+            // topic. Remember that the message is finished, so that the late checkpoint does not put it in flight
+            // again.
             if key.pop_time < self.started_at && !key.is_ordered {
                 self.timer_records.mark_finished(&key, offset);
             }
@@ -151,8 +157,8 @@ impl PopService {
         self.journal.checkpoints.entry(id).or_insert(false);
     }
 
-    /// Writes the checkpoints whose records are too far back in the revive topic again, to keep the replay at startup
-    /// short (see `REPLAY_RECORDS_BASE`).
+    /// Rewrites the checkpoints whose records are too far back in the revive topic, to keep the replay at startup short
+    /// (see `REPLAY_RECORDS_BASE`).
     pub fn rewrite_old_checkpoints(&mut self) {
         let live_checkpoints = self.leases.checkpoints().len() as i64;
         let before = self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)
@@ -182,14 +188,15 @@ impl PopService {
         }
     }
 
-    /// Builds the journal's records, checkpoints before acks. A change of invisible time writes one of each, and the
-    /// message must stay in flight if the commit log ends between the two.
+    /// Builds the journal's records, checkpoints before acks. A change of invisible time writes a new checkpoint and an
+    /// ack for the old one. In this order, the message stays in flight even if a crash loses the second record.
     fn build_records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
         let writer = self.record_builder(cx.turn);
         let mut records: Vec<_> =
             self.journal.resets.iter().map(|queue| writer.reset(DEFAULT_REVIVE_QUEUE, queue)).collect();
-        for (checkpoint, is_new, next) in self.unwritten_checkpoints().into_iter().rev() {
-            records.push(writer.checkpoint(checkpoint, next));
+        for (checkpoint, is_new, resume_at) in self.unwritten_checkpoints().into_iter().rev() {
+            records.push(writer.checkpoint(checkpoint, resume_at));
+            // A checkpoint that only records an out-of-order ack of an ordered message is not a new delivery.
             if !checkpoint.is_ack_deferred {
                 cx.stats.record_checkpoint(cx.turn.time.steady, &checkpoint.key.queue.topic_group);
             }
@@ -212,21 +219,22 @@ impl PopService {
 
     /// Returns the journal's checkpoints, newest first, as (checkpoint, is new, resume offset).
     ///
-    /// The resume offset is where the group continues if the commit log ends right after that checkpoint. It must
-    /// precede the messages of later checkpoints, which would otherwise never be redelivered.
+    /// The resume offset is the queue offset from which the group pops if a crash loses all records after that
+    /// checkpoint. It must not lie beyond any message of the later, lost checkpoints, or that message would never be
+    /// redelivered.
     fn unwritten_checkpoints(&self) -> Vec<(&Checkpoint, bool, QueueOffset)> {
         let existing =
             self.journal.checkpoints.iter().filter_map(|(id, is_new)| Some((self.leases.get(*id)?, *is_new)));
-        let mut next_by_queue = BTreeMap::new();
-        let with_next = existing.collect::<Vec<_>>().into_iter().rev().map(|(checkpoint, is_new)| {
+        let mut resume_by_queue = BTreeMap::new();
+        let with_resume_offset = existing.collect::<Vec<_>>().into_iter().rev().map(|(checkpoint, is_new)| {
             let queue = &checkpoint.key.queue;
             let cursor_next = self.leases.cursor(queue).map(|cursor| cursor.next).unwrap_or_default();
-            let before = next_by_queue.entry(queue).or_insert(cursor_next);
-            let next = *before;
-            *before = checkpoint.leases.iter().filter(|_| is_new).map(|lease| lease.offset).fold(next, Ord::min);
-            (checkpoint, is_new, next)
+            let lowest = resume_by_queue.entry(queue).or_insert(cursor_next);
+            let resume_at = *lowest;
+            *lowest = checkpoint.leases.iter().filter(|_| is_new).map(|lease| lease.offset).fold(resume_at, Ord::min);
+            (checkpoint, is_new, resume_at)
         });
-        with_next.collect()
+        with_resume_offset.collect()
     }
 
     pub fn record_builder<'a>(&'a self, turn: &'a Turn) -> RecordBuilder<'a> {

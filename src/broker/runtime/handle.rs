@@ -53,8 +53,8 @@ pub struct Handle {
     pub(crate) collector: Arc<MetricsCollector>,
 }
 
-/// A request in the mailbox. For an ordinary send, `fast_path` holds the decoding that the connection's task has
-/// already done, which saves the actor time.
+/// A request in the mailbox. For an ordinary send, `fast_path` holds the message as the connection's task has already
+/// decoded it, so the actor need not decode it.
 pub(crate) struct MailboxRequest {
     pub(crate) request: Request,
     pub(crate) fast_path: Option<Box<FastPathSend>>,
@@ -141,12 +141,14 @@ impl Handle {
         }
     }
 
-    /// Delivers a Raft message from another DLedger member. If the queue is full, it is dropped and Raft resends it.
+    /// Delivers a Raft message from another DLedger member. If the queue is full, the message is dropped and Raft
+    /// resends it.
     pub fn deliver_raft_message(&self, from: MemberId, message: raft::Message) {
         let _dropped = self.raft_events.try_send(raft::Event::Message { from, message });
     }
 
-    /// Reports that another member's process has definitely ended. The report is ordered after that member's messages.
+    /// Reports that another member's process has definitely ended. The broker handles the report after any Raft
+    /// messages of that member that are already queued.
     pub fn report_member_exit(&self, member: MemberId) {
         let _dropped = self.raft_events.try_send(raft::Event::ProcessEnded { member });
     }

@@ -19,8 +19,8 @@ use crate::env::{AcceptedConnection, Handshakes, Stream, TaskKind, Tasks};
 use crate::protocol::raft::{GREETING, GREETING_BYTES, Greeting};
 use crate::replication::link::security::{LinkKind, LinkSecurity};
 
-/// Time that a connection has to send its first bytes. It must exceed 5 s, because a Java slave waits that long before
-/// it sends anything.
+/// Time limit for a new connection to send its first bytes. It must exceed 5 s, because a Java slave waits that long
+/// before it sends anything.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Delay before peeking again when fewer than four bytes have arrived.
@@ -39,8 +39,7 @@ pub(super) struct MemberListener {
 }
 
 impl MemberListener {
-    /// Accepts connections until the tasks are cancelled. `handshakes` holds the limits within which a connection must
-    /// identify itself.
+    /// Accepts connections until the tasks are cancelled. Each must identify its kind within `IDENTIFY_TIMEOUT`.
     pub(super) async fn run(self, listener: TcpListener) {
         let (mut acceptor, handshakes) = LinkSecurity::listen(listener, &self.owner, IDENTIFY_TIMEOUT);
         loop {
@@ -69,7 +68,7 @@ impl MemberListener {
             classified = handshakes.run(remote.ip(), classify(stream, &self.security)) => classified,
         };
         // `permit` counts the connection against the limit of unidentified connections. From here on, the transport or
-        // the broker that receives it applies its own limit.
+        // the broker that receives the connection applies its own limit.
         drop(permit);
         match classified {
             Ok(classified) => self.forward(classified).await,

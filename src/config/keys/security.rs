@@ -1,5 +1,6 @@
-//! Keys of `[security]`: the container's credentials, and which ports other than the client ports of brokers and the
-//! Proxy require them. To "close" a port means to make it require credentials.
+//! Keys of `[security]`: the container's credentials, and which ports require them. The client ports of brokers and of
+//! the Proxy are configured separately, with `authenticationEnabled`. To "close" a port means to make it require
+//! credentials.
 //!
 //! Each entry has a name, a type, a default and a description. In `Key::with_derived_default`, the default is not a
 //! value but a text that says how the value is determined.

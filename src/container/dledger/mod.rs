@@ -7,8 +7,8 @@
 //!
 //! - A member does not register with the NameServers until it knows its role, and registers again after each role
 //!   change.
-//! - The voters are those that the group has agreed on, whatever the configuration files list. Only the leader changes
-//!   them.
+//! - The set of voters is the one that the group has agreed on, even if the configuration files list others. Only the
+//!   leader changes that set.
 
 pub(super) mod group_member;
 pub(super) mod peers;

@@ -80,7 +80,7 @@ mod tests {
         assert_eq!(give_up_second(|_| 0, true), 20, "no progress");
         assert_eq!(give_up_second(|second| second.min(30), true), 50, "a disk hangs after a while");
         assert_eq!(give_up_second(|second| second / 19, true), 75, "a disk that is slow");
-        assert_eq!(give_up_second(|second| second, false), 10, "a recovery");
+        assert_eq!(give_up_second(|second| second, false), 10, "only recovering brokers remain");
     }
 
     #[test]

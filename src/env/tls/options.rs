@@ -43,7 +43,7 @@ pub enum ClientAuth {
     /// The server does not ask.
     #[default]
     None,
-    /// A client may present no certificate, but not an invalid one.
+    /// A client need not present a certificate, but one that it does present must be valid.
     Optional,
     /// Every TLS client must present a certificate.
     Require,
@@ -76,7 +76,8 @@ pub struct TlsIdentity {
     pub password: Option<KeyPassword>,
 }
 
-/// The settings for accepting TLS. The default is a self-signed certificate without client certificates.
+/// The settings for accepting TLS. By default, the server uses a self-signed certificate and asks for no client
+/// certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsServerOptions {
@@ -110,7 +111,7 @@ pub struct TlsClientOptions {
 /// supported are skipped, because lists written for Java often include obsolete ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsAlgorithms {
-    /// `TLSv1.2` and `TLSv1.3`.
+    /// The allowed protocol versions. `TLSv1.2` and `TLSv1.3` are supported.
     pub protocols: Vec<String>,
     /// IANA or OpenSSL names of cipher suites.
     pub ciphers: Vec<String>,

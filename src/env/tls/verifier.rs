@@ -66,7 +66,7 @@ impl Trust {
     }
 }
 
-/// Returns whether `issuer` may issue the version 1 `certificate`, and has signed it.
+/// Returns whether `issuer` is allowed to issue the version 1 `certificate`, and has signed it.
 fn has_issued(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
     let is_self_issued = issuer.subject().as_raw() == issuer.issuer().as_raw();
     let is_authority = issuer.is_ca() || (issuer.version() == X509Version::V1 && is_self_issued);
@@ -159,8 +159,8 @@ impl ServerCertVerifier for Verifier {
             })?;
         }
         if self.verifies_host_name {
-            // Report a certificate that rustls cannot parse as not valid for the name: it has X.509 version 1, and so
-            // has no subject alternative names.
+            // A certificate that rustls cannot parse here has X.509 version 1. It has no subject alternative names, so
+            // it cannot match the host name.
             let parsed = ParsedCertificate::try_from(end_entity).map_err(|_| CertificateError::NotValidForName)?;
             verify_server_name(&parsed, server_name)?;
         }
@@ -195,7 +195,8 @@ impl ClientCertVerifier for Verifier {
         self.requires_certificate
     }
 
-    /// Names no issuers, so that a client presents its certificate even if only that certificate is trusted.
+    /// Sends the client no list of accepted issuers. With a list, a client would withhold a certificate that is itself
+    /// in the trust file but whose issuer is not.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -82,7 +82,8 @@ impl Table {
         (names, first_member.map(|member| member.address_for(network).to_owned()))
     }
 
-    /// Returns the unit topics that match `filter`. As in Java, the flag on the topic's first broker decides.
+    /// Returns the unit topics that match `filter`. As in Java, only the topic's system flag on its first broker is
+    /// checked.
     #[must_use]
     pub fn unit_topics(&self, filter: UnitTopics) -> BTreeSet<String> {
         self.topics_where(|topic| {
@@ -175,8 +176,8 @@ impl Table {
     }
 
     /// Changes the write permission of all topics of a broker name and returns the number of those topics. A wiped
-    /// permission stays wiped until it is added again, even if the broker registers other topics or restarts. (A Java
-    /// NameServer restores it as soon as the broker creates a topic or subscription group.)
+    /// permission stays wiped until `mqadmin addWritePerm`, even if the broker registers other topics or restarts. (A
+    /// Java NameServer restores it as soon as the broker creates a topic or subscription group.)
     pub fn set_write_permission(&mut self, broker: &str, permission: WritePermission) -> usize {
         match permission {
             WritePermission::Wipe => {
@@ -184,7 +185,8 @@ impl Table {
             }
             WritePermission::Add => drop(self.unwritable.remove(broker)),
         }
-        // Names stay in the list after their brokers are gone, so its size must be limited.
+        // Names stay in `unwritable` after their brokers are gone, so limit the set to the maximum number of registered
+        // brokers.
         while self.unwritable.len() > self.limits.members {
             self.unwritable.pop_first();
         }

@@ -29,8 +29,8 @@ header! {
 }
 
 header! {
-    /// The Controller leader's response to a heartbeat that carries a `ReplicaReport`. It names the master and, if that
-    /// is the recipient, renews its lease. The body is the SyncStateSet.
+    /// The Controller leader's response to a heartbeat that carries a `ReplicaReport`. It names the master and, if the
+    /// recipient is the master, renews its lease. The body is the SyncStateSet.
     LeaseResponse<'a> = "LeaseResponse" {
         /// The master epoch, which increases with every election and when the group loses its master.
         master_epoch: i32 => "masterEpoch",
@@ -38,7 +38,8 @@ header! {
         master_id: Option<BrokerId> => "masterBrokerId",
         /// The master's address for clients.
         master_address: Option<&'a str> => "masterAddress",
-        /// The incarnation id (`ReplicaReport::life`) under which the master was elected; absent for a Java broker.
+        /// The incarnation id (`ReplicaReport::life`) that the master had when it was elected. It no longer matches
+        /// once the master has restarted. Absent for a Java master.
         master_life: Option<i64> => "masterLife",
         /// The lease duration, during which no other replica is elected; 0 unless the recipient is the master.
         lease_millis: i64 => "leaseMillis",
@@ -52,15 +53,15 @@ header! {
 }
 
 header! {
-    /// Extra field that marks a request to alter the SyncStateSet (CONTROLLER_ALTER_SYNC_STATE_SET) as a fencing
-    /// request.
+    /// Extra field of a request to alter the SyncStateSet (CONTROLLER_ALTER_SYNC_STATE_SET). It asks the Controller to
+    /// fence off the master's earlier requests, so that a delayed one cannot alter the set afterwards.
     ///
     /// On CONTROLLER_APPLY_BROKER_ID the same field has another meaning: the replica applies for the id that it already
     /// had. A Controller that has lost its files then accepts that id.
     AlterFence = "AlterFence" {
-        /// Whether this is a fencing request, as is every request with which an mqcontainer master alters the set. The
-        /// Controller then raises the set's epoch even if the set is unchanged, which invalidates earlier requests that
-        /// are still in flight.
+        /// Whether the Controller must raise the SyncStateSet epoch even if the set is unchanged. Requests that are
+        /// still in flight carry the old epoch and are then rejected. An mqcontainer master always sets this flag when
+        /// it alters the set.
         fences: bool => "fences" or false,
     }
 }

@@ -5,7 +5,7 @@ use super::header;
 use crate::protocol::ids::{Millis, QueueId};
 
 header! {
-    /// Take messages of the lite topics that a client has subscribed to (200070 POP_LITE_MESSAGE).
+    /// Pops messages from the lite topics that a client has subscribed to (200070 POP_LITE_MESSAGE).
     PopLiteRequest<'a> = "PopLiteMessageRequestHeader" {
         /// The client whose subscriptions are popped.
         client_id: &'a str => "clientId",
@@ -36,7 +36,7 @@ header! {
         invisible_time: i64 => "invisibleTime" or 0,
         /// The revive queue id. It is always 999, the special value that marks an ordered pop.
         revive_qid: QueueId => "reviveQid" or QueueId(0),
-        /// One `;`-separated entry per record, ending with the number of its earlier deliveries.
+        /// One `;`-separated entry per record, ending with the number of times that the record was delivered before.
         order_count_info: Option<&'a str> => "orderCountInfo",
     }
 }

@@ -21,6 +21,8 @@ fn log() -> impl Strategy<Value = LogEnd> {
     (0..i32::MAX, 0..i64::MAX).prop_map(|(epoch, end)| LogEnd { epoch: Term(epoch), end: PhysicalOffset(end) })
 }
 
+/// Generates any Raft message. `asked` is the term that a pre-vote requested, `takes_over` marks a leadership transfer,
+/// `sent` is the time at which a heartbeat was sent, and `has_room` says whether the follower has disk space.
 fn message() -> impl Strategy<Value = Message> {
     let term = || (0..=i32::MAX).prop_map(Term);
     let membership = || membership();
@@ -69,11 +71,12 @@ proptest! {
             prop_assert!(Message::decode(&bytes[..end]).is_err());
         }
         bytes.push(0);
+        // `Long(1)` reports one trailing byte.
         prop_assert_eq!(Message::decode(&bytes), Err(MessageError::Long(1)));
     }
 
     #[test]
-    fn arbitrary_bytes_are_rejected_or_canonical(bytes in proptest::collection::vec(any::<u8>(), 0..80), kind in 0..9_u8) {
+    fn any_decodable_bytes_encode_identically(bytes in proptest::collection::vec(any::<u8>(), 0..80), kind in 0..9_u8) {
         let bytes = [&[kind], &bytes[..]].concat();
         if let Ok(message) = Message::decode(&bytes) {
             let mut again = Vec::new();
@@ -116,6 +119,7 @@ fn a_frame_takes_as_many_envelopes_as_fit() {
     assert_eq!(encode_frame(&envelopes, &mut bytes), ENVELOPES_MAX);
     assert_eq!(decode_frame(&bytes).map(|envelopes| envelopes.len()), Ok(ENVELOPES_MAX));
     let mut bytes = Vec::new();
+    // An envelope whose group name is empty or too long counts as consumed, but is left out of the frame.
     assert_eq!(encode_frame(&[envelope(""), envelope("g"), envelope(&"g".repeat(256))], &mut bytes), 3);
     assert_eq!(decode_frame(&bytes), Ok(vec![envelope("g")]));
 }
@@ -141,8 +145,9 @@ fn encoding_matches_the_documented_layout() {
 }
 
 #[test]
-fn lengths_and_lists_are_bounded() {
+fn invalid_fields_member_lists_and_frame_lengths_are_rejected() {
     // A message starts with its kind and a 4-byte term. Kind 4 is `VoteAnswer`, which ends with a boolean.
+    // `MessageError::Truth` reports a boolean byte that is neither 0 nor 1.
     assert_eq!(Message::decode(&[4, 0xFF, 0, 0, 0, 0]), Err(MessageError::Negative));
     assert_eq!(Message::decode(&[4, 0, 0, 0, 0, 2]), Err(MessageError::Truth(2)));
     assert_eq!(Message::decode(&[9, 0, 0, 0, 0]), Err(MessageError::Kind(9)));

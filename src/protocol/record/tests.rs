@@ -108,7 +108,7 @@ fn malformed_records_give_specific_errors() {
 }
 
 #[test]
-fn a_long_topic_may_have_a_length_of_one_byte() {
+fn v1_record_with_a_topic_longer_than_127_bytes_is_parsed() {
     let topic = "t".repeat(200);
     let long = encoded(&NewRecord { topic: &topic, ..sample() });
     let size = long.len() as i32 - 1;
@@ -147,7 +147,7 @@ proptest! {
         (born_host, store_host, times) in (any::<SocketAddr>(), any::<SocketAddr>(), any::<i32>()),
         (body, properties) in (any::<Vec<u8>>(), any::<Vec<u8>>()),
     ) {
-        // An IPv6 scope or flow is not part of a record.
+        // A record does not store the scope id or flow label of an IPv6 address.
         let plain = |host: SocketAddr| SocketAddr::new(host.ip(), host.port());
         check(&NewRecord {
             topic: &topic,

@@ -10,7 +10,7 @@ const NODE_COST: usize = 10;
 /// A property, as an index into the distinct names that the expression uses.
 pub(super) type PropertyIndex = usize;
 
-/// A node of the expression tree. The variants from `Condition` on evaluate to true, false or unknown.
+/// A node of the expression tree. `Condition` and all variants after it evaluate to true, false or unknown.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Expression {
     /// A string, a number, TRUE or FALSE; `None` is NULL.
@@ -103,11 +103,11 @@ impl Expression {
     }
 
     /// Returns an upper bound on the part of an evaluation's cost that does not depend on the message. The rest depends
-    /// on the lengths of the property values: for each property, this adds to `scans` how often its value may be read
-    /// in full.
+    /// on the lengths of the property values: `scans[property]` is increased by the number of times that the property's
+    /// value may be read in full.
     pub(super) fn cost(&self, scans: &mut [usize]) -> usize {
         let sum = |parts: &[Expression], scans: &mut [usize]| parts.iter().map(|part| part.cost(scans)).sum::<usize>();
-        let operands = match self {
+        let operand_cost = match self {
             Expression::Literal(Some(Value::Text(text))) => text.len(),
             Expression::Literal(_) | Expression::Condition(_) => 0,
             Expression::Property(property) => {
@@ -137,7 +137,7 @@ impl Expression {
             }
             Expression::Substring { operand, pattern, .. } => operand.cost(scans) + pattern.len(),
         };
-        NODE_COST + operands
+        NODE_COST + operand_cost
     }
 
     /// Evaluates the expression to a value; `None` is NULL.
@@ -187,8 +187,8 @@ impl Expression {
     }
 }
 
-/// Evaluates AND (`decisive` is false) or OR (`decisive` is true). Stops at the first decisive result; without one, the
-/// result is unknown if any operand is.
+/// Evaluates AND or OR. `decisive` is the operand value that settles the result and ends the evaluation: false for AND,
+/// true for OR. If no operand has that value and one is unknown, the result is unknown.
 fn short_circuit(decisive: bool, results: impl Iterator<Item = ConditionResult>) -> ConditionResult {
     let mut result_so_far = Some(!decisive);
     for result in results {

@@ -79,7 +79,8 @@ impl<'t> Parser<'t> {
     }
 
     /// Counts chained operators as nesting, because in `a = b = c` each one has the previous one as its operand. Each
-    /// operator of a chain except the first adds one level. These levels remain counted for the rest of the expression.
+    /// operator of a chain except the first adds one level. Unlike the level of a parenthesis, these levels are not
+    /// subtracted when the chain ends.
     fn count_chained_operator(&mut self, operators_so_far: usize) -> Result<(), SyntaxError> {
         if operators_so_far < 2 { Ok(()) } else { self.enter_nesting() }
     }

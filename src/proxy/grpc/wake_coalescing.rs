@@ -13,6 +13,7 @@ use futures_util::task::AtomicWaker;
 /// The maximum number of consecutive polls before the task yields to other tasks.
 const POLLS_MAX: usize = 8;
 
+// The states of the wrapped future: idle, being polled, or woken since its latest poll began.
 const WAITING: u8 = 0;
 const RUNNING: u8 = 1;
 const WOKEN: u8 = 2;

@@ -46,7 +46,7 @@ impl QueueLayout {
         timeout_millis: i64,
     ) -> QueueLayout {
         let kept = self.brokers.iter().filter_map(|(name, entry)| {
-            // A time in the future comes from a clock that was ahead, and must not prolong the timeout.
+            // An `away_since` in the future comes from a clock that was ahead, and must not prolong the timeout.
             let since = entry.away_since.map_or(now.0, |since| since.min(now.0));
             (now.0.saturating_sub(since) < timeout_millis)
                 .then(|| (name.clone(), BrokerEntry { away_since: Some(since), ..*entry }))

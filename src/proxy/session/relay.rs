@@ -4,7 +4,8 @@
 //! A `Session` is the Proxy's state for that client, and its outbox queues the commands for the stream. The Proxy
 //! either responds to the broker itself (`Respond`), sends the client a command that needs no response (`Notify`), or
 //! sends a command and forwards the client's response (`Query`). When the client's dedicated connection to a broker
-//! closes, the Proxy makes the client's next heartbeat due at once, so that the broker registers the client again.
+//! closes, the Proxy sends its next heartbeat on the client's behalf without the usual delay, so that the broker
+//! registers the client again.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -90,7 +91,7 @@ impl Service for TelemetryRelay {
 
 impl TelemetryRelay {
     /// Returns whether the session's user may receive a command now. If the command contains a message, the user needs
-    /// the right to the message's topic.
+    /// a right on the message's topic: Pub for a transaction check, and Sub for a message to consume.
     fn may_receive(&self, session: &Session, command: &ClientCommand) -> bool {
         fn topic(message: &Option<api::Message>) -> &str {
             message.as_ref().and_then(|message| message.topic.as_ref()).map_or("", |topic| &topic.name)
@@ -168,8 +169,8 @@ impl Session {
         }
     }
 
-    /// Queues a command for the client. It is dropped if the outbox is full: brokers repeat their transaction
-    /// check-backs, and admin tools receive an error.
+    /// Queues a command for the client. The command is dropped if the outbox is full. That is safe, because a broker
+    /// repeats a transaction check-back, and an admin tool's query fails with an error.
     fn send_command(&self, client_command: ClientCommand, pending: Option<PendingRequest>) {
         let frame = encode_frame(&TelemetryCommand { status: Some(Code::Ok.into()), command: Some(client_command) });
         let mut state = self.state();

@@ -1,4 +1,5 @@
-//! The cases in which a connection is exempt from one of the ordinary limits, or holds its place only provisionally.
+//! The cases in which a connection is exempt from one of the ordinary limits, or was accepted above the connection
+//! limit and may still be closed for that reason ("on probation").
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -30,14 +31,14 @@ impl Connection {
         self.shared.transport.request_budget.acquire(overhead_bytes);
     }
 
-    /// Reverses `begin_poll`. Call it after the request has ended, so that the connection never appears fuller than it
-    /// is.
+    /// Reverses `begin_poll`. Call it after the request has left the in-flight count. Otherwise the request would
+    /// briefly count against `Limits::inflight_per_connection`.
     pub(in crate::remoting) fn end_poll(&self, overhead_bytes: usize) {
         self.shared.exemptions.polls.fetch_sub(1, Ordering::SeqCst);
         self.shared.transport.request_budget.release(overhead_bytes);
     }
 
-    /// Returns whether the request that is being passed to the service has a `Reservation`.
+    /// Returns whether memory was reserved (`Reservation`) for the request that is being passed to the service.
     pub(crate) fn has_reservation(&self) -> bool {
         self.shared.exemptions.has_reservation.load(Ordering::Relaxed)
     }
@@ -46,8 +47,8 @@ impl Connection {
         self.shared.exemptions.has_reservation.store(has_reservation, Ordering::Relaxed);
     }
 
-    /// Returns whether the connection was accepted above the connection limit, from the reserve for other servers, and
-    /// has not yet shown that it comes from one.
+    /// Returns whether the connection was accepted above the connection limit, in a slot that is reserved for other
+    /// servers, and the peer has not yet shown that it is a server.
     pub(crate) fn is_on_probation(&self) -> bool {
         self.shared.exemptions.is_on_probation.load(Ordering::Relaxed)
     }
@@ -63,19 +64,20 @@ impl Connection {
         }
     }
 
-    /// Marks all later calls as a Proxy's, so that a peer at its connection limit keeps this connection.
+    /// Flags all later calls as coming from a Proxy. A peer that has accepted this connection on probation then keeps
+    /// it open.
     pub(in crate::remoting) fn identify_as_proxy(&self) {
         self.shared.exemptions.is_from_proxy.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the `flag` of a call on this connection.
+    /// Returns the value of the `flag` header field for a call on this connection.
     pub(super) fn call_flag(&self) -> i32 {
         if self.shared.exemptions.is_from_proxy.load(Ordering::Relaxed) { FLAG_FROM_PROXY } else { 0 }
     }
 
     /// Exempts outgoing requests from `Limits::calls_per_connection` and `Limits::outbox_frames`. This is for a
-    /// connection that forwards the requests of one client, whose own limits already bound them. That client's long
-    /// polls would otherwise leave no room for its heartbeats.
+    /// connection that forwards the requests of one client, because the limits of the client's own connection already
+    /// apply to them. Without the exemption, the client's long polls could use up the limits and block its heartbeats.
     pub(in crate::remoting) fn allow_unlimited_calls(&self) {
         self.shared.exemptions.has_unlimited_calls.store(true, Ordering::Relaxed);
     }

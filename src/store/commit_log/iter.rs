@@ -38,8 +38,8 @@ impl View {
             visit(record);
             if record.physical_offset - from < max_bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
-        // Retention may have deleted the range in the meantime, so continue at the log's start at the earliest. If
-        // there is still no progress, the range has no complete record left.
+        // Retention may have deleted the range in the meantime, so never return an offset before the start of the log.
+        // If that offset is still `from`, the range has no complete record left, and the caller skips it.
         let next = next.map_err(ReadError::Failed)?.max(self.log_range().0);
         Ok(if next > from { next } else { range.end })
     }

@@ -1,15 +1,16 @@
 //! The commit log: the append-only sequence of files that holds the messages of all topics (Java: `CommitLog`).
 //!
-//! `append` assigns offsets to a batch and writes it; `prepared` does the part of that work that any task can do
-//! beforehand. `flush` decides when to fsync, and `durable_offset` persists how far the log is known to be fsynced.
-//! `segments` reads the files, `record` validates a record and `iter` iterates over records. `prefault` allocates page
-//! cache ahead of the writer, and `tail_cache` keeps the latest write in memory for readers.
+//! `append` assigns offsets to a batch and writes it; `prepared` does the part of that work that can be done
+//! beforehand, outside the broker's actor. `flush` decides when to fsync, and `durable_offset` persists how far the log
+//! is known to be fsynced. `segments` reads the files, `record` validates a record and `iter` iterates over records.
+//! `prefault` allocates page cache ahead of the writer, and `tail_cache` keeps the latest write in memory for readers.
 //!
 //! Invariants:
 //!
 //! - All files have the same length and there are no gaps between them, so the start and end offsets describe the log
 //!   and readers need no lock.
-//! - A record is valid only at the physical offset that it contains, so stale bytes are never taken for a message.
+//! - Each record stores its own physical offset and is valid only at that offset, so stale bytes are never taken for a
+//!   message.
 //! - A failed append releases its queue offsets and erases its bytes.
 //! - One fsync runs at a time. Appends made in the meantime share the next one (group commit).
 //! - With `SYNC_FLUSH`, only fsynced bytes are confirmed, which means that they may be dispatched and read. In a

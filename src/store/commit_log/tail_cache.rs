@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use crate::protocol::ids::PhysicalOffset;
 
-/// Larger writes are not cached. Their records are read from the file in batches, and the memory per broker must stay
-/// bounded.
+/// Maximum size of a cached write, which bounds the memory per broker. A larger write gains little from the cache,
+/// because consumers read its records from the file in batches.
 const BYTES_MAX: usize = 64 << 10;
 
 /// The bytes of the latest write. Initially empty.
@@ -35,7 +35,7 @@ impl TailCache {
         self.start.store(start.0, Ordering::Relaxed);
     }
 
-    /// Empties the cache, before the next write or on truncation.
+    /// Empties the cache. Called on truncation, and before each write so that the writer can reuse the cached buffer.
     pub(crate) fn clear(&self) {
         self.start.store(i64::MAX, Ordering::Relaxed);
         *self.last_write() = Default::default();

@@ -14,11 +14,13 @@ const FILE_TIMESTAMP: u64 = 20_260_101_000_000_000;
 /// Creates an index under `dir` whose files have space for `entries` items each.
 fn index(dir: &tempfile::TempDir, entries: u32) -> Index {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
+    // `safe` is Java's `messageIndexSafe`, which has no effect.
     let options = KeyIndex { enabled: true, safe: false, hash_slots: SLOTS, entries };
     Index::new(Arc::new(OpenFiles::new(disk, 8)), dir.path().join("index"), options)
 }
 
-/// A query returns the keys of a hash newest first, even if they share a slot, batch or file with other hashes.
+/// A query returns the commit log offsets for a key hash newest first, even if the hash shares a slot, batch or file
+/// with other hashes.
 #[test]
 fn keys_are_found_after_writes_of_all_sizes() {
     let dir = tempfile::tempdir().unwrap();
@@ -76,7 +78,7 @@ impl File for FailingFile {
 
 /// No matter where a full disk interrupts a write, the next write keeps all older keys of the modified slots. Round 0
 /// creates the file. Each later round first writes its batch through a file that fails after `round - 1` writes, and
-/// then writes it normally. The test ends when the first attempt succeeds.
+/// then writes it normally. The loop ends when that file allows enough writes for the whole batch.
 #[test]
 fn keys_are_found_after_partially_failed_writes() {
     let dir = tempfile::tempdir().unwrap();

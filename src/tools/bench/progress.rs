@@ -1,8 +1,9 @@
 //! Monitoring of a run: collects the workers' statistics every second, during the warm-up and then during the
 //! measurement.
 //!
-//! The servers are the processes given with `--server-pid`, and the generator is this process. An open loop sends at a
-//! fixed rate, and its overdue requests are those that were due but not yet sent.
+//! The servers are the processes given with `--server-pid`, and the generator is this process. A load is one set of
+//! workers that send or consume, and a run may have several. An open-loop load sends at a fixed rate without waiting
+//! for responses. Its overdue requests are those that were due but not yet sent.
 
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ use crate::env::{Env, Usage};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Time limit for `--warmup steady`, which waits for at least a million messages and a stable CPU time per message.
-/// After this limit the measurement starts anyway. A Java DLedger group on two cores needs a quarter of an hour for a
-/// million messages.
+/// After this limit the measurement starts anyway. The limit is this long because a Java DLedger group on two cores
+/// needs a quarter of an hour for a million messages.
 const STEADY_WARMUP_MAX: Duration = Duration::from_secs(1_800);
 
 /// The data collected during the measurement.
@@ -38,7 +39,8 @@ pub(super) struct Measurement {
     pub(super) generator: Option<(Usage, Usage)>,
 }
 
-/// Ctrl-C, for all loads of a run: once it has arrived, every later phase ends at once.
+/// The Ctrl-C signal, shared by all loads of a run. Once it has arrived, every later warm-up and measurement ends
+/// immediately.
 pub(super) struct Interrupt {
     signal: Signal,
     has_arrived: bool,
@@ -67,11 +69,11 @@ impl<'r> Monitor<'r> {
     pub(super) fn new(
         env: &'r Env,
         load: &'r RunningLoad,
-        servers: &[u32],
+        server_pids: &[u32],
         interrupt: &'r mut Interrupt,
         show_progress: bool,
     ) -> Result<Monitor<'r>, Error> {
-        let servers = Servers::find(servers)?;
+        let servers = Servers::find(server_pids)?;
         Ok(Monitor { env, load, is_load_complete: false, servers, interrupt, show_progress })
     }
 

@@ -7,8 +7,9 @@
 //! acting master as long as no member with a smaller id is alive.
 //!
 //! A pre-online broker is not registered with the NameServers. It rejects requests that would make its state differ
-//! from that of the other members, and only exchanges commit log offsets. An acting master accepts no sends either. It
-//! serves consumers, locks queues, and has another master store the delayed messages that come due (`escape.rs`).
+//! from that of the other members, such as sends, but does exchange commit log offsets with them. An acting master also
+//! rejects sends. It serves consumers, locks queues, and has another master store the delayed messages that come due
+//! (`escape.rs`).
 //!
 //! There is no election: each slave decides from the members that its NameServers report. Two slaves may therefore both
 //! be acting master for a moment, which can duplicate messages but loses none. A returning master first makes its
@@ -17,7 +18,8 @@
 //! Invariants:
 //! - A broker never returns to the pre-online phase, and delivers nothing during it.
 //! - A master is never an acting master.
-//! - A pre-online master accepts no slave and starts no epoch until it has everything that its slaves have.
+//! - A pre-online master lets no slave replicate from it and starts no epoch until it has all data that its slaves
+//!   have.
 
 pub mod escape;
 pub(crate) mod handler;
@@ -48,7 +50,7 @@ pub struct GroupState {
     pre_online: Option<PreOnline>,
     /// When the pre-online phase takes its next step if no event arrives first.
     next_step_at: Option<Moment>,
-    /// The request address of the member that was queried last.
+    /// The request address of the member that this broker queried last in the pre-online phase.
     queried_address: String,
     /// The live brokers of the group, or `None` until a NameServer has reported them.
     members: Option<Members>,
@@ -65,8 +67,8 @@ pub struct GroupState {
 }
 
 impl GroupState {
-    /// Creates the state of a starting broker. For a master, `known` lists the slaves that it had, and `awaited` those
-    /// that it must wait for.
+    /// Creates the state of a starting broker. For a master, `known` lists the slaves that it had before this start,
+    /// and `awaited` those that it must wait for before it goes online.
     pub(crate) fn new(
         config: &crate::config::Broker,
         (known, awaited): (&SlavesFile, Option<&SlavesFile>),

@@ -158,8 +158,8 @@ pub(crate) fn update_and_get_group_forbidden(
     Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, response))
 }
 
-/// CLONE_GROUP_OFFSET: copies the offsets of one topic, or of all the source group's topics. (Java always passes on the
-/// topic in the header, so it copies nothing if the header names none.)
+/// CLONE_GROUP_OFFSET: copies the offsets of one topic, or of all the source group's topics. (Java copies nothing if
+/// the header names no topic.)
 pub(crate) fn clone_group_offset(
     core: &mut Core,
     request_id: RequestId,
@@ -172,8 +172,8 @@ pub(crate) fn clone_group_offset(
     let named_topic = header.topic.filter(|topic| !topic.trim().is_empty());
     let topics: Vec<Arc<str>> = match named_topic {
         Some(topic) => vec![topic.into()],
-        // Skip retry topics: the target group does not read the source group's retries, and if the two share a retry
-        // topic, the target would skip its own retries.
+        // Skip retry topics: the target group normally does not read the source group's retry topic. If the two do
+        // share one, copying its offset would make the target skip its own retries.
         None => {
             core.consumption.offsets.topics_of(source).filter(|topic| !topic_name::is_retry(topic)).cloned().collect()
         }
@@ -204,21 +204,23 @@ pub(crate) fn clone_group_offset(
     Ok(GatedResponse::after_metadata_change(ConfigFile::offsets(&core.turn.config.store), ok()))
 }
 
-/// Returns whether the group subscribes to the topic. An offline group is assumed to, as its subscriptions are unknown.
+/// Returns whether the group subscribes to the topic. Returns true for an offline group, because its subscriptions are
+/// unknown.
 pub(crate) fn may_consume(clients: &Clients, group: &str, topic: &str) -> bool {
     let subscriptions = clients.consumers.get(group).map(|group| &group.subscriptions);
     subscriptions.is_none_or(|topics| topics.is_empty() || topics.contains_key(topic))
 }
 
 /// QUERY_CORRECTION_OFFSET: returns, per queue, the smallest offset among the groups that `filterGroups` does not list,
-/// or `i64::MAX` if `compareGroup` is behind that offset. (Java deletes the filtered groups' offsets as a side effect.)
+/// or `i64::MAX` if `compareGroup` is behind that offset. (Java deletes the offsets of the groups in `filterGroups` as
+/// a side effect.)
 pub(crate) fn correction_offsets(consumption: &Consumption, turn: &Turn, command: &Command) -> Result<Command, Error> {
     let header = CorrectionOffsetRequest::decode(&command.ext)?;
-    let filtered: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();
+    let excluded_groups: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();
     let mut smallest: BTreeMap<i32, i64> = BTreeMap::new();
     let topic_offsets = || consumption.offsets.of_topic(header.topic);
     for (key, queues) in topic_offsets() {
-        if filtered.contains(&&*key.group) {
+        if excluded_groups.contains(&&*key.group) {
             continue;
         }
         for (queue, offset) in queues {

@@ -3,8 +3,8 @@
 //! A handler that changes a topic returns a `GatedResponse`, which is held back until the change is durable. A
 //! tombstone is the commit log record that marks the deletion of a topic (`tombstone.rs`). `Catalogue` holds the topic
 //! and group tables, and `Turn` is the context of the broker's current batch of requests. `ha.log.member` is set only
-//! on a member of a DLedger group. These handlers append no tombstone there, because the leader appends it together
-//! with the change of the topic table (`broker/ha/dledger/handler/metadata.rs`).
+//! on a member of a DLedger group. These handlers append no tombstone in such a group, because its leader appends one
+//! together with the change of the topic table (`broker/ha/dledger/handler/metadata.rs`).
 
 use std::sync::Arc;
 
@@ -72,7 +72,8 @@ impl Core {
         self.consumption.recent_changes.record_clone_or_deletion(request_id, None, Some(name));
         lite::handler::admin::delete_parent(self, name, actions);
         // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is empty
-        // for a retry topic that must stay because it also holds the POP retries of another group.
+        // if the requested topic must stay because it is both one group's pull retry topic and another group's POP
+        // retry topic.
         let topics = RetryTopics::new(self).before_topic_deletion(&name.into());
         let (requested_topics, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
         let needs_tombstone = self.ha.log.member.is_none() && !requested_topics.is_empty();
@@ -293,9 +294,8 @@ pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Res
 ///
 /// The result is `None` for a client without pagination, which gets the whole table.
 ///
-/// If the table has changed since the client's first page, paging
-/// restarts from the beginning. If only one entry would remain, it is added to this page, because the Java client stops
-/// one entry before the end.
+/// If the table has changed since the client's first page, paging restarts from the beginning. If only one entry would
+/// remain after this page, the page includes it, because the Java client requests no further page for a single entry.
 pub(crate) fn requested_page(
     command: &Command,
     version: DataVersion,

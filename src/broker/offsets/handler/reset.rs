@@ -43,9 +43,9 @@ impl Core {
         let header = ResetOffsetRequest::decode(&command.ext)?;
         let (topic, config) = self.metadata.topic_or_light_queue(&self.turn, header.topic)?;
         let (group, _) = self.metadata.group_or_light_group(&self.turn, header.group)?;
-        // A newly elected master loads its POP state (`leases`, the records of in-flight messages) only when all
-        // messages that earlier masters acknowledged are in its consume queues. Until then the broker rejects resets,
-        // because a reset to the end of a queue would fail to skip those messages.
+        // A newly elected master may not yet have dispatched all messages of earlier masters to its consume queues. A
+        // reset to the end of a queue would then fail to skip those messages, so it is rejected. The POP state
+        // (`leases`) is loaded only after that dispatch, so its presence shows that the queues are complete.
         if self.ha.may_lag(&self.turn) && self.pop.leases().is_none() {
             return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
         }
@@ -93,13 +93,13 @@ impl Core {
     ) {
         // The topic may have been deleted during the search. An offset that now lies beyond the end of its queue is
         // rejected, because it would skip messages of a new topic with the same name.
-        let is_current =
+        let is_within_queue =
             |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&search.topic, *queue).max;
         let checked = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
             self.metadata.topic_or_light_queue(&self.turn, &search.topic)?;
             self.metadata.group_or_light_group(&self.turn, &search.group)?;
             self.consumption.recent_changes.check_order(search)?;
-            match offsets.iter().all(is_current) && !self.turn.is_slave() {
+            match offsets.iter().all(is_within_queue) && !self.turn.is_slave() {
                 true => Ok(offsets),
                 false => {
                     Err(Error::Busy { reason: "the topic or the broker's role has changed, try again".to_owned() })

@@ -40,7 +40,7 @@ fn unacked_message_is_redelivered_first_and_its_old_handle_is_stale() {
 }
 
 #[test]
-fn a_reset_frees_the_queue_and_no_late_ack_undoes_it() {
+fn offset_reset_unblocks_the_queue_and_late_acks_do_not_move_the_offset() {
     for (to, expected) in [("0", "a b"), ("3", "d")] {
         let test_broker = &mut broker("", &["a", "b", "c", "d"]);
         let popped = pop(test_broker, ORDERED_TWO);
@@ -91,7 +91,7 @@ fn the_whole_batch_is_redelivered_when_its_first_message_is_unacked() {
         assert_eq!(
             (&*bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), committed(broker)),
             ("", Some(1)),
-            "the earlier acks are void"
+            "the redelivery has discarded the deferred acks of b and c"
         );
     }
 }
@@ -106,7 +106,7 @@ fn out_of_order_acks_apply_once_the_head_is_acked_even_after_a_restart() {
 }
 
 #[test]
-fn an_acknowledged_message_does_not_block_the_one_before_it() {
+fn expired_message_is_redelivered_once_the_rest_of_its_batch_is_acked() {
     let test_broker = &mut broker("", &["a", "b"]);
     let popped = pop(test_broker, ORDERED_ALL);
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 0);
@@ -117,7 +117,7 @@ fn an_acknowledged_message_does_not_block_the_one_before_it() {
 }
 
 #[test]
-fn smaller_pops_get_the_batch_again_in_order() {
+fn expired_batch_is_redelivered_in_order_to_single_message_pops() {
     let (broker, _) = &mut with_unacked_head();
     wait(broker, INVISIBLE_MILLIS);
     for expected in ["a'", "b'", "c'", "d"] {
@@ -139,7 +139,7 @@ fn batch_handles_are_stale_once_the_first_message_is_redelivered() {
 }
 
 #[test]
-fn a_deferred_ack_is_final_and_counts_once() {
+fn deferred_ack_makes_the_handle_stale_and_is_counted_once_in_metrics() {
     let (broker, popped) = &mut with_unacked_head();
     let log = broker.machine.store.view().log_range();
     ack(broker, &popped[1]);

@@ -1,9 +1,9 @@
 //! Tracking of the client connections that the broker's actor knows, and of their closing.
 //!
 //! Close notifications travel in the actor's control queue, so they can overtake requests that are still in its
-//! mailbox. A connection is therefore registered by its first request only if it is still open. A request of a closed
-//! connection is still handled, since it was sent before the close: its messages and offsets are stored, but any client
-//! state it creates is removed at once.
+//! mailbox. A connection's first request therefore registers it only if the connection is still open; otherwise nothing
+//! would ever unregister it. A request of a closed connection is still handled, since it was sent before the close: its
+//! messages and offsets are stored, but any client state it creates is removed at once.
 //!
 //! The close of a registered connection is always detected, either by its notification or, if the control queue was
 //! full, by a sweep of all connections.

@@ -115,8 +115,8 @@ fn checkpoint_offset(broker: &TestBroker) -> Option<i64> {
     broker.machine.core.consumption.offsets.get(HALF_TOPIC, GROUP, QueueId(0)).map(|offset| offset.0)
 }
 
-/// Appends `added` to the commit log and restarts the broker's logic (`Core`) on it. The saved checkpoint is `from`,
-/// the queue offset of the half message at which the replay begins.
+/// Appends `added` to the commit log and then replaces the broker's `Core` with a new one, as a restart does. The saved
+/// checkpoint is `from`, the queue offset of the half message at which the replay begins.
 fn restart(broker: &mut TestBroker, added: Vec<NewMessage>, from: i64) {
     for message in added {
         broker
@@ -189,7 +189,7 @@ fn disabling_transactions_rejects_half_messages_but_not_retries() {
 }
 
 #[test]
-fn any_copy_ends_the_transaction() {
+fn commit_may_refer_to_the_half_message_or_any_check_back_copy() {
     for first in 0..3 {
         let mut broker = broker_with_topic("");
         let mut copies = vec![prepare(&mut broker, "a", &[])];
@@ -220,7 +220,7 @@ fn no_check_back_before_the_timeout_or_during_immunity() {
 }
 
 #[test]
-fn given_up_transaction_can_be_resumed_or_committed_late() {
+fn transaction_past_the_check_limit_can_be_resumed_or_committed_late() {
     let mut broker = broker_with_topic("transactionCheckMax = 2");
     let [a, b] = ["a", "b"].map(|id| prepare(&mut broker, id, &[]));
     assert_eq!([(); 4].map(|()| ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS))), ["ab", "ab", "", ""]);
@@ -248,7 +248,7 @@ fn check_round_proceeds_in_batches() {
 }
 
 #[test]
-fn committed_message_counts_as_the_op_record() {
+fn replay_ends_a_transaction_that_has_a_committed_message_but_no_op_record() {
     let mut broker = broker_with_topic("messageIndexEnable = false");
     let [_, b, c] = ["a", "b", "c"].map(|id| prepare(&mut broker, id, &[]));
     let half = messages(&broker, HALF_TOPIC).remove(1);
@@ -263,7 +263,7 @@ fn committed_message_counts_as_the_op_record() {
 }
 
 #[test]
-fn copies_made_by_java_end_with_their_original() {
+fn half_message_copies_made_by_java_are_not_checked_once_the_original_has_ended() {
     for from in [0, 4] {
         let mut broker = broker_with_topic("");
         let [.., c, d] = ["a", "b", "c", "d"].map(|id| prepare(&mut broker, id, &[]));
@@ -282,7 +282,7 @@ fn copies_made_by_java_end_with_their_original() {
 }
 
 #[test]
-fn checkpoint_passes_only_durably_ended_transactions() {
+fn checkpoint_advances_past_a_transaction_only_once_its_end_is_on_disk() {
     let mut broker = broker_with_topic("");
     let [a, _] = ["a", "b"].map(|id| prepare(&mut broker, id, &[]));
     broker.store_jobs_enabled = false;
@@ -294,13 +294,13 @@ fn checkpoint_passes_only_durably_ended_transactions() {
     assert_eq!(checkpoint_offset(&broker), Some(1));
     restart(&mut broker, Vec::new(), 9);
     broker.advance_millis(0);
-    assert_eq!(checkpoint_offset(&broker), Some(0), "a checkpoint from a longer log moves back immediately");
+    assert_eq!(checkpoint_offset(&broker), Some(0), "a checkpoint beyond the queue's end is reset at once");
     assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "b");
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the test makes a file old")]
-fn a_half_message_outlives_its_file() {
+fn open_transaction_survives_the_deletion_of_its_commit_log_file() {
     let mut broker = broker_with_topic("transactionCheckInterval = 100000");
     prepare(&mut broker, "a", &[]);
     while broker.machine.store.written().0 < 1_100_000 {
@@ -318,7 +318,7 @@ fn a_half_message_outlives_its_file() {
 }
 
 #[test]
-fn an_acting_slave_hands_open_transactions_over_once() {
+fn acting_master_forwards_an_open_transaction_until_the_first_success() {
     let mut master = broker_with_topic("");
     let [a, _] = ["a", "b"].map(|id| prepare(&mut master, id, &[]));
     end(&mut master, &a, ROLLBACK);
@@ -340,7 +340,7 @@ fn an_acting_slave_hands_open_transactions_over_once() {
         }
         (escaped, checkpoint_offset(slave))
     };
-    assert_eq!(round(&mut slave, Ok(())), (String::new(), None), "while it has a master");
+    assert_eq!(round(&mut slave, Ok(())), (String::new(), None), "an ordinary slave forwards nothing");
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     assert_eq!(round(&mut slave, Err("no master".to_owned())), ("tb".to_owned(), Some(1)));
     assert_eq!(round(&mut slave, Ok(())), ("tb".to_owned(), Some(2)));
@@ -365,7 +365,7 @@ fn slave_stepping_down_finishes_one_escape_and_leaves_the_rest_to_its_master() {
 }
 
 #[test]
-fn acting_slave_escapes_transactions_in_offset_order() {
+fn acting_master_forwards_transactions_in_offset_order() {
     let mut master = broker_with_topic("");
     prepare(&mut master, "a", &[]);
     for id in ["b", "c"] {
@@ -374,8 +374,8 @@ fn acting_slave_escapes_transactions_in_offset_order() {
     let mut slave = TestBroker::with_config(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
     messages(&master, HALF_TOPIC).into_iter().for_each(|message| slave.append_as_replicated(message));
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
-    // Advances time and completes the escapes, of which the one with the body `refused` fails. Returns how many were
-    // stored, and the checkpoint offset.
+    // Advances time and completes the escapes. An escape fails if its body equals the argument `refused`. Returns the
+    // number of successful escapes, and the checkpoint offset.
     let mut round = |millis, refused: &str| {
         slave.advance_millis(millis);
         let mut stored_count = 0;

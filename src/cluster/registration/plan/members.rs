@@ -40,7 +40,8 @@ impl MemberPoll {
         is_due
     }
 
-    /// Makes a query due now. If one is in flight, another follows it, because its response may be stale.
+    /// Makes a query due now. If a query is in flight, its response may already be stale, so another query is sent when
+    /// it completes.
     pub fn schedule_now(&mut self, now: Duration) {
         self.due = now;
     }

@@ -1,7 +1,7 @@
 //! `/api/v1/clients`: the producers and consumers that send heartbeats to the container's brokers.
 //!
 //! A `Member` is one client in one producer or consumer group, as one broker knows it. `Work` counts the brokers and
-//! entries that were read, which determines how long the result is cached.
+//! entries that were read. Those counts determine how long the result is cached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -76,7 +76,8 @@ impl ClientRow {
 }
 
 pub(super) async fn collect(components: &Components) -> (Rows<ClientRow>, Work) {
-    // Clients on different hosts may have the same id. That breaks rebalancing, so both must be visible.
+    // Clients on different hosts may have the same id. That breaks rebalancing, so the key includes the host to let an
+    // operator see both clients.
     let mut clients: BTreeMap<(String, IpAddr), ClientRow> = BTreeMap::new();
     let (mut is_complete, mut work) = (true, Work::default());
     for broker in components.supervisor.brokers() {
