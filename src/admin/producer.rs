@@ -188,16 +188,16 @@ impl AdminClient {
             }
             return Ok(producer);
         }
-        // Only one broker creates the topic. The target list then equals the topic's later route, so a message group
-        // keeps its queue.
+        // Send to only one broker, so that only that broker creates the topic. The targets then match the route that
+        // later producers will get, so they all map a message group to the same queue.
         let candidates = writable_queues(&self.route(topic_name::AUTO_CREATE).await?.unwrap_or_default());
         let Some((creator, _)) = candidates.iter().find(|(broker, _)| broker.is_master()) else {
             let reason =
                 format!("topic {topic} does not exist, and no master has autoCreateTopicEnable; create it first");
             return Err(Error::Invalid(reason));
         };
-        let is_created = |(broker, queue): &&Target| broker == creator && *queue < AUTO_CREATED_QUEUES;
-        (producer.targets, producer.creates_topic) = (candidates.iter().filter(is_created).cloned().collect(), true);
+        let is_new_queue = |(broker, queue): &&Target| broker == creator && *queue < AUTO_CREATED_QUEUES;
+        (producer.targets, producer.creates_topic) = (candidates.iter().filter(is_new_queue).cloned().collect(), true);
         Ok(producer)
     }
 
@@ -216,8 +216,9 @@ impl AdminClient {
         let stored = match SendResponse::decode(&reply.ext) {
             Ok(stored) if is_stored => stored,
             Err(error) if reply.code == SUCCESS => return Err(malformed(broker, error)),
-            // A slave rejects a send with SLAVE_NOT_AVAILABLE, the code that a master uses for a stored message that no
-            // slave has. Only the master's response has a header with the message's location.
+            // A slave rejects a send with SLAVE_NOT_AVAILABLE, but a master also returns that code when it has stored
+            // the message and has no slave to replicate it to. Only the master's response has a header with the
+            // message's location.
             _ => return Err(rejection(broker, request::SEND_MESSAGE, reply)),
         };
         Ok(SendReceipt {
@@ -252,7 +253,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Returns whether a broker may have stored the message of the last send, even if that send failed.
+    /// Returns whether a broker may have stored the message although the last send failed, as after a timeout.
     #[must_use]
     pub fn may_have_stored(&self) -> bool {
         self.may_have_stored
@@ -332,7 +333,8 @@ impl Producer {
         self.targets[index].clone()
     }
 
-    /// Updates the brokers' addresses after a failure. The list of queues stays, so that no message group moves.
+    /// Updates the brokers' addresses after a failure. The list of queues is not updated, because that could map a
+    /// message group to another queue.
     async fn refresh_addresses(&mut self) {
         let Ok(groups) = self.admin.replica_groups().await else { return };
         for (broker, _) in &mut self.targets {
@@ -343,7 +345,8 @@ impl Producer {
         }
     }
 
-    /// Waits for the route of a topic that was just created, so that a reader that starts next finds it.
+    /// Waits for the route of a topic that was just created, so that a consumer that starts right after the send finds
+    /// the topic.
     async fn wait_for_new_topic(&mut self) {
         if std::mem::take(&mut self.creates_topic) {
             // The message is stored, so a late route must not make the send look failed.

@@ -37,7 +37,7 @@ pub struct User {
     pub brokers: Vec<String>,
 }
 
-/// One entry of a policy, in RocketMQ's spelling.
+/// One entry of a policy, with the same string values that RocketMQ uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct AclEntry {
     /// `Custom` or `Default`.
@@ -95,10 +95,10 @@ struct Target {
 }
 
 impl User {
-    /// Combines a user and its policies as the brokers encode them.
+    /// Builds a user from the wire format of its settings and policies.
     #[must_use]
     pub fn new(info: &UserInfo, policies: &[PolicyInfo]) -> User {
-        let is = |field: &Option<String>, word| field.as_ref().is_some_and(|text| text.eq_ignore_ascii_case(word));
+        let equals = |field: &Option<String>, word| field.as_ref().is_some_and(|text| text.eq_ignore_ascii_case(word));
         let mut entries = Vec::new();
         for policy in policies {
             entries.extend(policy.entries.iter().map(|entry| AclEntry {
@@ -111,8 +111,8 @@ impl User {
         }
         User {
             name: info.username.clone(),
-            is_super: is(&info.user_type, "Super"),
-            is_enabled: !is(&info.user_status, "disable"),
+            is_super: equals(&info.user_type, "Super"),
+            is_enabled: !equals(&info.user_status, "disable"),
             entries: sorted(entries),
             brokers: Vec::new(),
         }
@@ -287,8 +287,8 @@ impl AdminClient {
         let mut value = successes(concurrently(steps.collect()).await, &mut errors);
         let slaves = slaves.iter().filter(|slave| value.iter().any(|master| master.broker == slave.broker.name));
         let checks = slaves.map(|slave| async {
-            // NO_PERMISSION counts as success: the slave accepted the caller a moment ago, so it must have copied a
-            // change to the caller's own password or rights.
+            // NO_PERMISSION counts as success. The slave accepted the caller's credentials a moment ago. If it rejects
+            // them now, the change concerned the caller's own password or rights, and the slave has copied it.
             match none_if(response::NO_PERMISSION, self.fetch_broker_users(&slave.broker, Some(name)).await)? {
                 Some(listed) => {
                     self.apply_to(&slave.broker, request, plan(&Target::new(&listed, name))).await.map(Some)
@@ -326,7 +326,7 @@ impl AdminClient {
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
         // This call is only a check: it fails if the scope spans several clusters and names no brokers.
-        let _is_one_cluster = self.masters_for_creation(scope).await?;
+        let _masters = self.masters_for_creation(scope).await?;
         let targets = self.targets(name, scope).await?;
         if let Some(other) = targets.value.iter().find(|target| target.user.is_some() && !target.has_settings(settings))
         {
@@ -451,9 +451,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slave_gets_its_own_request_unless_it_copies_its_master() {
+    fn change_is_sent_directly_to_slaves_that_cannot_copy_users_from_their_master() {
         // Each member is `(broker id, supports_sync)`. Returns the ids of those that are sent the request directly.
-        let targets = |members: &[(i64, bool)]| {
+        let direct_targets = |members: &[(i64, bool)]| {
             let member = |&(id, supports_sync): &(i64, bool)| UsersOnBroker {
                 broker: Broker { cluster: "c".into(), name: "a".into(), id, address: String::new() },
                 supports_sync,
@@ -466,8 +466,8 @@ mod tests {
                 .map(|target| target.broker.id)
                 .collect::<Vec<_>>()
         };
-        assert_eq!(targets(&[(0, true), (1, true), (2, false)]), [0, 2], "a Java slave");
-        assert_eq!(targets(&[(0, false), (1, true), (2, false)]), [0, 1, 2], "a Java master");
-        assert_eq!(targets(&[(1, true), (2, true)]), [1, 2], "no master");
+        assert_eq!(direct_targets(&[(0, true), (1, true), (2, false)]), [0, 2], "a Java slave");
+        assert_eq!(direct_targets(&[(0, false), (1, true), (2, false)]), [0, 1, 2], "a Java master");
+        assert_eq!(direct_targets(&[(1, true), (2, true)]), [1, 2], "no master");
     }
 }

@@ -110,9 +110,9 @@ impl Config {
     }
 }
 
-/// Reads the file that a request names, which can be any file on the machine. A binary file is refused because a commit
-/// log contains its producers' text, so a client could write a broker's configuration there. A file without broker keys
-/// is refused because it may be a secret, which the warnings about unknown keys would quote.
+/// Reads the file that an ADD_BROKER request names, which can be any file on the machine. A binary file is refused,
+/// because an attacker could otherwise send configuration lines in a message body and then name the commit log file. A
+/// file without broker keys is refused because it may hold a secret, which the warnings about unknown keys would quote.
 fn read_requested_conf(path: &Path, host_env: &HostEnv) -> Result<RawTable, Error> {
     let unreadable = |reason: String| Error::Unreadable { place: None, path: path.to_owned(), reason };
     let content = (host_env.read)(path).map_err(|error| unreadable(error.to_string()))?;
@@ -302,7 +302,8 @@ fn build_process(
             let computed_default = |key: &str, _: &Values| namesrv_default(key, &values, host_env);
             let mut namesrv =
                 resolve(Section::Namesrv, &table.location, &table.entries, computed_default, diagnostics)?;
-            // Java decodes non-ASCII paths differently. If it left data under its spelling of a path, use that path.
+            // Java reads `.conf` files as ISO-8859-1, which garbles non-ASCII paths. If a Java process has left its
+            // data under the garbled path, use that path.
             follow_existing_data(&mut namesrv, &table.entries, computed_default, host_env, diagnostics);
             Some(Namesrv::from_values(namesrv))
         }
@@ -315,8 +316,8 @@ fn build_process(
     Some((values, namesrv))
 }
 
-/// Returns the NameServers to use when `[container]` sets none. Without an embedded NameServer, the brokers' own files
-/// come first, as in Java. The next choices are NAMESRV_ADDR and then the embedded NameServer.
+/// Returns the NameServers to use when `[container]` sets none. Without an embedded NameServer, a `namesrvAddr` in the
+/// brokers' own files takes precedence, as in Java. The next choices are NAMESRV_ADDR and then the embedded NameServer.
 fn namesrv_addrs(
     embedded: Option<&Namesrv>,
     brokers: &[Broker],
@@ -518,7 +519,8 @@ fn build_broker(
     let values = resolve(Section::Broker, &source.location, entries.clone(), computed_default, diagnostics);
     attribute_to_defaults(defaults, &mut diagnostics.errors);
     let mut values = values?;
-    // Java decodes non-ASCII paths differently. If it left data under its spelling of a path, use that path.
+    // Java reads `.conf` files as ISO-8859-1, which garbles non-ASCII paths. If a Java process has left its data under
+    // the garbled path, use that path.
     follow_existing_data(&mut values, entries, computed_default, host_env, diagnostics);
     let values = secrets::load(values, host_env, diagnostics)?;
     access::check(&values, diagnostics);
@@ -527,8 +529,8 @@ fn build_broker(
     Some(Broker::from_values(values, source.origin.clone()))
 }
 
-/// Makes the errors about unknown keys in `[defaults]` name that table. They would otherwise name `[[broker]]`, because
-/// the defaults are resolved as part of each broker.
+/// Corrects the table name in errors about unknown keys of `[defaults]`. The errors would otherwise say `[[broker]]`,
+/// because the defaults are resolved as part of each broker.
 fn attribute_to_defaults(defaults: &[RawEntry], errors: &mut Errors) {
     for error in &mut errors.0 {
         if let Error::UnknownKey { place, key, section, .. } = error

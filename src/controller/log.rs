@@ -7,9 +7,10 @@
 //! A `LogEnd` is an entry's position: its term (`epoch`) and its index (`end`).
 //!
 //! The leader grants leases to master brokers: periods during which a master may accept writes and no other master is
-//! elected. A lease outlives the leader that granted it. Each lease starts at the last Raft heartbeat that a majority
-//! acknowledged, and every vote reports when the voter last had contact with a leader. A new leader has a vote from a
-//! member of that majority, so it knows a time after which no earlier lease started.
+//! elected. A lease stays valid after a change of leader, so a new leader must know how late its predecessors' leases
+//! can have started. Each lease starts at the last Raft heartbeat that a majority acknowledged, and every vote reports
+//! when the voter last had contact with a leader. Any two majorities overlap, so at least one of the new leader's
+//! voters received that heartbeat. No earlier lease therefore started after the latest contact that the voters report.
 
 use std::collections::BTreeMap;
 
@@ -39,9 +40,7 @@ struct Follower {
     in_flight: Option<(LogEnd, Moment)>,
 }
 
-/// One Controller's replica of the log. `hard_state` is Raft's persistent state (term, vote and membership). `saved` is
-/// the hard state and the entry position in the state file, and `being_saved` is the same pair for the write in
-/// progress.
+/// One Controller's replica of the log.
 #[derive(Debug)]
 pub(super) struct Log {
     /// The state as of the newest entry, which may be uncommitted. A leader modifies it and calls [`Log::append`].
@@ -58,8 +57,11 @@ pub(super) struct Log {
     effects: Vec<Effect>,
     now: Moment,
     newest: Snapshot,
+    /// Raft's persistent state: term, vote and membership.
     hard_state: HardState,
+    /// The hard state and the entry position that are being written to the state file.
     being_saved: Option<(HardState, LogEnd)>,
+    /// The hard state and the entry position that the state file holds.
     saved: (HardState, LogEnd),
     followers: BTreeMap<MemberId, Follower>,
     /// Index and append time of each uncommitted entry that this Controller appended.
@@ -340,15 +342,16 @@ impl Log {
     }
 }
 
-/// Returns the hard state (Raft's persistent state) of a Controller without a state file. Log loss is suspected,
-/// because the Controller may have been a member before, with another disk.
+/// Returns the hard state (Raft's persistent state) of a Controller without a state file. The state tells Raft that log
+/// entries may have been lost, because a first start cannot be distinguished from a restart after the disk was
+/// replaced.
 pub(super) fn initial_hard_state(config: &config::Controller) -> HardState {
     let membership = Membership::initial(config.peers.iter().map(|peer| MemberId(peer.member)));
     HardState { membership, suspected_log_loss: Some(SuspectedLogLoss::Unknown), ..HardState::default() }
 }
 
 /// Builds the epoch log, which tells Raft in which term each part of the log was written, from the newest entry. The
-/// entry contains its term, so the epoch needs no separate write.
+/// epoch log needs no file of its own, because the saved entry contains its term.
 fn epoch_log_for(entry: LogEnd) -> EpochLog {
     let epoch = (entry.end.0 > 0).then(|| Epoch { number: entry.epoch.0, start: PhysicalOffset(entry.end.0 - 1) });
     EpochLog::new(Epochs::new(epoch), EpochSeed::default())

@@ -13,8 +13,9 @@
 //! each request before that. A connection is bound to its port's service when it is accepted, so requests need no table
 //! lookup. Ports open and close at runtime as brokers are added, removed and restarted.
 //!
-//! Invariants: a port has one owner, a failed open leaves nothing behind, and every admitted request is released. This
-//! module must not depend on how brokers work, and only `access` reads more of a request than its code.
+//! Invariants: a port has one owner, a failed open leaves nothing behind, and every admitted request eventually frees
+//! its share of the admission limits. This module must not depend on how brokers work, and only `access` reads more of
+//! a request than its code.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -152,7 +153,7 @@ impl Dispatch {
     }
 
     /// Returns a handle to the same table whose new ports pass each request through `guard`, if there is one. The guard
-    /// stays registered until the handle is dropped and those ports are closed.
+    /// stays registered with access control until the handle is dropped and those ports are closed.
     #[must_use]
     pub fn with_guard(&self, guard: Option<RegisteredGuard>) -> Dispatch {
         Dispatch { guard: guard.map(Arc::new), ..self.clone() }

@@ -26,7 +26,7 @@ pub(super) fn rewrite(path: &Path, content: &[u8]) -> io::Result<()> {
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::ResourceBusy => {
             overwrite(&target, content)
         }
-        // In a user namespace, an owner that is not mapped is an invalid argument.
+        // In a user namespace, `fchown` fails with EINVAL if the file's owner has no id in that namespace.
         ErrorKind::InvalidInput => overwrite(&target, content),
         _ => Err(error),
     }
@@ -44,7 +44,8 @@ fn replace(target: &Path, temporary: &Path, original: &Metadata, content: &[u8])
     File::open(target.parent().ok_or(ErrorKind::InvalidInput)?)?.sync_all()
 }
 
-/// Writes the file in place. If that fails, the old content is restored, which needs no new space on a full disk.
+/// Writes the file in place. If that fails, the old content is restored. That works even on a full disk, because the
+/// old content's blocks are still allocated.
 fn overwrite(target: &Path, content: &[u8]) -> io::Result<()> {
     let original = fs::read(target)?;
     let file = OpenOptions::new().write(true).open(target)?;

@@ -82,7 +82,8 @@ impl Stream {
     }
 
     /// Makes the stream fail soon after its peer's host has vanished, as a pod does when its node fails. The kernel
-    /// would otherwise retransmit for about 15 minutes, during which the peer's name is not resolved again.
+    /// would otherwise retransmit for about 15 minutes, and only then would the caller reconnect and resolve the peer's
+    /// new address.
     ///
     /// # Errors
     /// The operating system rejects a socket option.
@@ -113,8 +114,8 @@ impl Stream {
     }
 
     /// Copies the next bytes without consuming them. Returns how many were copied into `bytes`, or 0 at end of stream.
-    /// On plain TCP with no buffered lookahead, that may be fewer than fit, as with a read. Otherwise this method waits
-    /// until it can fill `bytes`, and returns 0 if the stream ends first.
+    /// On plain TCP with no buffered lookahead, it may fill only part of `bytes`, like a read. Otherwise this method
+    /// waits until it can fill `bytes`, and returns 0 if the stream ends first.
     ///
     /// # Errors
     /// Reading from the socket fails.
@@ -193,7 +194,8 @@ impl Stream {
             Inner::Tcp(socket) => socket.poll_read_ready(context),
             Inner::Tls(session) => match session.get_ref() {
                 (underlying, tls) if tls.wants_read() => underlying.poll_read_ready(context),
-                // TLS holds decrypted bytes that are still unread, and the socket may never become readable again.
+                // TLS holds decrypted bytes that are still unread. Waiting for more data on the socket could block
+                // forever.
                 _ => Poll::Ready(Ok(())),
             },
         }

@@ -31,7 +31,7 @@ pub enum Request {
     Route {
         /// The topic.
         topic: String,
-        /// If set, brokers of other zones are left out unless their broker name has no master.
+        /// If set, the route omits the broker groups of other zones, except for groups that have no master.
         zone: Option<String>,
     },
     /// GET_BROKER_CLUSTER_INFO (106).

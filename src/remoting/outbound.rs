@@ -19,7 +19,8 @@ use crate::protocol::frame;
 /// Maximum number of slices per `writev`. Netty uses up to 1024, but more than a few dozen gain nothing.
 const SLICES_MAX: usize = 64;
 
-/// Body pieces up to this size are copied after their header, because copying 2 KiB costs less than two more slices.
+/// Body pieces up to this size are copied into the buffer that holds the headers. A piece that is not copied splits
+/// that buffer and so adds two `writev` slices, which costs more than copying 2 KiB.
 const COPY_BYTES_MAX: usize = 2048;
 
 /// Initial buffer capacity per command, sized for a send response; the buffer grows if necessary.
@@ -68,22 +69,22 @@ impl Outbound {
             return;
         }
         add(&counters.frames_out, commands.len());
-        let mut headers = BytesMut::with_capacity(commands.len() * HEADER_BYTES_ESTIMATE);
+        let mut coalesced = BytesMut::with_capacity(commands.len() * HEADER_BYTES_ESTIMATE);
         for command in commands {
             self.weight += command.weight();
             let command = command.build();
-            frame::encode_head(&command, &mut headers);
+            frame::encode_head(&command, &mut coalesced);
             for piece in command.body.pieces() {
                 if piece.len() <= COPY_BYTES_MAX {
-                    headers.extend_from_slice(piece);
+                    coalesced.extend_from_slice(piece);
                 } else {
-                    self.pieces.push_back(headers.split().freeze());
+                    self.pieces.push_back(coalesced.split().freeze());
                     self.pieces.push_back(piece.clone());
                 }
             }
         }
-        if !headers.is_empty() {
-            self.pieces.push_back(headers.freeze());
+        if !coalesced.is_empty() {
+            self.pieces.push_back(coalesced.freeze());
         }
     }
 

@@ -1,9 +1,8 @@
 //! The leader's replication task: accepts followers, sends them the log, and reports their offsets to the broker.
 //!
 //! Leader and follower mean master and slave in any HA mode. A session is the leader's side of one link. The hello is a
-//! follower's handshake, and the welcome is the leader's response, whose field `reign` holds the leader's term and
-//! address. `Dialect` is the wire protocol: Java's, or mqcontainer's (`Ours`, also called native). `auto_switch` is
-//! Java's protocol in Controller mode (AutoSwitchHA).
+//! follower's handshake, and the welcome is the leader's response. `Dialect` is the wire protocol: Java's, or
+//! mqcontainer's (`Ours`, also called native). `auto_switch` is Java's protocol in Controller mode (AutoSwitchHA).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -185,9 +184,9 @@ impl LeaderTask {
         }
     }
 
-    /// Returns whether new connections may start a handshake. A static master (one without a term) always allows it,
-    /// because it learns of its slaves from their hellos before it starts replicating to them. A DLedger member that is
-    /// not the leader has no use for a follower's hello.
+    /// Returns whether new connections may start a handshake. A master that is configured rather than elected, and so
+    /// has no term, always allows it, because it learns of its slaves from their hellos before it starts replicating to
+    /// them. A DLedger member that is not the leader has no use for a follower's hello.
     fn accepts_connections(&self) -> bool {
         let log = self.log.borrow();
         log.accepts_followers || log.term.is_none()
@@ -230,7 +229,7 @@ impl LeaderTask {
                 self.report_hello(hello, remote.ip()).await;
                 let welcome = match self.build_welcome(hello) {
                     Ok(welcome) => welcome.encode(),
-                    Err(closed) => return self.reject(remote, &closed),
+                    Err(reason) => return self.reject(remote, &reason),
                 };
                 let sent = async {
                     writer.write_all(&welcome).await?;
@@ -260,8 +259,8 @@ impl LeaderTask {
             return self.reject(remote, &LinkCloseReason::TermMismatch { link: log.term, now: log.term });
         }
         let replica = if is_learner { Replica::Learner(broker) } else { Replica::Broker(broker) };
-        // `from_last_file` asks for Java's behaviour, in which an empty slave receives only the newest file.
-        // `Dialect::Java` selects that.
+        // `from_last_file` asks for Java's behaviour, in which an empty slave receives only the newest file. On this
+        // link, the dialect only selects that start offset; the wire format is AutoSwitchHA either way.
         let dialect = if from_last_file { Dialect::Java } else { Dialect::Ours };
         let frames = FrameSink::AutoSwitch(auto_switch::FrameSink::new(writer, &log));
         self.run_session(dialect, (replica, Some(remote), log.term), None, ReportSource::AutoSwitch(reports), frames)
@@ -294,14 +293,14 @@ impl LeaderTask {
         .await;
     }
 
-    /// Reports the hello of a slave without a term to the broker. A starting master may be waiting to hear from its
-    /// slaves before it goes online.
+    /// Passes a slave's hello to the broker in plain master-slave mode, where hellos carry no term. A starting master
+    /// may be waiting to hear from its slaves before it goes online.
     async fn report_hello(&self, hello: Hello, host: IpAddr) {
         if hello.term.is_none() {
             let address = (hello.port > 0).then(|| SocketAddr::new(host, hello.port).to_string());
             let event = LinkEvent::SlaveConnected { slave: hello.broker, address, end: hello.end };
             // The event does not matter if the broker has stopped.
-            let _ended = self.broker.send(event).await;
+            let _broker_stopped = self.broker.send(event).await;
         }
     }
 
@@ -325,6 +324,7 @@ impl LeaderTask {
             return Err(LinkCloseReason::TermMismatch { link: hello.term, now: log.term });
         }
         let leader_info = hello.term.map(|term| LeaderInfo { term, requests: self.request_address });
+        // `reign` tells the follower this leader's term and request address.
         Ok(Welcome { end: log.end, epochs: log.epochs.list().to_vec(), reign: leader_info })
     }
 
@@ -364,8 +364,8 @@ impl LeaderTask {
             false => tracing::info!(broker = %self.owner, ?replica, ?remote, %reason, "slave disconnected"),
         }
         if was_announced {
-            // The send fails if the broker has stopped, which also ends the session.
-            let _ended = self.broker.send(LinkEvent::FollowerClosed { session: id }).await;
+            // The event does not matter if the broker has stopped.
+            let _broker_stopped = self.broker.send(LinkEvent::FollowerClosed { session: id }).await;
         }
     }
 
@@ -385,7 +385,7 @@ impl LeaderTask {
         match read {
             Ok(Ok(bytes)) => Ok(bytes),
             Ok(Err(error)) => Err(DisconnectReason::Read(error.to_string())),
-            Err(full) => Err(DisconnectReason::Read(full.to_string())),
+            Err(pool_full) => Err(DisconnectReason::Read(pool_full.to_string())),
         }
     }
 }

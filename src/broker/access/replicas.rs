@@ -3,8 +3,9 @@
 //! A change is acknowledged when every connected replica has saved it, or at the timeout if the required ones have:
 //! a majority of a DLedger group, the whole SyncStateSet, or as many slaves as a SYNC_MASTER needs for a message.
 //!
-//! A Java slave or a slave of an earlier release never fetches users. It is recognized by replicating the commit log
-//! for a while without doing so, and is not required, except for a DLedger majority.
+//! A slave that runs Java or an earlier mqcontainer release never fetches users. The master assumes this of any slave
+//! that has replicated the commit log for a while without requesting users, and does not wait for it. DLedger makes no
+//! such exception: a majority must always save the change.
 //!
 //! A *ledger* is a broker's users and policies in a form that can be merged (`ledger.rs`); it is unrelated to DLedger.
 //! A *revision* is the master's count of changes to its ledger. A replica has *reported* once the master's ledger
@@ -17,7 +18,7 @@ use crate::protocol::ids::BrokerId;
 
 /// Maximum number of replicas that are tracked.
 const REPLICAS_MAX: usize = 64;
-/// A replica counts as connected for this long after its last request. A live one repeats it every 10 s.
+/// A replica counts as connected for this long after its last request. A live replica sends a request every 10 s.
 const REPLICA_EXPIRY: Duration = Duration::from_secs(15);
 /// A replica that has replicated the commit log for this long without requesting users is assumed not to support user
 /// replication.
@@ -35,7 +36,8 @@ pub(crate) struct GroupView {
 #[derive(Clone, Debug)]
 pub(super) enum Mode {
     /// By the configuration. `required_slaves` is the number of slaves that must save a change. `known` lists the
-    /// slaves that the master has had, and `expects_slave` is whether its configuration implies that it has a slave.
+    /// slaves that have connected in the past, and `expects_slave` is whether the master's configuration implies that
+    /// it has a slave.
     Static { required_slaves: usize, known: Vec<BrokerId>, expects_slave: bool },
     /// By a Controller. `is_fenced` means that this master must not write, because the Controller may have replaced it.
     Controller { sync_state_set: Vec<BrokerId>, is_fenced: bool },
@@ -44,8 +46,9 @@ pub(super) enum Mode {
 }
 
 impl GroupView {
-    /// Returns whether a new master may stop waiting for reports. A DLedger leader may do so only if a majority has had
-    /// the time to report, which a follower can do once it replicates the commit log.
+    /// Returns whether a new master that has too few reports at the timeout may serve clients anyway. A DLedger leader
+    /// may do so only if a majority has had the chance to report: enough followers must have replicated its commit log
+    /// for `FIRST_REQUEST_TIMEOUT`.
     pub(super) fn may_give_up_on_reports(&self) -> bool {
         let Mode::Dledger { voters } = &self.mode else { return true };
         let has_had_time = |voter: &&BrokerId| {
@@ -84,7 +87,7 @@ impl Replicas {
         self.0.get(&id).is_some_and(|replica| replica.revision >= Some(revision))
     }
 
-    fn count(&self, ids: &[BrokerId], revision: i64) -> usize {
+    fn count_saved(&self, ids: &[BrokerId], revision: i64) -> usize {
         ids.iter().filter(|id| self.has_saved(**id, revision)).count()
     }
 
@@ -95,8 +98,8 @@ impl Replicas {
 
     /// Returns the replicas of the commit log that do not fetch users.
     pub(super) fn unsupported<'a>(&'a self, view: &'a GroupView) -> impl Iterator<Item = Option<BrokerId>> + 'a {
-        let long_linked = view.links.iter().filter(|(_, age)| *age >= FIRST_REQUEST_TIMEOUT).map(|(id, _)| *id);
-        long_linked.filter(|id| id.is_none_or(|id| !self.0.contains_key(&id)))
+        let overdue = view.links.iter().filter(|(_, age)| *age >= FIRST_REQUEST_TIMEOUT).map(|(id, _)| *id);
+        overdue.filter(|id| id.is_none_or(|id| !self.0.contains_key(&id)))
     }
 
     /// Returns whether the revision is on enough replicas to survive a failover.
@@ -110,7 +113,7 @@ impl Replicas {
                 let is_unsupported = |id| self.unsupported(view).any(|unsupported| unsupported == Some(id));
                 !is_fenced && sync_state_set.iter().all(|id| self.has_saved(*id, revision) || is_unsupported(*id))
             }
-            Mode::Dledger { voters } => self.count(voters, revision) >= voters.len().div_ceil(2),
+            Mode::Dledger { voters } => self.count_saved(voters, revision) >= voters.len().div_ceil(2),
         }
     }
 
@@ -121,10 +124,10 @@ impl Replicas {
             Mode::Static { known, expects_slave: true, .. } if known.is_empty() && started_empty => {
                 self.0.keys().any(|id| self.has_saved(*id, 0))
             }
-            Mode::Static { known, .. } => self.count(known, 0) == known.len(),
+            Mode::Static { known, .. } => self.count_saved(known, 0) == known.len(),
             // Only a member of the SyncStateSet is elected, and each member has every acknowledged change.
             Mode::Controller { .. } => true,
-            Mode::Dledger { voters } => self.count(voters, 0) >= voters.len().div_ceil(2),
+            Mode::Dledger { voters } => self.count_saved(voters, 0) >= voters.len().div_ceil(2),
         }
     }
 }
@@ -163,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_replica_that_has_long_been_linked_without_fetching_users_is_excused() {
+    fn required_slave_must_save_a_change_unless_it_never_requested_users_within_the_timeout() {
         let sync_master = Mode::Static { required_slaves: 1, known: ids(&[1]), expects_slave: true };
         for mode in [sync_master, Mode::Controller { sync_state_set: ids(&[1]), is_fenced: false }] {
             let view = |age: Option<Duration>| GroupView {
@@ -181,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn restarted_master_waits_for_its_slaves_and_an_emptied_one_for_any() {
+    fn restarted_master_waits_for_all_known_slaves_or_for_any_slave_if_it_lost_its_data() {
         let view = |known: &[i64], expects_slave| GroupView {
             mode: Mode::Static { required_slaves: 0, known: ids(known), expects_slave },
             links: Vec::new(),

@@ -36,9 +36,9 @@ pub trait Scan: Debug + Send + Sync {
         Vec::new()
     }
 
-    /// Returns the event to report instead of reading when these recipients have no outbound capacity.
-    /// [`Event::CongestionCleared`] follows for each of them. If this returns `None`, the read waits for capacity
-    /// instead.
+    /// Returns the event that tells the feature that the read was skipped, because the `_congested` recipients have no
+    /// outbound capacity. [`Event::CongestionCleared`] follows later for each of them. If this returns `None`, the read
+    /// is not skipped but waits for capacity.
     fn postponed_event(&self, _congested: Vec<ConnectionId>) -> Option<Event> {
         None
     }

@@ -17,11 +17,12 @@ pub struct TurnBudget {
 }
 
 impl TurnBudget {
-    /// Charges the body of a request that carries a list of any length. Other events cost nothing.
+    /// Counts a request's body against the budget if the body is a JSON list whose length the client chooses.
     pub fn charge_event(&mut self, event: &Event) {
         match event {
             Event::Request { command, .. } if carries_list(command.code) => self.charge_bytes(command.body.len()),
-            // A heartbeat that was decoded outside the turn usually exceeds the budget.
+            // Only large heartbeats are decoded outside the turn. Applying one still takes time, so it is charged the
+            // whole budget.
             Event::HeartbeatDecoded(_) => self.charge_bytes(TURN_JSON_BYTES_MAX),
             _ => {}
         }

@@ -38,8 +38,8 @@ impl PendingTombstones {
     }
 
     /// Returns whether an undispatched tombstone of `topic` follows the commit log offset `position`. A tombstone whose
-    /// append is still in progress counts too. A truncation may have removed the tombstone, so its recorded end is
-    /// capped at the end of the log.
+    /// append is still in progress counts too. The recorded end is capped at the end of the log, so that a tombstone
+    /// that a truncation has removed does not stay pending.
     fn is_pending(&self, turn: &Turn, topic: &str, position: PhysicalOffset) -> bool {
         let is_undispatched_and_later =
             |end: PhysicalOffset| position.max(turn.view.dispatched()) < end.min(turn.view.log_range().1);
@@ -70,8 +70,8 @@ impl Catalogue {
         }
     }
 
-    /// Returns `queue`, or a substitute if consumers do not read it. The topic may have fewer queues now, and a retry
-    /// topic may have fewer than its group's `retryQueueNums`.
+    /// Maps `queue` into the range of the topic's read queues, so that consumers get the message. `queue` can be out of
+    /// range if the topic has shrunk, or if it is a retry topic with fewer queues than its group's `retryQueueNums`.
     fn readable_queue(&self, topic: &str, queue: QueueId) -> QueueId {
         let queues = self.topics.get(topic).map_or(0, |(_, config)| config.read_queue_nums);
         if queues > 0 { QueueId(queue.0.rem_euclid(queues)) } else { queue }

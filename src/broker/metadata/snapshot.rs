@@ -42,7 +42,8 @@ pub struct Differences {
 pub struct Page {
     /// The positions of the entries in name order.
     pub(super) positions: Range<usize>,
-    /// The name that precedes the page, if the client sent it. Otherwise all earlier entries have to be counted.
+    /// The name of the last entry before the page, if the client sent it. Without it, the start of the page is found by
+    /// iterating over all earlier entries.
     pub(super) after: Option<Arc<str>>,
 }
 

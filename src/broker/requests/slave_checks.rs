@@ -1,8 +1,8 @@
 //! Checks that reject requests on a slave (Java: `rejectRequest` of the processors, `HookUtils.checkBeforePutMessage`,
 //! `AdminBrokerProcessor`).
 //!
-//! Java 5.5.0 has a check that rejects metadata changes (`validateSlave`) but does not call it, so there such a change
-//! is overwritten by the next sync from the master.
+//! Java 5.5.0 has a check that rejects metadata changes (`validateSlave`) but does not call it, so a Java slave accepts
+//! such a change and loses it at the next sync from the master.
 //!
 //! A slave handles everything else like a master: it serves messages, accepts offsets, tracks clients, locks queues and
 //! responds to admin tools.
@@ -15,12 +15,12 @@ use crate::protocol::requests::Requirement;
 /// Rejects requests that would make a slave diverge from its master: appends (`Write`), topic and group changes
 /// (`Tables`) and offset resets (`Rewind`). Also rejects reads if `slaveReadEnable` is false. `turn` is the handlers'
 /// shared context, which holds the role and the configuration.
-pub(super) fn check_slave(turn: &Turn, code: i32, requirements: Requirement) -> Result<(), Error> {
+pub(super) fn check_slave(turn: &Turn, code: i32, requirement: Requirement) -> Result<(), Error> {
     if !turn.is_slave() {
         return Ok(());
     }
     let broker = || turn.identity.name.clone();
-    match requirements {
+    match requirement {
         Requirement::Write if matches!(code, request::END_TRANSACTION | request::RECALL_MESSAGE) => {
             Err(Error::MasterOnlyOperation { broker: broker() })
         }

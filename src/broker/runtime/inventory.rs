@@ -125,7 +125,8 @@ fn topic_entries(core: &Core, names: Vec<Arc<str>>) -> Vec<TopicEntry> {
     names.into_iter().filter_map(entry).collect()
 }
 
-/// Returns one chunk of memberships from `start` on, followed by the first of the next chunk if there is one.
+/// Returns one chunk of memberships from the given group and connection on, plus one extra membership if more remain.
+/// The caller uses the extra one as the start of the next chunk.
 fn memberships<'a>(
     groups: impl Iterator<Item = (&'a str, &'a Members)>,
     (first_group, first_connection): &(Arc<str>, ConnectionId),

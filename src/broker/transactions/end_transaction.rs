@@ -2,10 +2,10 @@
 //! `resumeCheckHalfMessage`).
 //!
 //! A transaction is *given up* after too many check-backs; an operator can *resume* its checks. A request is *parked*
-//! (queued for later) while the table of open transactions is incomplete, or if it repeats a decision that may not be
-//! written yet. Each check-back copies the half message, and a *fingerprint* is a hash that all those copies share. A
-//! half message is *inherited* if it was stored before this broker became the master. `destination` resolves the queue
-//! in which a committed message is stored.
+//! (queued for later) while the table of open transactions is still being loaded, or if it repeats a decision that may
+//! not be written yet. Each check-back copies the half message, and a *fingerprint* is a hash that all those copies
+//! share. A half message is *inherited* if it was stored before this broker became the master. `destination` resolves
+//! the queue in which a committed message is stored, or returns `None` if its topic was deleted.
 
 use std::sync::Arc;
 
@@ -76,7 +76,7 @@ pub struct Request {
 
 /// The result of an accepted request.
 enum Disposition {
-    /// The response follows an append.
+    /// A record is being appended, and the response is sent afterwards.
     Appending,
     /// The transaction has already ended with the same decision.
     Duplicate,
@@ -165,7 +165,7 @@ impl Transactions {
         };
         let result = match stored {
             Ok(Some(stored)) if is_in_scope(&stored.message) => {
-                self.decide(turn, &request, *stored, destination, effects)
+                self.apply_request(turn, &request, *stored, destination, effects)
             }
             Ok(_) => Err(invalid_request(&format!(
                 "Find prepared transaction message failed, none is at {}",
@@ -188,7 +188,7 @@ impl Transactions {
 
     /// Applies a commit, rollback or resume to a half message that was read from the store, unless its transaction has
     /// already ended.
-    fn decide(
+    fn apply_request(
         &mut self,
         turn: &Turn,
         request: &Request,
@@ -201,7 +201,7 @@ impl Transactions {
         let half_offset = (*message.topic == *topic_name::TRANSACTION_HALF).then_some(offset);
         let open_offset =
             self.open_half_at(offset, request.physical).or_else(|| Some(self.table.open_copy_of(fingerprint)?.offset));
-        // Outcomes are ordered so that `max` picks the most final one.
+        // Outcomes are ordered `Unknown < GivenUp < RolledBack < Committed`, so `max` prefers a decision.
         let outcome = match (open_offset, half_offset) {
             // A commit found in the key index overrides the table of open transactions. A Java broker may have copied
             // the half message after its commit, so that the transaction only appears open.
@@ -215,6 +215,7 @@ impl Transactions {
         let is_undecided =
             outcome == TransactionOutcome::GivenUp || outcome == TransactionOutcome::Unknown && open_offset.is_some();
         let Some(end) = &request.end_request else {
+            // This is a resume request: store a new copy of the half message, with its check count reset to 0.
             if !is_undecided {
                 return Err(already_ended_error(outcome));
             }
@@ -281,8 +282,8 @@ fn validate_end(turn: &Turn, end: &EndRequest, half: &PendingMessage) -> Result<
     if end.must_know_id && !end.ids.contains(&half.id) {
         return Err(invalid_request("The transaction id wrong"));
     }
-    // Compare the ids too, because another transaction may have the same offsets after the commit log has lost its
-    // tail. The check is skipped if the producer sent no `transactionId` (`ids[0]`).
+    // Compare the ids too, because after a crash or failover has truncated the commit log, another transaction may
+    // reuse the same offsets. The check is skipped if the producer sent no `transactionId` (`ids[0]`).
     if !end.ids.contains(&half.id) && !end.ids[0].is_empty() {
         return Err(invalid_request(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
     }

@@ -60,7 +60,7 @@ pub(crate) fn start(
     tasks: &Tasks,
     owner: &Arc<str>,
 ) -> Sender<EscapeRequest> {
-    let (escapes, receiver) = mailbox::bounded(QUEUED_MAX);
+    let (sender, receiver) = mailbox::bounded(QUEUED_MAX);
     if config.group.acting_master {
         let bridge = Arc::new(Bridge {
             context: context(),
@@ -77,7 +77,7 @@ pub(crate) fn start(
             }
         }));
     }
-    escapes
+    sender
 }
 
 struct Bridge {
@@ -117,17 +117,17 @@ impl Bridge {
         }
     }
 
-    async fn handle_message(&self, EscapeRequest { message, write_queues: queues, done }: EscapeRequest) {
+    async fn handle_message(&self, EscapeRequest { message, write_queues, done }: EscapeRequest) {
         if done.is_closed() {
             return;
         }
-        let message = EscapeMessage::new(&message, &self.identity, queues);
+        let message = EscapeMessage::new(&message, &self.identity, write_queues);
         let outcome = self.deliver(&message).await;
         if let Err(reason) = &outcome {
             tracing::debug!(broker = %self.identity, topic = message.topic, reason, "no other master accepted the message");
         }
         // A broker that has stopped needs no result.
-        let _gone = done.send(outcome);
+        let _broker_stopped = done.send(outcome);
     }
 
     /// Tries the masters in this process, and then those in the topic's route, until one stores the message.
@@ -225,7 +225,7 @@ impl Bridge {
 
     /// Fetches a topic's route from the NameServers one by one, beginning with those that responded to their last
     /// request. Returns the masters in the route. `is_message_topic` is false when `topic` is the auto-create topic
-    /// rather than the message's topic.
+    /// rather than the message's topic, so that the route's queue counts do not apply to the message.
     async fn fetch_route(&self, topic: &str, is_message_topic: bool) -> Result<Vec<Candidate>, String> {
         let mut servers = self.context.registrar.status();
         servers.sort_by_key(|server| server.reachable != Some(true));

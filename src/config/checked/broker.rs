@@ -74,7 +74,7 @@ pub struct Broker {
     pub(in crate::config) is_standalone: bool,
     /// Whether this is the only broker in the configuration with which the process started.
     pub(in crate::config) is_only_broker: bool,
-    /// The facts about the rest of the process that restrict changes at run time.
+    /// What a configuration change at run time must know about the rest of the process, such as the ports in use.
     pub(in crate::config) surroundings: Surroundings,
     /// The validated value of every key, from which the fields above were built.
     pub(in crate::config) values: Values,
@@ -111,7 +111,8 @@ impl Broker {
         self.endpoint("brokerIP1", self.advertised_port.unwrap_or(self.ports.main))
     }
 
-    /// Returns `networks.addresses`: the `host:port` advertised to the clients of each other network.
+    /// Returns `networks.addresses`: the `host:port` advertised to the clients of each additional network, such as
+    /// those outside a NAT.
     #[must_use]
     pub fn network_addresses(&self) -> NetworkAddresses {
         // A malformed entry is reported by `config::rules`.
@@ -256,8 +257,8 @@ impl Role {
 pub struct Ports {
     /// `listenPort`.
     pub main: u16,
-    /// `listenPort` - 2: the fast (VIP) port. The offset is fixed because clients compute it. Unlike Java, mqcontainer
-    /// also serves pulls on this port.
+    /// `listenPort` - 2: the fast (VIP) port. It is not configurable, because clients derive it from `listenPort`.
+    /// Unlike Java, mqcontainer also serves pulls on this port.
     pub fast: u16,
     /// `haListenPort`, by default `listenPort` + 1. A DLedger member uses the port of its own entry in `dLegerPeers`.
     pub ha: u16,

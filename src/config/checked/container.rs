@@ -166,7 +166,7 @@ pub struct Controller {
     /// alive.
     pub elects_unclean: bool,
     /// `election.rebalance_delay`: how long a replica with a better (lower) election priority than the master's must be
-    /// in sync before it replaces a working master. `None` if it never does.
+    /// in sync before it replaces a working master. `None` disables this rebalancing.
     pub rebalance_delay: Option<Duration>,
     /// `notifyBrokerRoleChanged`: whether Java brokers are notified of a new master immediately.
     pub notifies: bool,
@@ -312,7 +312,7 @@ pub struct Proxy {
     pub grpc_on_remoting_port: bool,
     /// `tls.mode`.
     pub tls_mode: TlsMode,
-    /// The TLS settings of the gRPC port, from this table and `[tls]`.
+    /// The TLS settings of the gRPC port, from `[proxy]` and `[tls]`.
     pub(crate) grpc_tls: TlsServerOptions,
     /// The TLS settings of the remoting port.
     pub(crate) remoting_tls: TlsServerOptions,
@@ -333,8 +333,8 @@ pub struct Proxy {
     pub repeats_port: bool,
     /// `topics.auto_create`: whether the Proxy creates an unknown topic that a gRPC client requests.
     pub creates_topics: bool,
-    /// `topics.broker_absence_timeout`: how long a broker may lack a writable master before the message groups (FIFO
-    /// keys) and lite topics that map to its queues are routed to other queues.
+    /// `topics.broker_absence_timeout`: how long a broker group may lack a writable master before the message groups
+    /// (FIFO keys) and lite topics that map to its queues are routed to other queues.
     pub broker_absence: Duration,
     /// `enableTopicMessageTypeCheck`.
     pub checks_message_type: bool,

@@ -61,9 +61,10 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>)
 
 /// Checks whether a broker with an empty store may start.
 ///
-/// A master may not start if its store directory does not exist and an unused directory holds messages of its broker
-/// name. An operator confirms an empty start by creating the directory first. Other roles only log a warning, because
-/// they replicate the missing messages from their group.
+/// A master may not start if its store directory does not exist while a directory that no broker uses holds messages
+/// stored under the same broker name. The configured path has then probably overlooked the real store. To start empty
+/// anyway, the operator creates the store directory first. Other roles only log a warning, because they replicate the
+/// missing messages from their group.
 ///
 /// # Errors
 /// Returns [`StoreDirError::Overlooked`] if the broker may not start.
@@ -88,11 +89,11 @@ pub(super) fn check_empty_store(
     let Some(dir_with_messages) = unused_stores.next() else { return Ok(()) };
     let (root, broker_name) = (store.root.clone(), broker.identity.name.clone());
     let is_master = matches!(broker.role, Role::AsyncMaster | Role::SyncMaster);
-    let found = StoreDirError::Overlooked { root, full: dir_with_messages, broker: broker_name };
+    let error = StoreDirError::Overlooked { root, full: dir_with_messages, broker: broker_name };
     if is_master && !disk.exists(&store.root) {
-        return Err(found);
+        return Err(error);
     }
-    tracing::warn!(broker = %broker.identity, "{found}");
+    tracing::warn!(broker = %broker.identity, "{error}");
     Ok(())
 }
 

@@ -59,10 +59,11 @@ impl AuditLog {
     pub(super) async fn flush(&self, env: &Env) {
         self.write_summaries();
         if let Some(file) = self.0.file.clone() {
-            let share = env.pool.share(1, 1);
-            // If the pool is full or hung, the writer thread still writes the lines while the process lives.
-            let _unflushed =
-                tokio::time::timeout(2 * FLUSH_TIMEOUT, share.run(move || file.flush(FLUSH_TIMEOUT))).await;
+            let pool_share = env.pool.share(1, 1);
+            // The job only waits for the writer thread. If the I/O pool is full or hung, that thread still writes the
+            // lines until the process exits.
+            let _failure_is_ignored =
+                tokio::time::timeout(2 * FLUSH_TIMEOUT, pool_share.run(move || file.flush(FLUSH_TIMEOUT))).await;
         }
     }
 

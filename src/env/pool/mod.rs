@@ -8,9 +8,9 @@
 //!
 //! A share is one broker's part of the pool: it has a weight, and limits how many of the broker's jobs may be queued or
 //! running. The next job is chosen by weight and by the thread time that each share has used (`scheduler.rs`). When
-//! there are several shares or disks, none may occupy all threads. One broker's uncached reads therefore delay
-//! another's fsync by at most one job, and a hung disk stalls only its own brokers. Waiting fsyncs of several brokers
-//! are combined (`device.rs`).
+//! there are several shares or disks, no single share or disk may occupy all threads. One broker's uncached reads
+//! therefore delay another's fsync by at most one job, and a hung disk stalls only its own brokers. Waiting fsyncs of
+//! several brokers are combined (`device.rs`).
 
 mod device;
 mod scheduler;
@@ -136,13 +136,13 @@ impl IoPool {
     /// A thread cannot be spawned.
     pub fn start(threads: usize, queue_limit: usize) -> io::Result<IoPool> {
         let (threads, limit) = (threads.max(1), queue_limit.max(1));
-        let (wake, woken) = bounded::<()>(limit);
+        let (wake, wakeups) = bounded::<()>(limit);
         let (scheduler, running) = (Mutex::new(FairScheduler::new(threads)), AtomicUsize::new(0));
         let queue =
             Arc::new(Queue { scheduler, limit, wake, running_count: running, completed_count: AtomicU64::new(0) });
         for number in 0..threads {
-            let (queue, woken) = (Arc::downgrade(&queue), woken.clone());
-            thread::Builder::new().name(format!("io-{number}")).spawn(move || run_worker(&queue, &woken))?;
+            let (queue, wakeups) = (Arc::downgrade(&queue), wakeups.clone());
+            thread::Builder::new().name(format!("io-{number}")).spawn(move || run_worker(&queue, &wakeups))?;
         }
         Ok(IoPool { queue, devices: Arc::default() })
     }
@@ -192,9 +192,10 @@ impl IoPool {
     }
 }
 
-/// The loop of one pool thread. It holds a strong reference to the queue only while it runs jobs.
-fn run_worker(queue: &std::sync::Weak<Queue>, woken: &Receiver<()>) {
-    while woken.recv().is_ok() {
+/// The loop of one pool thread. It holds a strong reference to the queue only while it runs jobs, so that dropping the
+/// pool's last handle and share frees the queue and ends the thread.
+fn run_worker(queue: &std::sync::Weak<Queue>, wakeups: &Receiver<()>) {
+    while wakeups.recv().is_ok() {
         let Some(queue) = queue.upgrade() else { return };
         // Drain the queue. This also runs jobs that were skipped earlier because their share was at its thread limit.
         loop {
@@ -252,11 +253,12 @@ impl PoolShare {
             // The caller may have stopped waiting for the result.
             let _receiver_gone = sender.send(outcome);
         });
-        self.enqueue(QueuedJob { job, permit: None }).map_err(|refused| refused.full)?;
+        self.enqueue(QueuedJob { job, permit: None }).map_err(|rejected| rejected.full)?;
         result.await.map_err(|_| PoolFull { waiting: 0, limit: self.limit })
     }
 
-    /// Assigns the share's jobs to a device, so that threads remain for other devices if this one hangs.
+    /// Tells the scheduler which device the share's jobs use. It limits the threads per device, so that a hung device
+    /// cannot block all of them.
     pub fn set_device(&self, device: &Device) {
         self.registration.queue.scheduler().set_device(self.registration.id, device.id);
     }
@@ -295,28 +297,28 @@ mod tests {
             let blocked = blocked.clone();
             assert!(blocked_share.submit(Box::new(move || while blocked.recv().is_ok() {})).is_ok());
         }
-        assert!(blocked_share.submit(Box::new(|| {})).is_err_and(|refused| refused.full.limit == 50));
-        let (done, ended) = bounded(1);
+        assert!(blocked_share.submit(Box::new(|| {})).is_err_and(|rejected| rejected.full.limit == 50));
+        let (done, finished) = bounded(1);
         assert!(other_share.submit(Box::new(move || done.send(()).unwrap())).is_ok());
-        assert_eq!(ended.recv_timeout(TEST_TIMEOUT), Ok(()));
+        assert_eq!(finished.recv_timeout(TEST_TIMEOUT), Ok(()));
         drop(release);
-        let (done, ended) = bounded(1);
+        let (done, finished) = bounded(1);
         drop(blocked);
         assert!(other_share.submit(Box::new(move || done.send(()).unwrap())).is_ok());
-        assert_eq!(ended.recv_timeout(TEST_TIMEOUT), Ok(()));
+        assert_eq!(finished.recv_timeout(TEST_TIMEOUT), Ok(()));
     }
 
     #[test]
     fn panicking_job_releases_its_thread_and_permit() {
         let pool = IoPool::start(1, 10).unwrap();
         let share = pool.share(1, 1);
-        let (done, ended) = bounded(1);
+        let (done, finished) = bounded(1);
         assert!(share.submit(Box::new(|| panic!("deliberate test panic"))).is_ok());
         let mut job: Job = Box::new(move || done.send(()).unwrap());
-        while let Err(refused) = share.submit(job) {
-            job = refused.job;
+        while let Err(rejected) = share.submit(job) {
+            job = rejected.job;
             thread::yield_now();
         }
-        assert_eq!(ended.recv_timeout(TEST_TIMEOUT), Ok(()));
+        assert_eq!(finished.recv_timeout(TEST_TIMEOUT), Ok(()));
     }
 }

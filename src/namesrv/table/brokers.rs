@@ -18,7 +18,8 @@ use crate::protocol::sys_flag::perm;
 /// The heartbeat timeout of a broker that sends none (`RouteInfoManager.DEFAULT_BROKER_CHANNEL_EXPIRED_TIME`).
 pub(super) const DEFAULT_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The start of the error text when a registration is refused because the table is full. Brokers match on it.
+/// The start of the error text when a registration is refused because the table is full. Brokers recognize this refusal
+/// by the prefix.
 pub const TABLE_FULL: &str = "register broker failed: this NameServer";
 
 /// The data that a broker registers (`RegisterBrokerRequestHeader` and its body).
@@ -40,8 +41,8 @@ pub struct Registration {
     pub zone: Option<String>,
     /// `heartbeatTimeoutMillis`; 120 s when absent.
     pub heartbeat_timeout: Option<Duration>,
-    /// `enableActingMaster`. `None` for brokers before 5.0, which do not send it; the topics that such slaves register
-    /// are ignored.
+    /// `enableActingMaster`. `None` for brokers before 5.0, which do not send it; if such a broker is a slave, the
+    /// topics in its registration are ignored.
     pub acting_master: Option<bool>,
     /// The version of the broker's topic table.
     pub version: DataVersion,
@@ -132,8 +133,8 @@ impl Table {
         now: Duration,
         rules: &Rules,
     ) -> Result<Registered, Refused> {
-        // Brokers derive retry topic names without a length limit. Skip overlong ones, so that the other topics keep
-        // their routes.
+        // Brokers derive retry topic names without a length limit. Skip overlong names, because refusing the whole
+        // registration would leave the other topics without routes.
         registration.topics.retain(|topic, config| topic_name(topic, config).len() <= NAME_BYTES_MAX);
         self.validate(&registration)?;
         if self.is_outdated(&registration) {
@@ -209,8 +210,9 @@ impl Table {
         if new_topics > capacity { Err(Refused::TooManyQueues { limit: self.limits.queues }) } else { Ok(()) }
     }
 
-    /// Returns the address of the master that this registration would replace without being its successor. A successor
-    /// has a different state version (term or epoch), or is a slave of the group that was elected or acts as master.
+    /// Detects two brokers that both claim to be the group's master, and returns the address of the one that is already
+    /// registered. A failover is not a conflict: the registering broker then has a different state version (term or
+    /// epoch), or was registered as a slave before it was elected or began to act as master.
     ///
     /// A master that changes its advertised address at run time is recognized by its `connection` and HA address.
     #[must_use]

@@ -3,9 +3,9 @@
 //! that share a broker name.
 //!
 //! The Java NameServer decides in one thread that a broker is dead and removes it in another, so a broker that
-//! registers again in between loses its new registration (apache/rocketmq#11043). It also overlooks all but one of the
-//! brokers that share a connection. In this table, the decision and the removal are one step, and both use the
-//! connection of the latest registration.
+//! registers again in between loses its new registration (apache/rocketmq#11043). When a connection that several
+//! brokers share closes, Java also removes only one of them. In this table, the decision and the removal are one step,
+//! and a closed connection removes exactly the brokers whose latest registration arrived over it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,9 +38,9 @@ impl MinBrokerChanged {
     /// or to that broker if it is alone.
     pub(super) fn online(name: &str, group: &Group, ha_address: &str) -> Option<MinBrokerChanged> {
         let (min_id, lowest) = group.members.iter().next()?;
-        let others = group.members.iter().filter(|(id, _)| group.members.len() == 1 || *id != min_id);
+        let recipients = group.members.iter().filter(|(id, _)| group.members.len() == 1 || *id != min_id);
         Some(MinBrokerChanged {
-            to: others.map(|(_, member)| member.address.clone()).collect(),
+            to: recipients.map(|(_, member)| member.address.clone()).collect(),
             name: name.to_owned(),
             min_id: *min_id,
             min_address: lowest.address.clone(),
@@ -191,7 +191,8 @@ impl Table {
         self.topics.retain(|_, topic| !topic.queues.is_empty());
     }
 
-    /// Makes the queues of masterless groups read-only, which also lets routes show a slave as acting master.
+    /// Makes the queues of masterless groups read-only. This is also a precondition for a route to show a slave as
+    /// acting master.
     fn wipe_write_permission(&mut self, masterless: &[Arc<str>]) {
         for name in masterless {
             for topic in self.topics.values_mut() {

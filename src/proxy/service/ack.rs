@@ -42,7 +42,7 @@ pub(in crate::proxy) async fn change_invisible(
     caller: &Caller,
     request: &api::ChangeInvisibleDurationRequest,
 ) -> Result<api::ChangeInvisibleDurationResponse, Error> {
-    let changed = async {
+    let change = async {
         let (shared, topic, group) =
             (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
         let millis = checked_invisible_millis(shared, request.invisible_duration, Duration::ZERO)?;
@@ -56,7 +56,7 @@ pub(in crate::proxy) async fn change_invisible(
             .await
     };
     // Clients adopt the receipt handle in the response regardless of its status, so a failure returns the old handle.
-    let (status, receipt_handle) = match changed.await {
+    let (status, receipt_handle) = match change.await {
         Ok(receipt) => (None, receipt.to_string()),
         Err(error) => (Some(error.status()), request.receipt_handle.clone()),
     };
@@ -84,8 +84,8 @@ async fn take_delivery<'a>(
 ) -> Result<Delivery<'a>, Error> {
     let (shared, receipt) = (caller.shared(), Receipt::parse(receipt)?);
     // A lite topic is a lightweight queue under a parent topic, and a lite group consumes such queues. An ordinary
-    // group can consume the parent topic, and its clients also send the lite topic's name. The name alone is therefore
-    // not enough: the group must be a lite group too.
+    // group can receive the same messages through the parent topic, and its clients also send the lite topic's name.
+    // The message therefore came from the lite topic's own queue only if the group is a lite group.
     let is_lite = !lite_topic.is_empty() && {
         let route = shared.routes.topic(topic).await?;
         metadata::group(shared, &caller.grant, group, Some(&route), CACHE_MAX_AGE).await?.lite_parent().is_some()

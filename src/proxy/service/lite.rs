@@ -21,7 +21,7 @@ use crate::proxy::session::{ClientProfile, Session};
 use crate::proxy::{Error, Shared, message};
 
 /// The number of lite topics by which a client may exceed its quota, as in Java. The client enforces the quota itself,
-/// but its threads can race past it.
+/// but may overshoot when several of its threads subscribe at once.
 const QUOTA_SLACK: usize = 300;
 
 pub(in crate::proxy) async fn sync_lite_subscription(
@@ -29,9 +29,9 @@ pub(in crate::proxy) async fn sync_lite_subscription(
     request: &api::SyncLiteSubscriptionRequest,
 ) -> Result<api::SyncLiteSubscriptionResponse, Error> {
     let (shared, topic, name) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
-    let unknown =
+    let unknown_action =
         |error| Error::refused(Code::BadRequest, error).with_prefix("unknown LiteSubscriptionAction: UNRECOGNIZED");
-    let action = match Action::try_from(request.action).map_err(unknown)? {
+    let action = match Action::try_from(request.action).map_err(unknown_action)? {
         Action::PartialAdd => LiteAction::PartialAdd,
         Action::PartialRemove => LiteAction::PartialRemove,
         Action::CompleteAdd => LiteAction::CompleteAdd,

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! An entry leaves the tail only after it is in the file. A reader that reads `file_end` under the lock therefore finds
-//! every entry on one side or the other, and may read the file without the lock.
+//! every entry either in a file or in the tail, and may read the file without the lock.
 //!
 //! The queue table keeps two write lists to find the tails that need writing: one of all queues with a tail (`dirty`),
 //! and one of the queues with a long tail (`long`).
@@ -108,26 +108,29 @@ struct State {
     tail: Tail,
     /// Queue offset at which the oldest file starts, or `None` if there is no file yet.
     first_file_start: Option<i64>,
-    /// The offset for the next message that is appended to the log. It is at or above the max offset, except while the
-    /// log holds a former master's restart of the queue that is not dispatched yet.
+    /// The offset for the next message that is appended to the log. It is normally at or above the max offset. It can
+    /// be lower after a failover, until the former master's records that restart the queue at a lower offset are
+    /// dispatched.
     next_offset: i64,
     /// Whether `assign_from` set `next_offset`, so that it already accounts for records that are not dispatched yet.
     /// The value comes from the log scan that runs when this store becomes master, or from the deleted queue that this
     /// one replaces.
-    is_next_offset_from_scan: bool,
+    is_next_offset_preset: bool,
     /// The max offset that another broker reported for this queue, or 0 if there is none. A replica whose log lacks the
     /// queue's messages continues from it instead of from 0 (see `end_offsets.rs`).
     reported_end: i64,
     /// Whether the topic was deleted. Jobs that still hold the queue must not touch its files.
     deleted: bool,
-    /// Number of truncations and restarts. Work that was prepared at another count is discarded.
+    /// Number of truncations and restarts. A read, write or retention step notes this count when it starts, and its
+    /// result is discarded if the count has changed since.
     truncations: u32,
     /// Whether the queue is on the list of queues with entries in memory.
     is_on_dirty_list: bool,
     /// Whether the queue is on the list of queues with long tails.
     is_on_long_list: bool,
     /// Whether the queue has high traffic: it was last written because its tail was long, rather than in a write of all
-    /// tails. Such a tail gets its own allocation instead of a part of a slab, the memory block that small tails share.
+    /// tails. The tail of such a queue gets its own allocation instead of a part of a slab, the memory block that small
+    /// tails share.
     is_busy: bool,
 }
 
@@ -234,7 +237,7 @@ impl Queue {
             tail: Tail::default(),
             first_file_start: on_disk.first_file_start,
             next_offset: on_disk.end,
-            is_next_offset_from_scan: false,
+            is_next_offset_preset: false,
             reported_end: 0,
             deleted: false,
             truncations: 0,
@@ -268,19 +271,19 @@ impl Queue {
         QueueOffset(self.lock().next_offset)
     }
 
-    /// Returns the offset from which the replacement of this queue must assign, or `None` if it can start at 0.
-    /// Dispatch calls this for a record that deletes the queue, and `offset_source` is that record's origin. The
-    /// replacement cannot start at 0 if this store may already have assigned offsets to messages after the record.
+    /// Called when a record that deletes this queue is dispatched; `offset_source` is that record's origin. Returns the
+    /// next offset for the new queue that replaces this one, or `None` if the new queue can start at 0. It cannot if
+    /// messages later in the log may already have their queue offsets, which must not be assigned twice.
     pub(super) fn next_offset_for_replacement(&self, offset_source: OffsetSource) -> Option<QueueOffset> {
         let state = self.lock();
-        let is_ahead = match offset_source {
+        let may_have_later_messages = match offset_source {
             OffsetSource::Replicated | OffsetSource::Recovered => false,
             OffsetSource::Local => state.next_offset != state.max(),
-            // Equal offsets prove nothing after a scan: the former master's undispatched records may restart the queue
-            // and then reach the same offset again.
-            OffsetSource::Inherited => state.next_offset != state.max() || state.is_next_offset_from_scan,
+            // A preset `next_offset` can equal the max offset by coincidence: the former master's undispatched records
+            // may restart the queue and refill it to the same length.
+            OffsetSource::Inherited => state.next_offset != state.max() || state.is_next_offset_preset,
         };
-        is_ahead.then_some(QueueOffset(state.next_offset))
+        may_have_later_messages.then_some(QueueOffset(state.next_offset))
     }
 
     /// Releases the most recently assigned offset because its message was not written.
@@ -314,10 +317,11 @@ impl Queue {
             OffsetSource::Local => {
                 assert!(state.next_offset >= state.max(), "offsets are assigned before they are dispatched")
             }
-            // Keep `next_offset`: it may be based on a queue restart that is not dispatched yet.
-            OffsetSource::Inherited if state.is_next_offset_from_scan => {}
-            // The queue is new because a former master's record deleted the topic. This store assigns no offset in it
-            // until all of that master's records are dispatched, so `next_offset` follows the max offset.
+            // Keep `next_offset`, which already accounts for this record and for the undispatched ones after it.
+            OffsetSource::Inherited if state.is_next_offset_preset => {}
+            // `next_offset` was not preset, because this queue was created only after a former master's record had
+            // deleted the topic. This store assigns no offset in it until all of that master's records are dispatched,
+            // so `next_offset` follows the max offset.
             OffsetSource::Inherited => state.next_offset = state.max(),
         }
         let tail_growth = state.tail.len().cast_signed() - before.cast_signed();
@@ -327,13 +331,13 @@ impl Queue {
     /// Starts assigning at `offset`. The records with lower offsets are in the log, but may not all be dispatched.
     pub(super) fn assign_from(&self, offset: QueueOffset) {
         let mut state = self.lock();
-        (state.next_offset, state.is_next_offset_from_scan) = (offset.0, true);
+        (state.next_offset, state.is_next_offset_preset) = (offset.0, true);
     }
 
     /// Starts assigning at the max offset, for a queue whose records are all dispatched.
     pub(super) fn assign_from_max_offset(&self) {
         let mut state = self.lock();
-        (state.next_offset, state.is_next_offset_from_scan) = (state.max(), false);
+        (state.next_offset, state.is_next_offset_preset) = (state.max(), false);
     }
 
     /// Sets the max offset reported by another broker. 0 means that none was reported.
@@ -358,11 +362,12 @@ impl Queue {
         self.max_offset_if_all_expired().is_some_and(|end| end != self.lock().reported_end)
     }
 
-    /// Moves a queue without local data to the max offset that another broker reported, if this store is the leader
-    /// (master). On a follower the queue returns to 0, so that messages still to be replicated do not appear expired.
+    /// On a leader (master), makes a queue without local data continue at the max offset that another broker reported.
+    /// On a follower, undoes this by resetting the queue to 0: the messages below that offset may still be replicated,
+    /// and must not appear expired.
     pub(crate) fn adopt_reported_end(&self, is_leader: bool) {
         let mut state = self.lock();
-        if !state.has_no_data() || state.is_next_offset_from_scan {
+        if !state.has_no_data() || state.is_next_offset_preset {
             return;
         }
         let end = match is_leader {
@@ -508,8 +513,8 @@ impl Queue {
             assert!(min <= state.max(), "a queue's min offset must not exceed its max offset");
             state.min = min;
         }
-        // If messages arrived after the caller found the queue empty, the position of the first one is unknown. 0
-        // forces a lookup next time.
+        // The caller passes `i64::MAX` if it found the queue empty. If messages have arrived since, the commit log
+        // offset of the first one is unknown. Storing 0 makes the next retention run look it up.
         let is_position_known = state.min == state.max() || min_physical != i64::MAX;
         state.min_physical = if is_position_known { min_physical } else { 0 };
     }

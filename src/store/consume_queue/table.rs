@@ -4,7 +4,7 @@
 //! A file is identified by the queue offset of its first entry (`file_start`). A queue's serial is a number that is
 //! unique within the store, so a recreated queue gets a new one. Two write lists hold the queues whose tails must be
 //! written: `dirty` has all of them, and `long` those with many entries. A lite topic is a lightweight sub-topic of a
-//! parent topic, with one queue, its lite queue, that is stored like a topic of its own.
+//! parent topic. It has a single queue, called a lite queue, which this table stores as a separate topic.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -90,8 +90,8 @@ pub(crate) struct QueueTable {
     long: Mutex<Vec<Arc<Queue>>>,
     /// The shared memory blocks from which small tails are allocated.
     pub(crate) slabs: Slabs,
-    /// Topics whose directories await deletion. Their recreated queues stay in memory until then, because new files
-    /// would be deleted too.
+    /// Topics whose directories await deletion. If such a topic is recreated, its new entries stay in memory until
+    /// then, because new files would be deleted with the directory.
     pending_deletion: Mutex<BTreeSet<String>>,
     /// The serials of removed queues whose files may still be open.
     removed_serials: Mutex<BTreeSet<u64>>,
@@ -106,14 +106,14 @@ pub(crate) struct QueueTable {
 impl QueueTable {
     pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, file_bytes: u64, ends_file: QueueEndsFile) -> QueueTable {
         let units_per_file = i64::try_from(file_bytes / UNIT_BYTES as u64).unwrap_or(i64::MAX).max(1);
-        let serial = AtomicU64::new(0);
+        let next_serial = AtomicU64::new(0);
         let (table, dirty, long, pending_deletion) =
             (RwLock::default(), Mutex::default(), Mutex::default(), Mutex::default());
         QueueTable {
             files,
             dir,
             units_per_file,
-            next_serial: serial,
+            next_serial,
             removal_count: AtomicU64::new(0),
             table,
             dirty,
@@ -245,8 +245,8 @@ impl QueueTable {
     pub(crate) fn delete_files(&self, disk: &dyn Disk, topic: &str) -> Result<(), Error> {
         let dir = self.dir.join(topic);
         let removed = disk.remove_dir(&dir).map_err(Error::io("delete", &dir));
-        // Clear the pending state even after a failure, or the topic's queues would be excluded from checkpoints
-        // forever.
+        // Clear the pending state even after a failure. Queues are not written while their topic is pending deletion,
+        // so those of a recreated topic would otherwise never reach the disk.
         let lite_queues: Vec<String> = {
             let (mut pending_deletion, prefix) =
                 (self.pending_deletion.lock().unwrap_or_else(PoisonError::into_inner), lite::queue_name(topic, ""));

@@ -115,7 +115,7 @@ impl Index {
         Ok(Item::from_bytes(&bytes))
     }
 
-    /// One more than the number of the last item of a full file.
+    /// Returns the exclusive upper bound of the item numbers in a file.
     pub(super) fn items_max(&self) -> i32 {
         i32::try_from(self.options.entries).unwrap_or(i32::MAX)
     }
@@ -205,7 +205,7 @@ impl Index {
         self.open(name, false)?.sync().map_err(Error::io("sync", &self.path_of(name)))
     }
 
-    /// Deletes the files that only point below `log_start`. The newest file is always kept.
+    /// Deletes the files whose items all refer to records before `log_start`. The newest file is always kept.
     pub(super) fn delete_before(&self, disk: &dyn Disk, log_start: PhysicalOffset) -> Result<(), Error> {
         let expired: Vec<u64> = {
             let mut state = self.lock();

@@ -1,10 +1,10 @@
 //! Detection of a missing commit log: queues or a checkpoint exist, but the log's disk is not mounted or its path is
 //! wrong.
 //!
-//! A broker that started with an empty log would restart the queue offsets at 0, and its new messages would be hidden
-//! once the disk is mounted again. A slave is affected too. It keeps an epoch file in its store root, which says which
-//! master wrote which part of the log. Once the disk is back, that file would describe the new log but be applied to
-//! the old one.
+//! A broker that started with an empty log would restart the queue offsets at 0, and its new messages would disappear
+//! when the disk is mounted over their directory. A slave is affected too. It keeps an epoch file in its store root,
+//! which says which master wrote which part of the log. Once the disk is back, that file would describe the new log but
+//! be applied to the old one.
 
 use std::path::Path;
 
@@ -35,12 +35,13 @@ pub fn check_log(disk: &dyn Disk, store: &StoreOptions) -> Result<(), Error> {
     })
 }
 
-/// Returns whether the checkpoint indicates stored messages. A replica that was set to start at a non-zero position but
-/// never received data has a position and no messages.
+/// Returns whether the checkpoint indicates stored messages. A non-zero commit log offset is not enough: an empty
+/// replica may have moved its log's start to its master's offset and then received no data.
 fn checkpoint_has_messages(disk: &dyn Disk, store: &StoreOptions) -> Result<bool, Error> {
     let checkpoint = Checkpoint::load(disk, &store.checkpoint())?;
     Ok(checkpoint.queues_position.0 > 0
-        // Only mqcontainer writes the extension. If the sum of all queues' max offsets is 0, no queue has a message.
+        // `extension` holds the checkpoint fields that only mqcontainer writes. If the sum of all queues' max offsets
+        // is 0, no queue has a message.
         && checkpoint.extension.is_none_or(|extension| extension.max_offset_sum != Some(0)))
 }
 

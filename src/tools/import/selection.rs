@@ -1,4 +1,5 @@
-//! Selection of the log to import: the one that would win an election among the given members. This module does no I/O.
+//! Selection of the log to import: the one that would win an election among the DLedger members whose stores the
+//! operator has supplied. This module does no I/O.
 //!
 //! Among equal logs the last leader's is chosen, because a follower's topics and offsets are up to 10 s older than its
 //! leader's.
@@ -9,11 +10,11 @@ use crate::protocol::dledger_entry::EntryId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub(super) last: Option<EntryId>,
-    /// Number of given members whose last vote was for this member. A leader has the votes of a majority of the whole
-    /// group.
+    /// Number of supplied members whose last vote was for this member. The last leader won a majority, so more votes
+    /// make it more likely that this member was that leader.
     pub(super) votes: usize,
-    /// The member's current term if it voted for itself in that term. The leader did so, but a candidate that lost the
-    /// election did too.
+    /// The member's current term if it voted for itself in that term. This is weaker evidence of leadership than
+    /// `votes`, because a candidate that lost the election also voted for itself.
     pub(super) self_vote_term: Option<i64>,
     /// The committed index, or -1 if unknown.
     pub(super) committed_index: i64,

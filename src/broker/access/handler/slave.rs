@@ -2,8 +2,8 @@
 //! request that only mqcontainer has, or polls the user list of a Java master.
 //!
 //! A ledger is a broker's users and policies in a form that can be merged. The first request carries only a digest of
-//! it. The slave sends its own ledger, and merges the master's, only after the master has signed a response. Each later
-//! request confirms what the slave has saved.
+//! it. A ledger holds passwords, so the slave sends its own, and merges the master's, only after the master has proved
+//! its identity by signing a response. Each later request confirms what the slave has saved.
 
 use std::time::Duration;
 
@@ -21,14 +21,15 @@ use crate::protocol::ids::{BrokerId, Millis};
 use crate::protocol::json;
 use crate::remoting::CallError;
 
-/// The timeout of a request that the master does not hold.
+/// The timeout of a request that is not a long poll.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay after a failed request. It is short because a new master holds back its clients' requests until its
 /// replicas have sent it their users.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The delay after the master has refused the credentials, and between polls of a master without `own::SYNC_USERS`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// After this many polls, a master without `own::SYNC_USERS` is sent that request again. Java logs an error each time.
+/// After this many polls, `own::SYNC_USERS` is tried again, in case the master has been upgraded. Retries are rare
+/// because a Java master logs an error for each one.
 const POLLS_BEFORE_SYNC_RETRY: u32 = 300;
 
 /// The state of a slave's replication of users.
@@ -39,7 +40,7 @@ pub(super) enum Link {
     Connecting,
     /// The slave has the master's users and receives every change.
     Synced,
-    /// The master runs Java or an earlier release, or this slave has no credentials.
+    /// The master runs Java or an earlier mqcontainer release, or this slave has no credentials.
     Unsupported,
     /// There is no master, or it is unreachable or refuses the slave.
     Down,
@@ -47,7 +48,8 @@ pub(super) enum Link {
 
 /// What the master last reported in a response with a valid signature.
 struct MasterState {
-    /// A random id that changes with the master's role. Revisions are comparable only within one session.
+    /// A random id that the master generates whenever its role changes. Revisions are comparable only within one
+    /// session.
     session: i64,
     /// The master's count of changes to its ledger.
     revision: i64,
@@ -62,7 +64,7 @@ enum Failure {
 }
 
 impl Users {
-    /// Replicates users from `source` until the future is dropped.
+    /// Replicates users from the master at the address `source` until the future is dropped.
     pub(super) async fn replicate(&self, id: BrokerId, source: Option<&str>) {
         let Some(credentials) = &self.context.credentials else { return self.set_link(Link::Unsupported, source) };
         let Some(master) = source else { return self.set_link(Link::Down, source) };

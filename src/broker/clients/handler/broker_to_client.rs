@@ -6,8 +6,9 @@
 //! consumer status (223)   send GET_CONSUMER_STATUS_FROM_CLIENT to each client -> merge their responses
 //! ```
 //!
-//! `to` is the request to respond to. `turn` holds the time, the configuration and a view of the store. `catalogue`
-//! holds the topic and group tables. `Outcome::Deferred` means that a separate action sends the response.
+//! `reply_to` is the administrator's request, which gets the response. `turn` holds the time, the configuration and a
+//! view of the store. `catalogue` holds the topic and group tables. `Outcome::Deferred` means that a separate action
+//! sends the response.
 
 use std::sync::Arc;
 
@@ -32,13 +33,13 @@ use crate::remoting::ConnectionId;
 /// Handles GET_CONSUMER_RUNNING_INFO by forwarding it to the named client.
 pub(crate) fn forward_running_info(
     clients: &Clients,
-    to: RequestId,
+    reply_to: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
     let header = ConsumerRunningInfoRequest::decode(&command.ext)?;
     let client = find_member_connection(clients, header.consumer_group, header.client_id)?;
-    actions.push(Action::CallClient { to: client, command: forwarded_request(command), then: to });
+    actions.push(Action::CallClient { to: client, command: forwarded_request(command), then: reply_to });
     Ok(Outcome::Deferred)
 }
 
@@ -47,7 +48,7 @@ pub(crate) fn forward_running_info(
 /// total.
 pub(crate) fn consumer_status(
     clients: &Clients,
-    to: RequestId,
+    reply_to: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
@@ -69,12 +70,12 @@ pub(crate) fn consumer_status(
         .map(|(connection, member)| (Arc::clone(&member.client_id), *connection))
         .collect();
     if clients.is_empty() {
-        actions.push(Action::Reply { to, response: merge_consumer_status(Vec::new()) });
+        actions.push(Action::Reply { to: reply_to, response: merge_consumer_status(Vec::new()) });
         return Ok(Outcome::Deferred);
     }
     let mut command = Command { code: request::GET_CONSUMER_STATUS_FROM_CLIENT, ..Command::default() };
     ConsumerStatusRequest { topic: header.topic, group: header.group, client_address: None }.encode(&mut command.ext);
-    actions.push(Action::CallClients { clients, command, then: to });
+    actions.push(Action::CallClients { clients, command, then: reply_to });
     Ok(Outcome::Deferred)
 }
 
@@ -83,7 +84,7 @@ pub(crate) fn consume_directly(
     catalogue: &Catalogue,
     clients: &Clients,
     turn: &Turn,
-    to: RequestId,
+    reply_to: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
@@ -101,14 +102,14 @@ pub(crate) fn consume_directly(
     if let Some((_, group)) = catalogue.groups.get(header.consumer_group) {
         request.ext.set("groupSysFlag", group.group_sys_flag);
     }
-    let then = AfterRecord::ConsumeDirectly { to, client, command: Box::new(request) };
+    let then = AfterRecord::ConsumeDirectly { to: reply_to, client, command: Box::new(request) };
     actions.push(Action::ReadRecord { at: physical_offset, then });
     Ok(Outcome::Deferred)
 }
 
 /// Continues CONSUME_MESSAGE_DIRECTLY after the read: forwards the message to the client, or fails if it was not found.
 pub(in crate::broker) fn on_consume_directly_record(
-    to: RequestId,
+    reply_to: RequestId,
     client: ConnectionId,
     command: Command,
     record: Result<Option<Bytes>, String>,
@@ -121,7 +122,7 @@ pub(in crate::broker) fn on_consume_directly_record(
         Error::Failed { reason: format!("no message has the msgId {id}, or it has been deleted") }
     })?;
     let command = Command { body: record.into(), ..command };
-    actions.push(Action::CallClient { to: client, command, then: to });
+    actions.push(Action::CallClient { to: client, command, then: reply_to });
     Ok(())
 }
 
@@ -147,8 +148,8 @@ pub(in crate::broker) fn merge_consumer_status(responses: Vec<(Arc<str>, Command
 /// (`opaque`).
 fn forwarded_request(command: &Command) -> Command {
     let mut request = Command { code: command.code, body: Body::Empty, ..Command::default() };
-    // The administrator's signature is not forwarded. A stock client's signature does not cover the request code, so
-    // the consumer could reuse it for other requests.
+    // The administrator's signature is not forwarded. The signature that Apache RocketMQ's clients create does not
+    // cover the request code, so the consumer could reuse it for other requests.
     let signature_fields = [ACCESS_KEY_FIELD, CODE_FIELD, SIGNATURE_FIELD];
     for (name, value) in command.ext.iter().filter(|(name, _)| !signature_fields.contains(name)) {
         request.ext.set_text(name, value);

@@ -9,8 +9,9 @@
 //! - Removing a slave whose link is closed or too slow: the master first flushes its log up to the confirm offset, and
 //!   then proposes the smaller set. Sends stop waiting for the slave once the Controller has agreed.
 //!
-//! The Controller may have accepted a proposal whose response was lost. The master therefore waits for every proposed
-//! slave until the set has a new epoch, which voids all outstanding proposals.
+//! The Controller may have accepted a proposal whose response was lost. It could then elect any slave in that proposal,
+//! so sends wait for every proposed slave. This lasts until the set has a new epoch, because the Controller rejects
+//! proposals that carry an older one.
 
 use std::collections::BTreeMap;
 
@@ -52,8 +53,8 @@ struct SlaveProgress {
     link: Option<SlaveLink>,
     /// The slave has everything that the master had at this time.
     caught_up_at: Option<Moment>,
-    /// The next offset that the slave must reach, and when the master's log ended there. Reaching it advances
-    /// `caught_up_at`.
+    /// An end offset of the master's log and the time at which it was sampled. When the slave reaches the offset, that
+    /// time becomes its `caught_up_at`.
     target: (PhysicalOffset, Moment),
 }
 
@@ -89,8 +90,8 @@ impl SyncStateTracker {
         SyncStateTracker { own_id, max_lag_millis, min_in_sync, set_epoch: -1, ..SyncStateTracker::default() }
     }
 
-    /// Opens the master epoch, after which slaves may connect. An earlier master may have acknowledged anything before
-    /// `start`.
+    /// Opens the master epoch, after which slaves may connect. `start` is the current end of the log. An earlier master
+    /// may have acknowledged any message before it, so a slave must reach it to join the set.
     pub fn open_epoch(&mut self, now: Moment, start: PhysicalOffset) {
         (self.master_epoch_start, self.last_update) = ((start, now), (start, now));
     }
@@ -112,7 +113,7 @@ impl SyncStateTracker {
         &self.agreed
     }
 
-    /// Returns the slaves that the Controller considers members, or will if it accepts an outstanding proposal.
+    /// Returns the slaves that the Controller could elect: those in the agreed set or in an outstanding proposal.
     pub fn electable(&self) -> impl Iterator<Item = BrokerId> {
         let proposed = self.proposed.iter().flat_map(|(ids, _)| ids).filter(|id| !self.agreed.contains(id));
         self.agreed.iter().chain(proposed).copied()
@@ -128,11 +129,11 @@ impl SyncStateTracker {
         caught_up_at.is_some_and(|time| now.since(time) <= JOIN_LAG_MILLIS_MAX.min(self.max_lag_millis))
     }
 
-    /// Returns the offset up to which at least `slaves` of the slaves returned by `electable` have the log.
-    pub fn offset_replicated_to(&self, slaves: usize) -> PhysicalOffset {
+    /// Returns the highest offset that at least `slave_count` electable slaves have acknowledged.
+    pub fn offset_replicated_to(&self, slave_count: usize) -> PhysicalOffset {
         let acked_offsets = || self.electable().map(|id| self.acked_offset(id));
         acked_offsets()
-            .filter(|end| acked_offsets().filter(|other| other >= end).count() >= slaves)
+            .filter(|end| acked_offsets().filter(|other| other >= end).count() >= slave_count)
             .max()
             .unwrap_or_default()
     }
@@ -147,8 +148,8 @@ impl SyncStateTracker {
         matches!(self.proposed, Some((_, true))) || self.agreed.iter().any(|id| !self.desired.contains(id))
     }
 
-    /// Updates the slaves' progress, the desired set and the confirm offset from `links`, which is ordered oldest
-    /// first.
+    /// Updates the slaves' progress, the desired set and the confirm offset from `links`. They are ordered oldest
+    /// first, so a slave's newest link counts.
     pub fn update(&mut self, now: Moment, ends: LogEnds, links: &[SlaveLink]) {
         self.slaves.values_mut().for_each(|slave| slave.link = None);
         for link in links {
@@ -254,15 +255,15 @@ mod tests {
 
     /// Creates the tracker of master 1, whose agreed set is `ids`.
     fn tracker_with(ids: &[i64], min_in_sync: usize) -> SyncStateTracker {
-        let mut set = SyncStateTracker::new(BrokerId(1), 15_000, min_in_sync);
-        set.apply_controller_set(&sync_state_set(ids, 1));
-        set
+        let mut tracker = SyncStateTracker::new(BrokerId(1), 15_000, min_in_sync);
+        tracker.apply_controller_set(&sync_state_set(ids, 1));
+        tracker
     }
 
     /// Updates the tracker of master 1, and returns the confirm offset and the proposed set (empty if there is no
     /// proposal). `acked` has a `(slave id, acknowledged offset)` pair for each connected slave.
     fn update(
-        set: &mut SyncStateTracker,
+        tracker: &mut SyncStateTracker,
         now: i64,
         (written, flushed): (i64, i64),
         acked: &[(i64, i64)],
@@ -273,41 +274,41 @@ mod tests {
             has_metadata: true,
         };
         let ends = LogEnds { written: PhysicalOffset(written), flushed: PhysicalOffset(flushed) };
-        set.update(Moment(now), ends, &acked.iter().map(link).collect::<Vec<_>>());
-        (set.confirm_offset().0, set.propose(Moment(now), ends.flushed).unwrap_or_default().sync_state_set)
+        tracker.update(Moment(now), ends, &acked.iter().map(link).collect::<Vec<_>>());
+        (tracker.confirm_offset().0, tracker.propose(Moment(now), ends.flushed).unwrap_or_default().sync_state_set)
     }
 
     #[test]
-    fn lost_slaves_are_removed_together_after_flush_and_count_until_controller_agrees() {
-        let mut set = tracker_with(&[1, 2, 3], 1);
-        assert_eq!(update(&mut set, 1_000, (100, 0), &[(2, 100), (3, 90)]), (90, vec![]));
-        assert_eq!(update(&mut set, 1_001, (200, 0), &[]), (90, vec![]));
-        assert_eq!(update(&mut set, 1_002, (200, 200), &[]), (90, vec![1]));
-        set.on_proposal_outcome(Moment(1_003), ProposalOutcome::Agreed(sync_state_set(&[1], 2)));
-        assert_eq!(update(&mut set, 1_003, (300, 200), &[]), (300, vec![]));
+    fn disconnected_slaves_hold_back_confirm_offset_until_master_flushes_and_controller_removes_them() {
+        let mut tracker = tracker_with(&[1, 2, 3], 1);
+        assert_eq!(update(&mut tracker, 1_000, (100, 0), &[(2, 100), (3, 90)]), (90, vec![]));
+        assert_eq!(update(&mut tracker, 1_001, (200, 0), &[]), (90, vec![]));
+        assert_eq!(update(&mut tracker, 1_002, (200, 200), &[]), (90, vec![1]));
+        tracker.on_proposal_outcome(Moment(1_003), ProposalOutcome::Agreed(sync_state_set(&[1], 2)));
+        assert_eq!(update(&mut tracker, 1_003, (300, 200), &[]), (300, vec![]));
     }
 
     #[test]
     fn proposed_slave_is_awaited_until_new_set_epoch_if_response_is_lost() {
-        let mut set = tracker_with(&[1], 1);
-        assert_eq!(update(&mut set, 1_000, (100, 0), &[(2, 100)]), (100, vec![2, 1]));
-        set.on_proposal_outcome(Moment(2_000), ProposalOutcome::Unknown);
-        assert_eq!(update(&mut set, 3_000, (200, 0), &[]), (100, vec![1]));
-        set.on_proposal_outcome(Moment(3_001), ProposalOutcome::Agreed(sync_state_set(&[1], 2)));
-        assert_eq!(update(&mut set, 3_001, (200, 0), &[]), (200, vec![]));
+        let mut tracker = tracker_with(&[1], 1);
+        assert_eq!(update(&mut tracker, 1_000, (100, 0), &[(2, 100)]), (100, vec![2, 1]));
+        tracker.on_proposal_outcome(Moment(2_000), ProposalOutcome::Unknown);
+        assert_eq!(update(&mut tracker, 3_000, (200, 0), &[]), (100, vec![1]));
+        tracker.on_proposal_outcome(Moment(3_001), ProposalOutcome::Agreed(sync_state_set(&[1], 2)));
+        assert_eq!(update(&mut tracker, 3_001, (200, 0), &[]), (200, vec![]));
     }
 
     #[test]
     fn slightly_lagging_slave_joins_and_stalled_slave_is_removed() {
-        let mut set = tracker_with(&[1], 1);
-        update(&mut set, 1_000, (100, 0), &[]);
-        assert_eq!(update(&mut set, 1_010, (200, 0), &[(2, 50)]), (200, vec![]));
-        assert_eq!(update(&mut set, 1_020, (300, 0), &[(2, 150)]), (300, vec![]));
-        assert_eq!(update(&mut set, 1_030, (400, 0), &[(2, 250)]), (300, vec![]));
-        assert_eq!(update(&mut set, 1_040, (500, 0), &[(2, 350)]), (350, vec![2, 1]));
-        set.on_proposal_outcome(Moment(1_050), ProposalOutcome::Agreed(sync_state_set(&[1, 2], 2)));
-        assert_eq!(update(&mut set, 16_000, (500, 500), &[(2, 350)]), (350, vec![]));
-        assert_eq!(update(&mut set, 16_100, (500, 500), &[(2, 350)]), (350, vec![1]));
+        let mut tracker = tracker_with(&[1], 1);
+        update(&mut tracker, 1_000, (100, 0), &[]);
+        assert_eq!(update(&mut tracker, 1_010, (200, 0), &[(2, 50)]), (200, vec![]));
+        assert_eq!(update(&mut tracker, 1_020, (300, 0), &[(2, 150)]), (300, vec![]));
+        assert_eq!(update(&mut tracker, 1_030, (400, 0), &[(2, 250)]), (300, vec![]));
+        assert_eq!(update(&mut tracker, 1_040, (500, 0), &[(2, 350)]), (350, vec![2, 1]));
+        tracker.on_proposal_outcome(Moment(1_050), ProposalOutcome::Agreed(sync_state_set(&[1, 2], 2)));
+        assert_eq!(update(&mut tracker, 16_000, (500, 500), &[(2, 350)]), (350, vec![]));
+        assert_eq!(update(&mut tracker, 16_100, (500, 500), &[(2, 350)]), (350, vec![1]));
     }
 
     #[test]

@@ -22,8 +22,9 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 /// queue has expired, however old the messages are. Otherwise it gets QUERY_NOT_FOUND (22), and the client follows its
 /// `consumeFromWhere`.
 ///
-/// Java also returns 22 for an empty queue. A client that starts at the end then misses any message that arrives before
-/// it queries the max offset.
+/// A queue that has never held a message yields 0 here, whereas Java returns QUERY_NOT_FOUND. With Java's response, a
+/// client with CONSUME_FROM_LAST_OFFSET goes on to query the max offset, and skips any message that arrives between its
+/// two requests.
 pub(crate) fn query_consumer_offset(
     catalogue: &Catalogue,
     consumption: &Consumption,
@@ -87,7 +88,8 @@ pub(crate) fn queue_ends(
 ) -> Computation<Command> {
     let page_bytes = command.ext.get(PAGE_BYTES_FIELD).and_then(|text| text.parse::<usize>().ok());
     let (view, after) = (turn.view.clone(), command.ext.get(AFTER_TOPIC_FIELD).unwrap_or_default().to_owned());
-    // Light message queues are not in the topic table, but most of them have a consumer offset.
+    // The first argument estimates the amount of work. Light message queues are not in the topic table, so their number
+    // is approximated by the number of topic-group pairs that have consumer offsets.
     Computation::new(catalogue.topics.len() + consumption.offsets.pair_count(), move || {
         let Some(page_bytes) = page_bytes else { return ok_json(&view.queue_ends()) };
         let (page, next_after) = view.queue_ends_page(&after, page_bytes.min(PAGE_BYTES_MAX));

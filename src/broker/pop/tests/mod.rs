@@ -141,7 +141,7 @@ fn committed(broker: &TestBroker) -> Option<i64> {
     broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0)
 }
 
-/// Returns the numbers of checkpoints and of acks that the metrics count for the group.
+/// Returns the numbers of checkpoints and of acks that the POP metrics report for topic `t`.
 fn checkpoint_and_ack_counts(broker: &mut TestBroker) -> (u64, u64) {
     let totals = broker.snapshot().outgoing.iter().find(|counts| &*counts.topic == "t").unwrap().totals;
     (totals.checkpoints, totals.acks)

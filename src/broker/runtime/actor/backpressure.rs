@@ -21,8 +21,8 @@ use crate::remoting::{Connection, ConnectionId, OutboundCharge, ReadPermit, Repl
 pub(super) struct Backpressure {
     /// The connections that have no outbound capacity left. For each of them, a task waits until capacity is free.
     congested: HashSet<ConnectionId>,
-    /// Permits of connections whose congestion cleared in this turn. They are reserved for the next scan, because
-    /// otherwise pulls could always take the capacity first.
+    /// Permits of connections whose congestion cleared in this turn. They are reserved for the next scan. Pull requests
+    /// compete for the same capacity, and could otherwise starve POP by always taking it first.
     permits: HashMap<ConnectionId, ReadPermit>,
     /// Charges for the messages that this turn puts into responses.
     turn_charges: Vec<OutboundCharge>,
@@ -72,10 +72,10 @@ impl ActorHost {
         }
     }
 
-    /// Counts the response to request `to` against its connection's limit while the response waits for durability.
-    pub(super) fn charge_response(&mut self, to: RequestId, bytes: usize) {
-        if let Some(connection) = self.reply_slots.get(&to).and_then(ReplySlot::connection) {
-            self.backpressure.response_charges.insert(to, connection.charge(bytes));
+    /// Counts the response to `request` against its connection's limit while the response waits for durability.
+    pub(super) fn charge_response(&mut self, request: RequestId, bytes: usize) {
+        if let Some(connection) = self.reply_slots.get(&request).and_then(ReplySlot::connection) {
+            self.backpressure.response_charges.insert(request, connection.charge(bytes));
         }
     }
 }

@@ -63,8 +63,8 @@ impl Actor {
                 None
             }
         };
-        // After an earlier write failure the final job does nothing, which must not be reported as success. `poisoned`
-        // returns that failure.
+        // After an earlier write failure the final job does nothing. Report that failure, so that the shutdown does not
+        // appear successful.
         errors.extend(self.machine.store.poisoned().map(str::to_owned));
         let now = self.host.now();
         for event in done.map(|done| self.machine.store.complete(done, now.wall)).unwrap_or_default() {
@@ -106,7 +106,8 @@ impl Actor {
     }
 }
 
-/// Saves one metadata file. Each file is a separate job, so that a slow disk can be distinguished from a hung one.
+/// Saves one metadata file. Each file is a separate job, because the container extends its shutdown deadline only while
+/// jobs keep finishing. One long job would make a slow disk look hung.
 async fn save_file(
     share: &PoolShare,
     disk: Arc<dyn Disk>,

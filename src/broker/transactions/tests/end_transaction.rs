@@ -20,12 +20,14 @@ fn give_up(broker: &mut TestBroker, half: HalfReceipt) -> HalfReceipt {
     half
 }
 
+/// The states in which a decision can arrive. After a check-back, the producer can refer to the transaction via the
+/// original half message or via the copy.
 const STATES: [(&str, StateSetup); 5] = [
     ("new", |_, half| half),
-    ("checked, first copy", |broker, half| {
+    ("checked, via original", |broker, half| {
         collect_checks(broker, CHECK_INTERVAL_MILLIS).pop().and(Some(half)).unwrap()
     }),
-    ("checked, second copy", |broker, _| collect_checks(broker, CHECK_INTERVAL_MILLIS).remove(0)),
+    ("checked, via copy", |broker, _| collect_checks(broker, CHECK_INTERVAL_MILLIS).remove(0)),
     ("given up", give_up),
     ("resumed", |broker, half| {
         let half = give_up(broker, half);
@@ -72,8 +74,8 @@ fn a_decision_is_final_in_every_state() {
 }
 
 /// A check round and a decision read the half message from the store at the same time. `order` sets when the broker
-/// gets the results: 0 delivers the decision's result first, and 1 the round's, each in its own turn. 2 delivers both
-/// in one turn, the round's first.
+/// gets the results: with 0, the decision's read finishes one turn before the check round's; with 1, one turn after it;
+/// with 2, right after it in the same turn.
 #[test]
 fn decision_racing_with_a_check_round_is_final() {
     for (checks_max, order, (decision, opposite, expected)) in [1, 2].into_iter().flat_map(|checks_max| {
@@ -85,7 +87,8 @@ fn decision_racing_with_a_check_round_is_final() {
         let half = collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).remove(0);
         broker.now = broker.now.plus(CHECK_INTERVAL_MILLIS);
         let round_events = broker.single_turn(Vec::new());
-        assert!(round_events.iter().any(|event| matches!(event, Event::TransactionsRead(_))), "the round reads");
+        let has_read = round_events.iter().any(|event| matches!(event, Event::TransactionsRead(_)));
+        assert!(has_read, "the check round must read the half message from the store");
         let request =
             Event::Request { id: RequestId(u64::MAX), client: client(1), command: end_request(&half, decision, &[]) };
         let decision_events = broker.single_turn(vec![request]);
@@ -110,7 +113,7 @@ fn decision_racing_with_a_check_round_is_final() {
 }
 
 #[test]
-fn rollback_of_a_retention_copy_is_final() {
+fn rollback_is_final_for_a_half_message_copied_before_its_file_expired() {
     let mut broker = broker_with_topic("transactionCheckInterval = 100000");
     prepare(&mut broker, "a", &[]);
     // The broker copies the half message before retention deletes its file.

@@ -5,10 +5,10 @@
 //! replicates from it. `Dialect::Ours` is mqcontainer's replication protocol, which carries epochs, unlike Java's.
 //!
 //! `Core` is the state of the whole broker, `Leadership` is its HA state in any role, and `Turn` is the context of the
-//! current batch of events. `replica()` is set only in Controller mode, and `log.member` only in DLedger mode. Queue
-//! ends are the max offsets of queues whose messages expired before a follower could receive them. An epoch is the part
-//! of the log that one leader wrote. A broker is pre-online while it catches up with its group at startup, and fenced
-//! while Controller mode forbids it to write.
+//! current batch of events. `replica()` is set only in Controller mode, and `log.member` only in DLedger mode. "Queue
+//! ends" are the max offsets of queues whose messages expired before a follower could receive them. An epoch is the
+//! part of the log that one leader wrote. A broker is pre-online while it catches up with its group at startup, and
+//! fenced while Controller mode forbids it to write.
 
 pub(crate) mod admin;
 pub mod slave;
@@ -65,7 +65,7 @@ impl Core {
                 self.on_follower_ack(now, session, actions);
             }
             LinkEvent::FollowerClosed { session } => self.ha.links.on_closed(session, &mut self.ha.log.progress),
-            // Ignore a link that belongs to a past term. It has already been told to close.
+            // Ignore a link of a past term, which is already being closed.
             LinkEvent::LeaderConnected { leader_info, .. }
                 if !self.ha.is_following_in(leader_info.map(|leader_info| leader_info.term)) => {}
             LinkEvent::LeaderConnected { leader, dialect, leader_info } => {
@@ -101,13 +101,14 @@ impl Core {
                 self.on_log_verified(now, term, actions);
             }
             LinkEvent::Confirmed { term, end } => self.ha.on_master_confirm_offset(term, end, actions),
-            LinkEvent::LogGap { leader_start: first, .. } if self.ha.replica().is_some() => {
-                self.ha.on_log_expired(&self.turn, first)
+            LinkEvent::LogGap { leader_start, .. } if self.ha.replica().is_some() => {
+                self.ha.on_log_expired(&self.turn, leader_start)
             }
-            LinkEvent::LogGap { term, leader_start: first } => {
-                self.handle_raft_event(now, raft::Event::LogGap { term, leader_start: first }, actions);
+            LinkEvent::LogGap { term, leader_start } => {
+                self.handle_raft_event(now, raft::Event::LogGap { term, leader_start }, actions);
             }
             LinkEvent::LogsCompared { term, end } => self.on_log_compared(now, term, end, actions),
+            // A master accepts a slave's epochs only while it is pre-online and catches up from that slave.
             LinkEvent::AdoptEpochs { .. } => {
                 tracing::warn!(broker = %self.turn.identity, "ignoring the epochs of a slave, because this master already leads");
             }
@@ -161,9 +162,9 @@ impl Leadership {
     }
 
     /// Marks this slave as diverged, because the master has deleted the part of the log that the slave needs next.
-    fn on_log_expired(&mut self, turn: &Turn, first: PhysicalOffset) {
+    fn on_log_expired(&mut self, turn: &Turn, leader_start: PhysicalOffset) {
         let marker_path = turn.config.store.resync_marker();
-        self.mark_diverged(turn, format!("diverged: the master's commit log starts at {first}, after the end of this slave's, so replication has \
+        self.mark_diverged(turn, format!("diverged: the master's commit log starts at {leader_start}, after the end of this slave's, so replication has \
              stopped. To resync: touch {}, and restart this broker", marker_path.display()));
     }
 
@@ -172,7 +173,8 @@ impl Leadership {
         self.links.contact_count += 1;
     }
 
-    /// Records that the leader has sent a continuation of the local log, which shows that the logs match.
+    /// Records that the leader has sent data or a heartbeat that continues from the end of the local log, which shows
+    /// that the logs match.
     fn on_logs_match(&mut self, now: Millis) {
         self.links.logs_match = true;
         self.links.divergence_reason = None;
@@ -200,7 +202,8 @@ impl Leadership {
         };
         let mut followers: BTreeMap<_, _> = known.into_iter().map(|id| (Replica::Broker(id), None)).collect();
         followers.extend(self.links.disconnected.iter().map(|(replica, end)| (*replica, Some(*end))));
-        // A follower that reconnects briefly has two links. The highest offset that it acknowledged counts.
+        // While a follower reconnects, its old and new links may both be open. The highest offset that it acknowledged
+        // counts.
         for (_, session) in self.log.progress.sessions() {
             let end = followers.entry(session.replica).or_default();
             *end = Some(session.acknowledged).max(*end);
@@ -210,14 +213,14 @@ impl Leadership {
 
     /// Returns how many bytes each follower is behind, keyed by its `broker_id` or host.
     pub(crate) fn replica_lags(&self, turn: &Turn) -> BTreeMap<String, i64> {
-        let (first, end) = turn.view.log_range();
+        let (log_start, end) = turn.view.log_range();
         let name = |replica: Replica| match (&self.log.member, dledger_member_id(replica)) {
             // DLedger members are identified by their member numbers, as in the configuration.
             (Some(_), Some(member)) => member.0.to_string(),
             _ => replica.name(),
         };
         let lag = |(replica, acknowledged): (_, Option<PhysicalOffset>)| {
-            (name(replica), (end - acknowledged.unwrap_or(first)).max(0))
+            (name(replica), (end - acknowledged.unwrap_or(log_start)).max(0))
         };
         self.followers(turn).into_iter().map(lag).collect()
     }
@@ -320,7 +323,8 @@ impl Leadership {
         }
     }
 
-    /// Updates the brokers that an empty master waits for, from the members that the NameServers reported.
+    /// Updates the brokers that a master with an empty commit log waits for, using the members that the NameServers
+    /// reported.
     pub(crate) fn update_awaited_replicas(&mut self, turn: &Turn, members: &Members, actions: &mut Vec<Action>) {
         if !self.divergence.is_awaiting_members() {
             return;
@@ -354,7 +358,8 @@ impl From<QueueEndsEffect> for Action {
 }
 
 /// Creates the divergence detector of a broker whose commit log ends at `end` at startup. Only a master that starts
-/// with no messages, no known slaves and no pre-online phase has to look for older replicas.
+/// with no messages, no known slaves and no pre-online phase has to check whether other replicas hold older messages,
+/// as they would if it had lost its disk.
 pub(crate) fn new_divergence_detector(config: &Broker, group: &GroupState, end: PhysicalOffset) -> DivergenceDetector {
     let is_master = config.dledger.is_none() && config.role != Role::Slave;
     DivergenceDetector::new(is_master && !group.is_pre_online() && end.0 == 0 && group.slaves.ids().next().is_none())
