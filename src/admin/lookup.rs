@@ -10,8 +10,8 @@ use crate::protocol::headers::query::{QueryMessageRequest, ViewMessageRequest};
 use crate::protocol::ids::{Millis, QueueId};
 use crate::protocol::message_id;
 
-/// The number of messages requested from a broker's key index. Brokers return at most this many for a message id, and
-/// cannot reliably return further pages, so a result of this size counts as truncated.
+/// The number of messages requested from a broker's key index. For a query by message id, brokers never return more,
+/// and paging through further results is unreliable. A result of this size is therefore treated as truncated.
 const INDEX_RESULTS_MAX: usize = 32;
 
 /// A result of this many bytes also counts as truncated, because brokers limit the size of a response.

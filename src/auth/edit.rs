@@ -280,8 +280,8 @@ impl AccessTable {
     }
 }
 
-/// Returns the user's share of the table's JSON. The type and the status are always counted with their longest
-/// spelling, so that a full table never prevents disabling or demoting a user.
+/// Returns the number of bytes that the user takes up in the table's JSON. The type and the status are always counted
+/// with their longest spelling, so that a full table never prevents disabling or demoting a user.
 fn json_bytes(user: &User) -> usize {
     let mut record = UserRecord::new(user);
     (record.user.user_status, record.user.user_type) = (Some("disable".to_owned()), Some("Normal".to_owned()));
@@ -353,8 +353,9 @@ fn parse_entry(policy: PolicyType, info: &PolicyEntryInfo) -> Result<PolicyEntry
     })
 }
 
-/// Replaces the entries for the resources that `policies` name. Several new entries for one resource are all kept, as
-/// Java keeps them in a new policy; dropping a Deny among them would widen a right.
+/// Replaces the entries for the resources that `policies` name. If `policies` has several entries for one resource, all
+/// are kept, as Java does when it creates a policy. Keeping only one could drop a Deny and so grant more access than
+/// intended.
 fn merge(entries: &mut Vec<PolicyEntry>, policies: &[PolicyInfo]) -> Result<(), EditError> {
     let count = policies.iter().map(|policy| policy.entries.len()).sum();
     check_limit(count, ENTRIES_PER_USER_MAX, "policy entries per user")?;

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 
-/// A child that does not outlive its owner.
+/// A child process that is killed when this handle is dropped.
 #[derive(Debug)]
 pub struct ChildProcess {
     child: Child,
@@ -43,14 +43,14 @@ impl ChildProcess {
         self.is_reaped
     }
 
-    /// Returns the pid for as long as it cannot belong to another process.
-    fn own_pid(&self) -> Option<Pid> {
+    /// Returns the pid, or `None` once the child has been reaped and another process may have reused the pid.
+    fn unreaped_pid(&self) -> Option<Pid> {
         (!self.is_reaped).then(|| Pid::from_child(&self.child))
     }
 
     /// Sends a signal. Has no effect if the process has exited.
     fn signal(&self, signal: Signal) {
-        if let Some(Err(error)) = self.own_pid().map(|pid| kill_process(pid, signal)) {
+        if let Some(Err(error)) = self.unreaped_pid().map(|pid| kill_process(pid, signal)) {
             tracing::debug!(%error, "cannot signal the child process");
         }
     }
@@ -133,8 +133,8 @@ impl Drop for TemporaryDir {
     }
 }
 
-/// Raises this process's open file limit to the hard limit. A parent of many children holds ports and connections for
-/// each.
+/// Raises this process's open file limit to the hard limit. A process that runs many children needs file descriptors
+/// for the port locks and connections of each.
 pub fn raise_file_limit() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     // Raising the soft limit needs no privileges. If it fails anyway, the lower limit stays in force.
@@ -150,10 +150,10 @@ const PORT_COUNT: u16 = 16_000;
 static CLAIMED: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Reserves a set of ports until this process exits, and returns their base port. Each port is the base port plus one
-/// of the given numbers, so `[0, 1]` reserves the base port and the next one.
+/// of the `distances`, so `[0, 1]` reserves the base port and the next one.
 ///
-/// A server on these ports may stop and restart. A bind test alone is not enough, because another process could find
-/// the port free in between. Each port therefore has a lock file that its owner keeps locked.
+/// It is not enough to test whether a port can be bound: while a server restarts, another process could find its port
+/// free and take it. Each port therefore has a lock file that its owner keeps locked.
 ///
 /// # Errors
 /// No ports are free, or the lock directory cannot be created.
@@ -203,7 +203,7 @@ mod tests {
         while !child.has_exited() {
             std::thread::yield_now();
         }
-        assert_eq!(child.own_pid(), None, "a reaped child gets no signals");
+        assert_eq!(child.unreaped_pid(), None, "a reaped child gets no signals");
         let other = ChildProcess::start(Command::new("sleep").arg("60"), &log).unwrap();
         let pid = Pid::from_child(&other.child);
         drop(other);

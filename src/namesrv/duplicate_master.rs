@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! a master registers, another address holds id 0, and neither state version is newer
-//!   --> query the holder for its master (EXCHANGE_BROKER_HA_INFO):
+//!   --> ask the holder whether it is still a master (EXCHANGE_BROKER_HA_INFO):
 //!           unreachable, or no longer a master --> the registrant replaces it
 //!           no response --> the holder stays, and the registrant retries
 //!   --> query both for uptime and commit log length (GET_BROKER_RUNTIME_INFO):
@@ -13,8 +13,9 @@
 //! Java lets the last registration win, so two live masters replace each other every 30 s. The criteria used here give
 //! the same result at every NameServer, whichever master registered first, and Java masters support these queries too.
 //!
-//! Usually the master with the longer uptime is the one that clients know. But after both hosts lose power, or during a
-//! brief outage of the master, a stale replica may start first. Its commit log is then the shorter one.
+//! Usually the master with the longer uptime is the one that clients know. But a stale replica may have a slightly
+//! longer uptime, because it booted first after both hosts lost power, or started during a brief outage of the real
+//! master. Its shorter commit log then identifies it.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -29,8 +30,9 @@ use crate::remoting::{CallError, Client, PushError};
 /// Timeout of a query to a master.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Uptimes that differ by less than this are considered similar. It is long enough for a slow boot plus recovery, and
-/// short enough that a master which took over or was restored is not displaced by its predecessor.
+/// Uptimes that differ by less than this are considered similar. The value must cover a slow boot plus recovery. It
+/// must also be short, because for this long a master that took over or was restored from a backup can be displaced by
+/// a returning predecessor with a longer log.
 const SIMILAR_UPTIME: Duration = Duration::from_hours(1);
 
 /// The decision on a conflicting registration.
@@ -40,12 +42,12 @@ pub(super) enum ConflictDecision {
     HolderGone,
     /// Both masters are alive, and the registrant wins.
     RegistrantWins(Reason),
-    /// The holder is alive, and either wins the comparison or the registrant is unreachable.
+    /// The holder is alive. It has won the comparison, or the registrant is unreachable.
     HolderWins {
         /// The deciding criterion.
         reason: Reason,
-        /// Whether the registrant's log is shorter. If so, it must not take over when the holder stops, because
-        /// messages would become unreachable.
+        /// Whether the registrant's log is shorter. If so, the registrant must not take over even when the holder
+        /// stops, because the messages that only the holder has would become unreachable.
         has_shorter_log: bool,
     },
     /// One master accepts connections but does not respond, perhaps because its disk hangs, or the holder became

@@ -34,7 +34,7 @@ const CONNECTIONS_MAX: u64 = 64;
 /// Time limit for receiving a request's headers. The TLS handshake has a separate limit of the same length.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum time for which any connection accepts new requests.
+/// The age at which a connection stops accepting new requests, even if it is in use.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Extra time to finish the response that is in progress when `CONNECTION_TIMEOUT` expires.
@@ -460,7 +460,7 @@ mod tests {
 
     /// Checks the body received from a route with this `delay` before the connection closes. The paused clock advances
     /// only when all tasks are idle.
-    async fn check_slow(delay: Duration, expected: &str) {
+    async fn check_slow_route(delay: Duration, expected: &str) {
         let (mut peer, stream) = tokio::io::duplex(1 << 16);
         let permit = ConnectionLimit::new(1, WhenFull::Wait).try_acquire().unwrap();
         let mut response = String::new();
@@ -473,9 +473,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn in_flight_response_outlives_the_connection_timeout() {
-        check_slow(CONNECTION_TIMEOUT + Duration::from_secs(1), "all of it").await;
-        check_slow(CONNECTION_TIMEOUT + 2 * LAST_RESPONSE_TIMEOUT, "").await;
+    async fn in_flight_response_gets_limited_extra_time_after_the_connection_timeout() {
+        check_slow_route(CONNECTION_TIMEOUT + Duration::from_secs(1), "all of it").await;
+        check_slow_route(CONNECTION_TIMEOUT + 2 * LAST_RESPONSE_TIMEOUT, "").await;
     }
 
     #[test]

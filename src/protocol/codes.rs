@@ -31,8 +31,8 @@ macro_rules! codes {
 /// Request codes that only mqcontainer uses (its own codes). Java has no code near these, and responds to them with
 /// [`response::REQUEST_CODE_NOT_SUPPORTED`].
 pub mod own {
-    /// Long poll in which a slave reports the versions of its metadata tables. The master responds when its versions
-    /// differ (headers/slave.rs).
+    /// Long poll in which a slave reports the versions of its metadata tables. The master responds as soon as its own
+    /// versions differ from the slave's (headers/slave.rs).
     pub const WATCH_TABLES: i32 = 990_101;
     /// Request for the max offsets of all queues. A replica sends it if it starts replicating in the middle of the
     /// commit log, and so cannot derive those offsets from the records (body/queue_ends.rs).
@@ -56,7 +56,7 @@ codes! {
     /// Request codes (Java: `RequestCode`).
     request,
     /// Returns the Java name of a request code, or `None` if Java does not define the code. Metric labels use this
-    /// name, which keeps their number bounded.
+    /// name, so that unknown codes cannot create unlimited label values.
     request_name {
         SEND_MESSAGE = 10,
         PULL_MESSAGE = 11,
@@ -322,7 +322,7 @@ pub mod version {
     pub const V4_5_2: i32 = 317;
     /// Newest version that omits `_UNIQUE_KEY_QUERY` from the content that an ACL signature covers.
     pub const V4_9_3: i32 = 399;
-    /// First version that reads a route with quoted broker ids.
+    /// First version that can parse a route in standard JSON, where the broker ids that serve as keys are quoted.
     pub const V4_9_4: i32 = 401;
     /// First version of the 5.x line; its compressed registrations end with static-topic mappings.
     pub const V5_0_0: i32 = 413;

@@ -1,5 +1,6 @@
-//! Test helpers that take a Raft member through every step to becoming leader. They play the owner of the log and carry
-//! out the member's effects (its commands to the owner). The effect `Mark` appends the first entry of the term.
+//! Test helpers that take a Raft member through every step to becoming leader. They stand in for the broker or
+//! Controller that owns the log, and carry out the effects (actions) that the member requests. The effect `Mark`
+//! appends the first entry of the term.
 
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
 use crate::protocol::raft::{MemberId, Membership, Message, Term};
@@ -30,6 +31,7 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
         for effect in std::mem::take(&mut effects) {
             effect_names.push(format!("{effect:?}").split(' ').next().unwrap_or_default().to_owned());
             match effect {
+                // The recipient of each vote request grants it, and so becomes the sender (`from`) of the response.
                 Effect::Send { to: from, message: Message::PreVote { term, membership, .. } } => {
                     let message = Message::PreVoteAnswer { term: Term(0), asked: term, granted: true, membership };
                     log.handle_event(extent_at(end), Event::Message { from, message }, &mut effects);

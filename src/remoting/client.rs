@@ -32,8 +32,8 @@ const PEERS_MAX: usize = 4096;
 /// Whom a connection serves. This decides how it counts against the process's connection limit.
 #[derive(Clone, Copy)]
 enum Purpose {
-    /// All callers share it, so there is one for each address. It is opened even above the limit, so that clients
-    /// cannot cut a server off from the servers that it depends on.
+    /// All callers share it, so there is one for each address. It is opened even above the limit, so that a flood of
+    /// incoming connections cannot keep this process from reaching NameServers or other brokers.
     Shared,
     /// It forwards the requests of the client at this address.
     ForClient(SocketAddr),
@@ -44,7 +44,7 @@ enum Purpose {
 pub struct Client {
     shared: Arc<Shared>,
     credentials: Option<Arc<Credentials>>,
-    /// See `for_proxy`.
+    /// Whether shared connections identify themselves to the server as a Proxy's.
     is_proxy: bool,
 }
 
@@ -279,15 +279,16 @@ impl Client {
             Some(own_port) => vec![own_port],
             None => lookup_host(address).await?.collect(),
         };
-        // The number of connections by which the limit may be exceeded, within the process and over a socket. A client
-        // that is already connected should still reach the brokers of this process, which takes no file descriptor.
+        // `local_excess` and `socket_excess` say by how many connections the limit may be exceeded for a local and for
+        // a socket connection. A local one takes no file descriptor, so a client that is already connected may reach
+        // this process's brokers even at the limit.
         let (from, local_excess, socket_excess) = match purpose {
             Purpose::Shared => (None, u64::MAX, u64::MAX),
             Purpose::ForClient(from) => (Some(from), self.shared.transport.limits().connections, 0),
         };
         for resolved in candidates {
-            // By default, the client address of a local connection is the IP address that a socket would have, with
-            // port 0.
+            // Unless the connection is opened for a client, a local server sees its own IP address as the source, as it
+            // would over a socket, with port 0.
             let from = from.unwrap_or(SocketAddr::new(resolved.ip(), 0));
             if let Some(connected) = self.open_local_with_excess(resolved, from, service, local_excess) {
                 return connected;
@@ -297,7 +298,7 @@ impl Client {
                 (connected, _) => connected,
             };
             match connected {
-                Ok(stream) => return self.start(stream, Arc::clone(service), socket_excess),
+                Ok(stream) => return self.spawn_driver(stream, Arc::clone(service), socket_excess),
                 Err(error) => last_error = error,
             }
         }
@@ -343,7 +344,7 @@ impl Client {
         permit.ok_or_else(|| io::Error::other("too many connections are open in this process (limits.connections)"))
     }
 
-    fn start(&self, stream: Stream, service: Arc<dyn Service>, excess: u64) -> io::Result<Connection> {
+    fn spawn_driver(&self, stream: Stream, service: Arc<dyn Service>, excess: u64) -> io::Result<Connection> {
         let (shared, permit) = (&self.shared, self.acquire_permit(excess)?);
         if let Err(error) = stream.detect_vanished_peer() {
             tracing::debug!(remote = %stream.remote(), %error, "TCP keepalive is not available");
@@ -393,6 +394,7 @@ async fn run_timeout_sweeps(open: Arc<OpenConnections>, transport: Arc<Transport
             _ = interval.tick() => open.sweep(&transport),
         }
     }
+    // `limits().drain` is how long to wait for the outstanding responses.
     open.drain(transport.limits().drain).await;
 }
 

@@ -28,17 +28,17 @@ const BIG_FRAME_BYTES: usize = READ_BYTES_MAX;
 /// After a read of at least this many bytes, the next read goes directly into a new buffer instead of `SCRATCH`.
 const LARGE_READ_BYTES: usize = 8 * 1024;
 
-/// Replaces both `READ_BYTES_MAX` and `BIG_FRAME_BYTES` while the budget for small buffers is exhausted. This bounds the
-/// memory of thousands of connections that each hold the start of a frame.
+/// Replaces both `READ_BYTES_MAX` and `BIG_FRAME_BYTES` while the budget for small buffers is exhausted. This bounds
+/// the memory of thousands of connections that each hold the start of a frame.
 const LOW_MEMORY_READ_BYTES: usize = 4 * 1024;
 
-/// The two budgets for received bytes that are not decoded yet. They are separate, because the first bytes of waiting
-/// frames could otherwise leave no room to complete any of them.
+/// The two budgets for received bytes that are not decoded yet. With a single budget, the first bytes of many big
+/// frames could use it up, and none of those frames could ever be completed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InboundBudgets<'b> {
     /// Counts each big frame with its whole length. A big frame is read only once it fits.
     pub(super) big_frames: PortBudget<'b>,
-    /// Counts all other buffers, even above its limit.
+    /// Counts all other buffers. This budget may be exceeded; reads then continue, but with a smaller size.
     pub(super) small_buffers: &'b Budget,
 }
 
@@ -101,7 +101,7 @@ pub(super) enum Decoded {
     Unreadable(Box<UnreadableFrame>),
     /// A PROXY header with this source address was consumed; frames follow.
     ProxySource(std::net::SocketAddr),
-    /// The first byte after any PROXY header has arrived. It was not consumed.
+    /// The first byte after any PROXY header has arrived, and shows whether the peer uses TLS. It was not consumed.
     Opening {
         uses_tls: bool,
     },
@@ -180,8 +180,8 @@ impl Inbound {
         })
     }
 
-    /// Reads from a busy peer without copying, into a buffer 1.5 times the size of the last read. Decoded frames share
-    /// that buffer, so it is kept only if at least half of it was filled.
+    /// Reads from a busy peer without copying, into a buffer 1.5 times the size of the last read. Decoded frames keep
+    /// that whole buffer alive, so if less than half of it was filled, the bytes are copied to one of the exact size.
     fn poll_read_direct(&mut self, context: &mut Context<'_>, stream: &mut Stream) -> Poll<io::Result<ReadOutcome>> {
         let spare = (self.last_read_bytes + self.last_read_bytes / 2).min(READ_BYTES_MAX);
         let mut larger = concat(&self.buffer, &[], spare);
@@ -191,8 +191,9 @@ impl Inbound {
         Poll::Ready(Ok(if bytes == 0 { ReadOutcome::Eof } else { ReadOutcome::Bytes(bytes) }))
     }
 
-    /// Continues reading a big frame. Its whole length is first acquired from the budget, so partial frames cannot
-    /// deadlock each other. The memory is not allocated up front: the buffer doubles as bytes arrive.
+    /// Continues reading a big frame. Its whole length is first acquired from the budget, so that partly read frames
+    /// never wait for memory that the others hold. The memory is not allocated up front: the buffer doubles as bytes
+    /// arrive.
     fn poll_read_big(
         &mut self,
         context: &mut Context<'_>,

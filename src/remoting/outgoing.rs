@@ -7,8 +7,9 @@ use super::weight::{BASE_WEIGHT, or_too_long_error, weight};
 use crate::protocol::codes::{response, version};
 use crate::protocol::command::{Command, FLAG_RESPONSE, Serialization};
 
-/// The data of a successful response that has not been turned into a `Command` yet. The connection's task does that.
-/// This relieves the handler's task, which serves many connections.
+/// The data of a successful response that has not been turned into a `Command` yet. The connection's task builds the
+/// command. This takes work off the task that handled the request, such as a broker's actor, which serves many
+/// connections.
 pub trait LazyResponse: Debug + Send + Sync {
     /// Returns the approximate number of bytes that the response will hold.
     fn held_bytes(&self) -> usize;

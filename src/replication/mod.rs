@@ -11,9 +11,9 @@
 //! ```
 //!
 //! The log is a sequence of bytes with a list of [`epochs`], each of which is the range that one leader wrote. A
-//! follower truncates its log to the part that it shares with the leader, which the newest common epoch determines. It
-//! then fetches the bytes after that, appends them, and reports its new end. The configuration, a Controller or Raft
-//! decides which broker leads and when consumers may read the bytes.
+//! follower truncates its log to the part that it shares with the leader, and finds the end of that part from their
+//! newest common epoch. The follower then fetches the bytes after that, appends them, and reports its new end. The
+//! configuration, a Controller or Raft decides which broker leads and when consumers may read the bytes.
 //!
 //! In a DLedger group and in Controller mode (where the term is the master epoch), a link belongs to the term that both
 //! ends named in the handshake. The link ends when either end moves to another term, and data still in transit is
@@ -23,7 +23,7 @@
 //! - A follower appends only at the end of its log.
 //! - A follower reports only bytes that it has appended (and fsynced, with SYNC_FLUSH) and whose epoch is on disk.
 //! - A report acknowledges only bytes that were sent on the same link.
-//! - Each replica is counted once.
+//! - A replica counts only once toward the required acknowledgements, however many links it has.
 //!
 //! This module must not depend on brokers, requests or topics.
 
@@ -71,7 +71,7 @@ pub enum LinkEvent {
         /// Traffic statistics of the link.
         traffic: Arc<Traffic>,
     },
-    /// A follower has everything below `end`.
+    /// A follower has reported that it has the log up to `end`.
     Reported {
         /// The follower's session.
         session: SessionId,
@@ -92,14 +92,14 @@ pub enum LinkEvent {
         /// The leader's term and remoting address; `None` for a static master.
         leader_info: Option<LeaderInfo>,
     },
-    /// The leader has sent its epochs. They must be saved before its bytes are received.
+    /// The leader has sent its epochs. The follower must save them before it accepts any of the leader's log.
     AdoptEpochs {
         /// All of the leader's epochs. Empty for a Java leader.
         epochs: Epochs,
         /// The term of the link; `None` with a static master and slave.
         term: Option<Term>,
     },
-    /// The leader of a DLedger group has deleted what this log needs next.
+    /// The leader of a DLedger group has already deleted the part of its log that this follower needs next.
     LogGap {
         /// The term of the link.
         term: Term,

@@ -31,7 +31,7 @@ fn signed(fields: &str, body: &str) -> Command {
 }
 
 #[test]
-fn values_are_signed_in_the_order_of_their_names_and_then_the_body() {
+fn the_signed_content_is_the_header_values_sorted_by_name_followed_by_the_body() {
     let mut request = command(310, "b=topic a=group OnsChannel=ALIYUN e= Signature=old AccessKey=old", "");
     request.body = Body::Many(vec!["bo".into(), "dy".into()]);
     alice().sign(&mut request);
@@ -45,17 +45,17 @@ fn values_are_signed_in_the_order_of_their_names_and_then_the_body() {
 }
 
 #[test]
-fn a_signature_is_valid_for_one_code_however_its_content_is_divided() {
+fn a_signature_stays_bound_to_its_code_when_the_tag_is_split_across_fields() {
     let original = signed("topic=t", "");
     let signature = original.ext.get("Signature").unwrap();
     // Only the concatenated values are signed. Each list spreads the same tag over different header fields.
-    let divisions: [&[(&str, &str)]; 4] = [
+    let tag_splits: [&[(&str, &str)]; 4] = [
         &[(CODE_FIELD, "!code=310;")],
         &[("0", "!code=310;")],
         &[("0", "!co"), ("1", ""), ("2", "de=31"), ("3", "0;")],
         &[("0", "!code=310;"), ("__ZONE_NAME", "unsigned")],
     ];
-    for fields in divisions {
+    for fields in tag_splits {
         let verify_as = |code| {
             let mut request = command(code, "AccessKey=alice", "t");
             request.ext.set_text("Signature", signature);
@@ -67,6 +67,8 @@ fn a_signature_is_valid_for_one_code_however_its_content_is_divided() {
         assert_eq!([310, 31, 3005].map(verify_as), [Ok(()), Err(WrongSignature), Err(WrongSignature)], "{fields:?}");
     }
 
+    // A gRPC signature covers only the date header. Passing the tagged content as the date must not make the signature
+    // of a remoting request valid for gRPC.
     let content = "!code=310;alicet";
     let header = alice().grpc_authorization(content);
     let as_grpc = Signature::from_grpc(Some(&header), Some(content)).unwrap();
@@ -83,19 +85,19 @@ fn signing_a_forwarded_request_binds_it_to_its_current_code() {
 }
 
 #[test]
-fn only_the_fields_that_clients_add_late_may_be_unsigned() {
-    let verify_with = |name: &str, language_name: &str| {
+fn only_the_fields_that_clients_add_after_signing_may_be_unsigned() {
+    let accepts_unsigned = |name: &str, language_name: &str| {
         let mut request = signed("topic=t", "");
         request.ext.set_text(name, "true");
         request.language = language::number(language_name);
         verify(&request).is_ok()
     };
     for name in ["_UNIQUE_KEY_QUERY", "__ZONE_NAME", "__ZONE_MODE"] {
-        assert!(verify_with(name, "JAVA"));
+        assert!(accepts_unsigned(name, "JAVA"));
         assert_eq!(verify(&signed(&format!("topic=t {name}=true"), "")), Ok(()));
     }
-    assert_eq!(["GO", "JAVA"].map(|language| verify_with("SecurityToken", language)), [true, false]);
-    assert!(!verify_with("b", "GO"));
+    assert_eq!(["GO", "JAVA"].map(|language| accepts_unsigned("SecurityToken", language)), [true, false]);
+    assert!(!accepts_unsigned("b", "GO"));
 }
 
 #[test]
@@ -133,7 +135,8 @@ fn clients_cannot_tell_an_unknown_or_disabled_user_from_a_wrong_signature() {
         table.authenticate(&Signature::from_command(&request).unwrap()).err()
     };
     assert_eq!(authenticate(("alice", "secret")), None);
-    // An unknown user is checked against the empty secret, which must not admit it.
+    // The signature of an unknown user is checked against an empty secret. "carol" signs with exactly that secret, and
+    // must still be rejected.
     let errors = [("alice", "wrong"), ("bob", "secret"), ("carol", "")].map(|user| authenticate(user).unwrap());
     assert_eq!(errors, [WrongSignature, DisabledUser, UnknownUser]);
     assert!(errors.iter().all(|error| error.to_string() == WrongSignature.to_string()));

@@ -1,5 +1,5 @@
-//! Identifies the sender of a request about users or policies. The signature is verified here even if the broker checks
-//! no other request.
+//! Identifies the sender of a request about users or policies. The signature is verified here even if authentication is
+//! disabled for all other requests.
 
 use crate::auth::{AccessTable, Credentials, Signature};
 use crate::protocol::command::Command;
@@ -11,7 +11,8 @@ pub(super) enum Caller {
     Super(Credentials),
     /// An enabled normal user.
     Normal,
-    /// The request has no valid signature. It gets this far only where the broker does not authenticate it.
+    /// The request has no valid signature. This occurs only if the broker does not require authentication for the
+    /// request, because it would otherwise have been rejected earlier.
     Anonymous,
 }
 

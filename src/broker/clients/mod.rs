@@ -35,7 +35,8 @@ pub struct Clients {
     pub consumers: Consumers,
     /// The schedule for notifying consumers that their group has changed.
     pub notifier: ChangeNotifier,
-    /// The connections with a heartbeat that is being decoded outside the actor.
+    /// For each connection whose heartbeat is being decoded outside the actor, the later HEART_BEAT and
+    /// UNREGISTER_CLIENT requests that wait behind that heartbeat.
     membership_queues: BTreeMap<ConnectionId, MembershipQueue>,
     /// The queue locks of ordered consumers.
     pub locks: Locks,

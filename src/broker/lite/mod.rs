@@ -16,9 +16,10 @@
 //!
 //! Invariants:
 //! - A group has at most one lease per queue, and receives no later message while that lease lasts.
-//! - A group's offset passes only messages that were acknowledged or no longer exist.
+//! - A group's consumer offset advances only past messages that were acknowledged or no longer exist.
 //! - Every event that makes a queue deliverable again marks it as ready.
-//! - Nothing is delivered until the deletions of lite topics in the journal have been applied to the consumer offsets.
+//! - Nothing is delivered until the journal has been replayed. A recreated lite topic could otherwise be read from the
+//!   consumer offset of the deleted one.
 
 mod ack;
 mod admin_queries;
@@ -69,6 +70,7 @@ pub struct Lite {
     deferred_subscriptions: Vec<subscription_ctl::SubscriptionRequest>,
     evictions: evictions::Evictions,
     leases: inflight::Leases,
+    /// Recognizes receipt handles that were issued before the last restart or failover.
     inherited_handles: ack::InheritedHandles,
     polls: pop::SuspendedPolls,
     /// The number of store reads in progress that list the queues for a wildcard group (a group that receives all lite
@@ -81,8 +83,8 @@ pub struct Lite {
 
 impl Lite {
     /// Returns a summary of a group's in-flight messages in a lite topic.
-    pub(super) fn in_flight(&self, pair: &TopicGroup) -> Option<BTreeMap<QueueId, InFlight>> {
-        let lease = self.leases.get(pair)?;
+    pub(super) fn in_flight(&self, key: &TopicGroup) -> Option<BTreeMap<QueueId, InFlight>> {
+        let lease = self.leases.get(key)?;
         let in_flight =
             InFlight { oldest: lease.consumer_offset(), messages: lease.unacked.len() as i64, next: lease.end };
         Some([(LITE_QUEUE, in_flight)].into())
@@ -102,6 +104,7 @@ impl Lite {
     /// consumers.
     fn begin_generation(&mut self, context: &mut LiteContext<'_>, is_serving: bool) {
         self.release_requests(context, None);
+        // Keep the clock that issues pop times, and advance it, so that new receipt handles differ from all old ones.
         let mut clock = self.leases.clock;
         clock.tick();
         *self = Lite { generation: self.generation + 1, is_serving, ..Lite::default() };
@@ -116,7 +119,7 @@ impl Lite {
 
     /// Responds to the waiting requests of one connection, or of all connections if `connection` is `None`.
     fn release_requests(&mut self, context: &mut LiteContext<'_>, connection: Option<ConnectionId>) {
-        let is_selected = |candidate: ConnectionId| connection.is_none_or(|closed| closed == candidate);
+        let is_selected = |candidate: ConnectionId| connection.is_none_or(|selected| selected == candidate);
         match connection {
             Some(connection) => self.polls.release_connection(context, connection),
             None => self.polls.release(context, |_, _| true),
@@ -133,18 +136,18 @@ impl Lite {
     pub(super) fn housekeeping(&mut self, turn: &Turn) {
         let (now, inactivity_millis_max) = (turn.time.steady, turn.config.lite.silence_millis);
         self.subscriptions.housekeeping(|subscriber| now.since(subscriber.last_contact.steady) > inactivity_millis_max);
-        let abandoned = self.leases.pairs().filter(|pair| {
-            !self.leases.is_blocked(pair, now)
-                && self.subscriptions.consumers_of(&pair.topic, Some(&pair.group)).is_empty()
+        let abandoned = self.leases.pairs().filter(|key| {
+            !self.leases.is_blocked(key, now)
+                && self.subscriptions.consumers_of(&key.topic, Some(&key.group)).is_empty()
         });
-        for pair in abandoned.cloned().collect::<Vec<_>>() {
-            self.leases.revoke(&pair);
+        for key in abandoned.cloned().collect::<Vec<_>>() {
+            self.leases.revoke(&key);
         }
     }
 
     /// Revokes the leases of a deleted topic. Subscriptions are kept, as they are when a lite topic expires.
     pub(super) fn forget_topic(&mut self, topic: &str) {
-        self.leases.revoke_all(|pair| lite::topic_of(&pair.topic) == topic);
+        self.leases.revoke_all(|key| lite::topic_of(&key.topic) == topic);
     }
 }
 
@@ -174,8 +177,8 @@ impl LiteReadResult {
 enum ReadOutcome {
     /// The messages for a poll.
     Popped(pop::PopResult),
-    /// An ack with a receipt handle from before a restart or failover, and whether its offset still holds the message
-    /// that the handle was issued for, rather than one of a recreated lite topic.
+    /// An ack whose receipt handle predates a restart or failover. The `bool` is true if the queue offset still holds
+    /// the message for which the handle was issued. That may not be so if the lite topic was recreated.
     InheritedAck(ack::InheritedAck, Result<bool, String>),
     /// A subscription request whose start offsets have been looked up.
     Subscription(subscription_ctl::SubscriptionRequest),

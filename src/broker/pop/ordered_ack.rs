@@ -4,7 +4,7 @@
 //!
 //! The *head* is the first ordered message in flight. An ack of a later message is deferred: the message stays in
 //! flight, but no longer blocks the queue. When the head is acknowledged, the deferred acks after it take effect. If
-//! the head is redelivered instead, they are discarded, and their messages are redelivered after it.
+//! the head is redelivered instead, the deferred acks are discarded, and their messages are redelivered after the head.
 
 use smallvec::smallvec;
 
@@ -65,8 +65,8 @@ impl PopService {
         true
     }
 
-    /// Ends the lease of a message. If it is the head, the deferred acks directly after it take effect, unless their
-    /// messages were last delivered before the head's last delivery.
+    /// Ends the lease of a message. If it is the head, the deferred acks directly after it take effect, unless the head
+    /// was redelivered after their messages were delivered. Such messages must be consumed again to keep the order.
     pub fn release_in_order(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         let head_delivered_at =
             self.ordered_head(queue).filter(|(_, head)| head.offset == offset).map(|(_, head)| head.delivered_at);

@@ -57,13 +57,14 @@ use crate::broker::metrics::stages::StageMetrics;
 use crate::broker::requests::unsupported::unsupported_data_warnings;
 
 /// The capacity of the control queue, which carries requests for metrics, stop requests and notifications of closed
-/// connections. If close notifications overflow it, the actor checks all connections.
+/// connections. If close notifications overflow it, the actor checks all connections to find those that have closed.
 const CONTROL_LIMIT: usize = 256;
 
 /// The capacity of the queue of results from readers and jobs.
 const RESULTS_LIMIT: usize = 4_096;
 
-/// The capacity of the queue of replication link events. A frame holds up to `haTransferBatchSize` bytes.
+/// The capacity of the queue of replication link events. One event carries up to `haTransferBatchSize` bytes of the
+/// log.
 const LINK_EVENTS_LIMIT: usize = 256;
 
 /// The capacity of the queue of incoming Raft events.
@@ -76,7 +77,7 @@ const POOL_JOBS_PER_IO_WEIGHT: usize = 64;
 /// Why a broker did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its store did not open.
+    /// The broker's store cannot be opened.
     #[error(transparent)]
     Store(#[from] store::Error),
     /// A metadata file cannot be read, and neither can its `.bak` copy.
@@ -106,7 +107,7 @@ pub enum StartError {
     /// A state file, such as a DLedger member's term and vote, cannot be read or written.
     #[error(transparent)]
     StateFile(#[from] StateFileError),
-    /// Its users and policies cannot be loaded.
+    /// The broker's users and policies cannot be loaded.
     #[error(transparent)]
     Users(#[from] LoadError),
     /// The I/O pool rejected the job that opens the store.
@@ -138,9 +139,10 @@ pub struct PeerChannels {
     pub name_servers: NameServers,
     /// The queue of outgoing Raft messages.
     pub outgoing_raft_messages: mailbox::Sender<Envelope>,
-    /// The other members of its DLedger group that live in this process.
+    /// In-process links to those members of the broker's DLedger group that run in this container.
     pub local_links: watch::Receiver<LocalLinks>,
-    /// The shared holder of its access control users and policies, and the credentials with which it replicates them.
+    /// The broker's shared table of users and policies, and the credentials with which the broker replicates that
+    /// table.
     pub access: AccessContext,
 }
 
@@ -217,7 +219,7 @@ pub async fn start(
             (Arc::clone(&resources.stage_metrics), raft_events, resources.replication_status.subscribe()),
             (resources.replica_status.subscribe(), users),
         ),
-        retained_messages: store.view().retained_messages(is_counted_topic),
+        retained_messages: store.view().retained_messages(is_user_topic),
         registrations: resources.registration.subscribe(),
         must_check_for_replicas: core.ha.awaits_other_replicas(),
         presence: resources.presence.subscribe(),
@@ -229,8 +231,9 @@ pub async fn start(
     })
 }
 
-/// Returns whether a topic's messages count as retained. A light message queue only repeats those of other topics.
-fn is_counted_topic(topic: &str) -> bool {
+/// Returns whether a topic counts toward `retained_messages`, the number of unexpired messages in the store. A light
+/// message queue does not, because its messages are already counted in their own topics.
+fn is_user_topic(topic: &str) -> bool {
     !topic_name::is_system(topic) && !topic_name::is_lmq(topic)
 }
 
@@ -242,6 +245,7 @@ fn spawn_actor(machine: Machine, resources: ActorResources) -> JoinHandle<Result
 /// Returns the capacity of the mailbox. It holds all sends, fetches and other requests that admission control lets in,
 /// so that a burst of one kind leaves room for the others.
 fn mailbox_limit(config: &Broker) -> usize {
+    // The send and control lanes each admit at most `inflight_requests`, and the fetch lane at most `pull_queue`.
     2 * config.limits.inflight_requests + config.requests.pull_queue
 }
 
@@ -336,7 +340,7 @@ pub fn open(
     let membership_file =
         config.controller_mode.as_ref().map_or_else(|| raft_state_file(config), |mode| mode.identity_file.clone());
     // `is_elected` means that roles are decided by election (DLedger or Controller mode). The store then tracks a
-    // commit offset, which its checkpoint holds only if this broker was already a member of the group.
+    // commit offset. The store's checkpoint has that offset only if the broker has run in this mode before.
     let commits = config.is_elected().then(|| match disk.exists(&membership_file) {
         true => CommitOffsetSource::InCheckpoint,
         false => CommitOffsetSource::Unknown,
@@ -344,14 +348,14 @@ pub fn open(
     let store_owner = owner(config);
     // Check ownership before modifying anything. The store checks again once it holds the lock.
     store::owner::check(&**disk, &config.store, &store_owner)?;
-    // The boot marker shows whether the machine has rebooted since the last start, so that unflushed data may be lost.
+    // The boot marker shows whether the machine has rebooted since the last start and may have lost unflushed data.
     let boot_marker = BootMarker::inspect(&**disk, config);
     if config.dledger.is_some() {
         discard_log_if_pending(&**disk, &raft_state_file(config), config)?;
     }
     let options = store::Options {
         commits,
-        // A Controller may elect a replica that lacks committed data, which is then truncated here.
+        // A Controller may elect a replica that lacks committed data, so this store may have to truncate such data.
         revocable_commits: config.controller_mode.is_some(),
         is_resyncing: needs_resync(&**disk, config),
         owner: Some((store_owner, seed)),
@@ -431,7 +435,7 @@ fn save_lowered_offsets(core: &mut Core, disk: &dyn Disk, dir: &Path) {
     }
 }
 
-/// Returns the owner identity under which a broker opens its store.
+/// Returns the identity that a broker records in its store, so that another broker cannot open that store by mistake.
 #[must_use]
 pub fn owner(config: &Broker) -> StoreOwner {
     let (cluster, broker) = (config.identity.cluster.clone(), config.identity.name.clone());
@@ -483,6 +487,8 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
     };
     let content = if disk.exists(&path) { disk.read(&path).map_err(to_error)? } else { Vec::new() };
     let mut slaves = SlavesFile::from_file(&content);
+    // The marker file requests a new resync. Record the request, and forget the slave that an earlier resync copied
+    // from.
     if disk.exists(&store.resync_marker()) && !(slaves.needs_resync && slaves.source.is_none()) {
         (slaves.needs_resync, slaves.source) = (true, None);
         // Save this before the store is emptied, or a crash could leave a master that leads with an empty log.
@@ -496,10 +502,10 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
 
 /// Loads the epochs, which record which master wrote each part of the commit log.
 ///
-/// A master begins a new epoch at each start, so that followers can distinguish data that it lost in a crash from new
-/// data at the same offsets. A master that waits for other replicas begins its epoch after catching up. If `epoch_seed`
-/// is set, an epoch begins now and the seed determines its number. The returned flag is true if that epoch could not be
-/// saved because the disk is full.
+/// A master begins a new epoch at each start, so that followers can distinguish data that the master lost in a crash
+/// from new data at the same offsets. A master that waits for other replicas begins its epoch after catching up. If
+/// `epoch_seed` is set, an epoch begins now and the seed determines its number. The returned flag is true if that epoch
+/// could not be saved because the disk is full.
 fn load_epochs(
     config: &Broker,
     disk: &dyn Disk,
@@ -552,8 +558,9 @@ mod tests {
     #[test]
     fn master_waits_for_known_slaves_that_may_be_ahead() {
         const ACTING_MASTER_CONFIG: &str = "enableSlaveActingMaster = true\ntotalReplicas = 2";
-        // `files` are (name, content) pairs in the store. `slaves` lists the ids of the known slaves, and `abort` marks
-        // an unclean shutdown. `expected` lists the slaves that the master waits for, in the format of `slaves`.
+        // `files` are (name, content) pairs in the store. The file `slaves` lists the ids of the known slaves, and the
+        // file `abort` marks an unclean shutdown. `expected` lists the slaves that the master waits for, in the format
+        // of `slaves`.
         let check = |keys: &str, files: &[(&str, &str)], expected: Option<&str>| {
             let dir = tempfile::tempdir().unwrap();
             let config = crate::broker::testing::broker_config(dir.path(), keys);
@@ -570,10 +577,11 @@ mod tests {
         // The master shut down gracefully, but its slave may have been acting master since.
         check(ACTING_MASTER_CONFIG, &[known_slave], Some("1\n"));
         check(ACTING_MASTER_CONFIG, &[], None);
-        check("", &[("slaves", "*\n*1\n1\n")], Some("*\n*1\n1\n"));
         // In the `slaves` file, `*` means that a resync is needed, `*1` that its source is slave 1, and `1` is a known
-        // slave. A marker file named `give-way` requests a new resync (discard the log and replicate from scratch).
-        // That clears the recorded source, because the source may now be a different slave.
+        // slave.
+        check("", &[("slaves", "*\n*1\n1\n")], Some("*\n*1\n1\n"));
+        // A marker file named `give-way` requests a new resync (discard the log and replicate from scratch). That
+        // clears the recorded source, because the source may now be a different slave.
         check("", &[("slaves", "*\n*1\n1\n"), ("give-way", "")], Some("*\n1\n"));
     }
 }

@@ -11,8 +11,8 @@ use crate::protocol::ids::Millis;
 use crate::protocol::properties::{self, Directives, key};
 use crate::protocol::topic_name;
 
-/// Prefix of the producer group with which a slave that is acting master forwards due messages. A Java slave leaves the
-/// elapsed delay in their properties.
+/// Prefix of the producer group under which an acting master forwards due timer messages. A Java acting master does not
+/// remove their delay properties, although the delay has elapsed.
 const ACTING_MASTER_GROUP_PREFIX: &str = "InnerProducerGroup_";
 
 const TIMER_PROPERTIES: [&str; 3] = [key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
@@ -44,17 +44,17 @@ pub(super) fn without_stale_properties(
     Some(text)
 }
 
-/// Returns the names of the delay properties that have already elapsed and would override a new delay. `TIMER_OUT_MS`
-/// is present if the message has already waited as a timer, and holds the time of its timer wheel slot. If the message
-/// has only one delay property, it is kept, because an old one cannot be distinguished from one that the producer has
-/// just set.
+/// Returns the names of the delay properties that have already elapsed and would override a new delay. If the message
+/// has only one delay property, that property is kept, because the producer may have just set it.
 fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) -> &'static [&'static str] {
     let has = |name| properties::get(client_properties, name).is_some();
     let numeric_property = |name| properties::get(client_properties, name)?.parse::<i64>().ok();
     let is_time_in_future = numeric_property(key::TIMER_DELIVER_MS).is_some_and(|time| Millis(time) > turn.time.wall);
+    // `TIMER_OUT_MS` is present if the message has already waited as a timer, and holds the time of its timer wheel
+    // slot.
     let Some(slot) = numeric_property(key::TIMER_OUT_MS) else {
-        // The message has never been a timer. `REAL_TOPIC` shows that a broker has already handled its delay level,
-        // which would override a new delivery time.
+        // The message has never been a timer. If it has `REAL_TOPIC`, a broker has already applied its delay level.
+        // That old level must be removed if the producer has set a new time, because a level takes precedence.
         let has_new_time = is_time_in_future || has(key::TIMER_DELAY_SEC) || has(key::TIMER_DELAY_MS);
         return if has(key::REAL_TOPIC) && has_new_time { &[key::DELAY_TIME_LEVEL] } else { &[] };
     };
@@ -80,7 +80,8 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
 
 /// Returns whether `TRAN_MSG` (`key::TRANSACTION_PREPARED`) is left over from a committed transaction of another
 /// producer group. A half message read from a system topic does not count: it is uncommitted and still names its
-/// destination in `REAL_TOPIC`.
+/// destination in `REAL_TOPIC`. A consumer retry has `REAL_TOPIC` too, but it does count, and is recognized by
+/// `RETRY_TOPIC`.
 fn is_committed_by_other_group(header: &SendRequest<'_>, client_properties: &str) -> bool {
     let has = |name| properties::get(client_properties, name).is_some();
     let is_of_other_group = !header.producer_group.is_empty()

@@ -14,12 +14,13 @@
 //! open transactions to another master.
 //!
 //! Records have Java's format (`records.rs`). The commit log is the source of truth: a new master replays it from the
-//! oldest half message that may be open (`replay.rs`). The checkpoint offsets, two consumer offsets of a system group,
-//! store that position (`checkpoint.rs`). A *check round* is the periodic pass over the open half messages that sends
-//! the check-backs. A *turn* is one batch of events processed by the broker's actor.
+//! oldest half message that may be open (`replay.rs`). That position is saved as two consumer offsets of a system
+//! group, called the *checkpoint offsets* (`checkpoint.rs`). A *check round* is the periodic pass over the open half
+//! messages that sends the check-backs. A *turn* is one batch of events processed by the broker's actor.
 //!
 //! Invariants:
-//! - A transaction has only one open half message. A producer may name any of its copies to end it.
+//! - A transaction has only one open half message. To end the transaction, a producer may refer to the original half
+//!   message or to any copy of it.
 //! - The record that replaces a half message (a copy or the committed message) is written before its op record, in the
 //!   same append.
 //! - A committed message finishes its half message even if the op record is missing.
@@ -101,7 +102,7 @@ pub struct Transactions {
 pub struct TransactionWrite {
     /// The request that waits for the append, if any.
     pub request_id: Option<RequestId>,
-    /// Whether the client reads the response, in which case the records must be durable first.
+    /// Whether the client waits for a response. If so, the response is sent only once the records are durable.
     pub expects_response: bool,
     /// The half message that the append ends. It is out of the table during the append and is put back on failure.
     closed_half: Option<OpenHalf>,
@@ -195,7 +196,8 @@ impl Transactions {
 
     /// Registers a half message as open after it was appended.
     pub fn on_prepared(&mut self, turn: &Turn, prepared: PreparedHalf, appended: &Appended) {
-        // If the broker becomes leader later in this turn, the replay finds the half message in the commit log.
+        // A broker that is not yet the leader can skip this. If it becomes leader later in this turn, the replay finds
+        // the half message in the commit log.
         if self.role == TransactionRole::Leader {
             let half = self.new_half(prepared.topic, appended, turn.time.steady.plus(prepared.check_delay_millis));
             self.table.insert(OpenHalf { cached: prepared.cached, ..half });
@@ -209,52 +211,52 @@ impl Transactions {
         OpenHalf::new(topic, (appended.queue_offset, physical), self.checkpoints.max_op_offset(), due)
     }
 
-    /// Appends `message`, if given, followed by the op record of the half message that it ends. `written` describes the
+    /// Appends `message`, if given, followed by the op record of the half message that it ends. `write` describes the
     /// append and is passed to `on_write_done` with the result.
     fn write(
         &mut self,
         turn: &Turn,
         message: Option<NewMessage>,
-        written: TransactionWrite,
+        write: TransactionWrite,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
-        let open = written.closed_half.as_ref().map(|half| half.offset);
-        let op_record = match written.kind {
-            // A rollback always gets an op record with an index key, even if no half message is open. The transaction
-            // may have been given up, now or earlier, and only that key keeps a late commit or
-            // RESUME_CHECK_HALF_MESSAGE from reopening it.
+        let closed_offset = write.closed_half.as_ref().map(|half| half.offset);
+        let op_record = match write.kind {
+            // A rollback always gets an op record, even if no half message is open, and that record has a key under
+            // which the index finds it. A transaction that was given up can still be revived by a late commit or by
+            // RESUME_CHECK_HALF_MESSAGE. Only that key tells those requests that it was rolled back.
             WriteKind::Rollback {
                 ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. },
                 ..
             } => Some(records::with_rollback_key(
-                self.record_builder.op_record(turn, &[open.unwrap_or(half)]),
+                self.record_builder.op_record(turn, &[closed_offset.unwrap_or(half)]),
                 fingerprint,
             )),
-            _ => open.map(|offset| self.record_builder.op_record(turn, &[offset])),
+            _ => closed_offset.map(|offset| self.record_builder.op_record(turn, &[offset])),
         };
-        if let Some(ended) = written.kind.ended() {
+        if let Some(ended) = write.kind.ended() {
             self.recently_ended.on_append_started(ended);
         }
-        self.copies_in_flight += usize::from(matches!(written.kind, WriteKind::Copy { .. }));
+        self.copies_in_flight += usize::from(matches!(write.kind, WriteKind::Copy { .. }));
         let messages = match (message, op_record) {
             (Some(message), Some(op_record)) => vec![message, op_record].into(),
             (message, op_record) => message.or(op_record).into_iter().collect(),
         };
         let messages = Append { messages };
-        effects.push(TransactionEffect::Append { messages, written: Box::new(written) });
+        effects.push(TransactionEffect::Append { messages, written: Box::new(write) });
     }
 
     /// Handles the result of an append. If `appended` is `None`, the append failed and the transaction is open again.
-    pub fn on_write_done(&mut self, turn: &Turn, written: TransactionWrite, appended: Option<&Appended>) {
-        self.copies_in_flight -= usize::from(matches!(written.kind, WriteKind::Copy { .. }));
-        if let Some(ended) = written.kind.ended() {
+    pub fn on_write_done(&mut self, turn: &Turn, write: TransactionWrite, appended: Option<&Appended>) {
+        self.copies_in_flight -= usize::from(matches!(write.kind, WriteKind::Copy { .. }));
+        if let Some(ended) = write.kind.ended() {
             self.recently_ended.on_append_finished(ended, appended.is_some());
         }
         let Some(appended) = appended else {
-            return written.closed_half.into_iter().for_each(|half| self.table.insert(half));
+            return write.closed_half.into_iter().for_each(|half| self.table.insert(half));
         };
         self.checkpoints.mark_changed();
-        match (written.kind, written.closed_half) {
+        match (write.kind, write.closed_half) {
             (WriteKind::Commit { topic, born, .. }, _) => {
                 self.table.counts.counts_mut(&topic).record_commit(turn.time.wall.since(born))
             }
@@ -273,20 +275,20 @@ impl Transactions {
         }
     }
 
-    /// Applies a role change and advances the replay, parked requests and check round. `saved` returns the stored
-    /// checkpoint offsets, which are the consumer offsets of [`GROUP`].
+    /// Applies a role change and advances the replay, parked requests and check round. `load_checkpoint` returns the
+    /// stored checkpoint offsets, which are the consumer offsets of [`GROUP`].
     pub fn maintain(
         &mut self,
         turn: &Turn,
         role: TransactionRole,
-        saved: impl FnOnce() -> CheckpointOffsets,
+        load_checkpoint: impl FnOnce() -> CheckpointOffsets,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
         if role != self.role {
             self.change_role(turn, role);
         }
         if self.replay.is_some() {
-            self.continue_replay(turn, saved, effects);
+            self.continue_replay(turn, load_checkpoint, effects);
         }
         if self.replay.is_none() {
             self.release_parked(turn, effects);
@@ -333,7 +335,8 @@ impl Transactions {
         None
     }
 
-    /// Returns whether the table contains every open transaction.
+    /// Returns whether the table contains every open transaction. A half message is missing from it while its copy is
+    /// being appended.
     fn is_table_complete(&self) -> bool {
         self.role == TransactionRole::Leader && self.replay.is_none() && self.copies_in_flight == 0
     }
@@ -355,7 +358,7 @@ impl Transactions {
         self.table.counts.all()
     }
 
-    /// Restarts the counters of a deleted topic.
+    /// Resets the counters of a deleted topic.
     pub fn reset_counts(&mut self, topic: &str) {
         self.table.counts.reset(topic);
     }
@@ -366,8 +369,8 @@ impl Transactions {
 pub type ResolveDestination<'a> = &'a dyn Fn(&str, QueueId, PhysicalOffset) -> Result<Option<QueueId>, Error>;
 
 /// Returns how long check rounds skip a new half message: `transactionTimeOut`, or the message's check immunity time if
-/// that is shorter. A message with a longer immunity time is still copied in each round, but no check request is sent
-/// for it.
+/// that is shorter. A message with a longer immunity time is still copied to the end of the commit log in each round,
+/// but its producer is not asked until that time has passed.
 fn check_delay_millis(turn: &Turn, immunity: Option<i64>) -> i64 {
     turn.config.transactions.timeout_millis.min(immunity.unwrap_or(i64::MAX))
 }

@@ -35,8 +35,8 @@ impl ClientNetworks {
         self.ports().map(|(name, _)| name).chain(self.clients.iter().map(|(name, _)| &**name)).collect()
     }
 
-    /// Parses the entries of `networks.ports` and `networks.clients`. Fails with the key and the problem if one is
-    /// malformed.
+    /// Parses the entries of `networks.ports` and `networks.clients`. If an entry is malformed, fails with its
+    /// configuration key and an error message.
     pub(in crate::config) fn parse(
         ports: &[String],
         clients: &[String],

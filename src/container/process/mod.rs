@@ -2,9 +2,9 @@
 //!
 //! `host` provides access to the machine and the real `Env`. `fd_budget` divides file descriptors between stores and
 //! connections. `banner` prints the table of brokers after startup, and `shutdown_deadline` decides how long a shutdown
-//! may take. `reporter` periodically publishes the state of the process, which `health` reads for `mqcontainer health`,
-//! and sends `notifications` to systemd. Its `heartbeat` stops when the runtime is stuck. `orphans` reaps child
-//! processes if this process is PID 1.
+//! may take. `reporter` periodically publishes the state of the process and sends `notifications` to systemd. `health`
+//! reads that state for `mqcontainer health`. `heartbeat` is periodic work whose absence reveals a stuck runtime.
+//! `orphans` reaps child processes if this process is PID 1.
 //!
 //! Invariants:
 //!
@@ -106,11 +106,12 @@ pub(crate) fn run_with_options(config: Config, host_env: HostEnv, options: Proce
         .build();
     let (runtime, env) = match (runtime, host::environment(&config.container)) {
         (Ok(runtime), Ok(env)) => (runtime, env),
-        (Err(error), _) | (_, Err(error)) => return not_started(&StartError::Threads(error)),
+        (Err(error), _) | (_, Err(error)) => return fail_start(&StartError::Threads(error)),
     };
     drop(runtime.spawn(orphans::reap()));
     let outcome = runtime.block_on(serve(config, host_env, options, &env));
-    // An abandoned recovery may still occupy a thread of the I/O pool, so do not wait for it.
+    // A store recovery that was still running at shutdown may still occupy a thread of the I/O pool, so do not wait for
+    // it.
     runtime.shutdown_background();
     outcome
 }
@@ -119,7 +120,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
     env.tasks.start_spare_worker();
     let mut signals = match Signals::listen() {
         Ok(signals) => signals,
-        Err(error) => return not_started(&StartError::Threads(error)),
+        Err(error) => return fail_start(&StartError::Threads(error)),
     };
     let status_file = StatusFile::create(&options.roles).inspect_err(|error| {
         tracing::warn!(%error, "cannot publish the status, so `mqcontainer health` and mqshutdown miss this process");
@@ -129,7 +130,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
     let container = match Container::start(config, host_env, env).await {
         Ok(container) => container,
         Err(error) => {
-            return not_started(&with_write_advice(&error, failed_component_dir(&banner_config, &error).as_slice()));
+            return fail_start(&with_write_advice(&error, failed_component_dir(&banner_config, &error).as_slice()));
         }
     };
     let mut reporter = Reporter::new(&container, env, status_file.ok(), options.announcer);
@@ -159,7 +160,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
             ));
             if all_have_failed {
                 container.stop().await;
-                return not_started(&StartError::NoBroker(brokers.len()));
+                return fail_start(&StartError::NoBroker(brokers.len()));
             }
             reporter.during(Phase::Running, signals.next_stop_signal()).await
         }
@@ -206,7 +207,7 @@ fn failed_component_dir<'a>(config: &'a Config, error: &StartError) -> Option<&'
     }
 }
 
-fn not_started(error: &dyn std::fmt::Display) -> Outcome {
+fn fail_start(error: &dyn std::fmt::Display) -> Outcome {
     logs::print_stderr(&format!("error: {error}"));
     Outcome::NotStarted
 }
@@ -227,7 +228,8 @@ struct Signals {
     interrupt: Signal,
     /// SIGHUP, sent when the terminal closes. `None` if the process was started with SIGHUP ignored, as by `nohup`.
     hangup: Option<Signal>,
-    /// SIGQUIT. A JVM prints a thread dump and keeps running, so this process keeps running too.
+    /// SIGQUIT, which is only logged. Operators send it to a JVM for a thread dump, and do not expect the process to
+    /// exit.
     quit: Signal,
 }
 

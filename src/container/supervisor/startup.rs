@@ -46,7 +46,7 @@ pub(super) async fn start_broker(
     }
 }
 
-/// Adds to a startup error how to make the store's directories writable, if they are not.
+/// If the store's directories are not writable, appends advice on how to fix that to the startup error.
 async fn explain_failure(env: &Env, config: &Arc<config::Broker>, error: String) -> String {
     let (config, reason) = (Arc::clone(config), error.clone());
     let explain = move || with_write_advice(reason, &[&config.store.root, &config.store.commit_log]);
@@ -56,7 +56,7 @@ async fn explain_failure(env: &Env, config: &Arc<config::Broker>, error: String)
 /// Returns the broker's configuration with its host names resolved to their current addresses. `bind` is the address
 /// on which the broker listens.
 ///
-/// A name without an address does not prevent the start. A pod's name may resolve only once the pod is ready, and a
+/// A name that does not resolve does not prevent the start. A pod's name may resolve only once the pod is ready, and a
 /// name for outside clients may never resolve here.
 pub(super) async fn resolve_hosts(broker: &Arc<config::Broker>, bind: IpAddr) -> Arc<config::Broker> {
     let Addresses { client, ha } = broker.addresses;
@@ -75,8 +75,8 @@ pub(super) async fn resolve_hosts(broker: &Arc<config::Broker>, bind: IpAddr) ->
 }
 
 /// Resolves the host `name`, which is the value of the configuration key `key`. It prefers IPv4, because older clients
-/// do not support IPv6. Without a name or an address, returns the first of `fallbacks` that is not a wildcard, or else
-/// the machine's own address.
+/// do not support IPv6. If there is no name or it does not resolve, returns the first of `fallbacks` that is not a
+/// wildcard, or else the machine's own address.
 async fn resolve(key: &str, name: Option<&str>, fallbacks: [IpAddr; 2]) -> IpAddr {
     let fallback = || fallbacks.into_iter().find(|ip| !ip.is_unspecified()).unwrap_or_else(local_address);
     let Some(name) = name else { return fallback() };

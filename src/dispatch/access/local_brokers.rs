@@ -16,7 +16,7 @@ pub struct LocalBroker {
     pub(super) address: String,
     /// The address that it registers now, if that was changed at run time. Cached routes may list either.
     pub(super) changed_address: Mutex<Option<String>>,
-    /// The broker's stored users, which it has even if it checks no requests.
+    /// The broker's stored users, which exist even if its access control is disabled.
     pub users: SharedTable,
     /// Present if the broker requires credentials.
     pub(super) policy: Option<Arc<BrokerPolicy>>,
@@ -64,7 +64,7 @@ struct Shared {
     any_requires_credentials: AtomicBool,
 }
 
-/// Keeps a broker in [`LocalBrokers`] until it is dropped.
+/// Keeps a broker in [`LocalBrokers`] until this guard is dropped.
 #[must_use = "dropping it unregisters the broker"]
 pub struct LocalBrokerRegistration {
     registry: LocalBrokers,

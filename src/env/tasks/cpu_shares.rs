@@ -9,11 +9,12 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 
-/// How far a share's virtual time may be ahead of that of a share with waiting tasks. This roughly bounds another
-/// broker's wait, apart from tasks that are already running.
+/// How far a share's virtual time may be ahead of that of a share with waiting tasks. This is roughly the longest that
+/// another broker's task waits for a thread, not counting the time until the running tasks yield.
 const LEAD_MAX_NANOS: u64 = 500_000;
 /// How far the virtual time of a lightly loaded share may lag behind that of the waiting shares. This exceeds
-/// [`LEAD_MAX_NANOS`], so such a share runs first.
+/// [`LEAD_MAX_NANOS`], so when a task of such a share wakes up, the busy shares are too far ahead and their tasks are
+/// deferred.
 const CREDIT_MAX_NANOS: u64 = 1_000_000;
 /// Maximum lead in virtual time that a share can build up by running while the others are idle. Any excess is
 /// discarded, so that the share is not held back for long afterwards.
@@ -161,11 +162,12 @@ mod tests {
                 load_shares[share].add_waiting();
                 queue.push_back((woken_at, share, None));
             }
-            let Some((woken_at, share, deferred_at)) = queue.pop_front() else {
+            let Some((woken_at, share, polls_at_deferral)) = queue.pop_front() else {
                 now = sleeping.iter().map(|(at, _)| *at).min().unwrap();
                 continue;
             };
-            if deferred_at != Some(polls) && !load_shares[share].try_admit_task(now) {
+            // As in production, a task is not deferred again if no other task has run since its last deferral.
+            if polls_at_deferral != Some(polls) && !load_shares[share].try_admit_task(now) {
                 queue.push_back((woken_at, share, Some(polls)));
                 now += DEFER_NANOS;
                 continue;
@@ -182,10 +184,10 @@ mod tests {
     }
 
     /// Checks that each share gets its expected percentage of the thread, to within 2 percentage points.
-    fn check(loads: &[Load], per_cent: &[u64]) {
+    fn check(loads: &[Load], expected_percent: &[u64]) {
         let usage: Vec<u64> = run(loads).into_iter().map(|(time, _)| time).collect();
-        let is_near = usage.iter().zip(per_cent).all(|(usage, wanted)| usage.abs_diff(*wanted) <= 2);
-        assert!(is_near, "{usage:?} instead of {per_cent:?}");
+        let is_near = usage.iter().zip(expected_percent).all(|(usage, wanted)| usage.abs_diff(*wanted) <= 2);
+        assert!(is_near, "{usage:?} instead of {expected_percent:?}");
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certi
     X509Certificate::from_der(certificate).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, parsed)| parsed)
 }
 
-/// Returns the certificates of a PEM file, of which there is at least one.
+/// Returns the certificates of a PEM file. Fails if there are none.
 pub(super) fn certificates(path: &Path, content: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(content).collect();
     let certificates = certificates.map_err(|_| TlsError::file(path, "the PEM text is incomplete or corrupt"))?;

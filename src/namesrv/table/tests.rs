@@ -48,7 +48,7 @@ enum Step {
     Delete(&'static str, Option<&'static str>),
     /// Wipes or adds the write permission of a broker name.
     Permission(&'static str, WritePermission),
-    /// Registers a topic (first) on a broker name (second).
+    /// Registers a topic on a broker. The fields are the topic and the broker name.
     RegisterTopic(&'static str, &'static str),
     /// Queries the route of a topic.
     Route(&'static str),
@@ -270,7 +270,8 @@ fn closing_a_connection_removes_all_brokers_registered_over_it() {
 }
 
 #[test]
-fn a_first_registration_with_one_topic_is_refused_and_leaves_nothing() {
+fn a_first_registration_with_one_topic_is_refused_and_leaves_the_table_unchanged() {
+    // As in Java, a registration with exactly one topic is an incremental update, so the broker must already be known.
     check([register("a", 0, "h1", 1).topics(&["T"])], &["a:0 SingleTopic { name: \"a\", id: BrokerId(0) }"]);
     check(
         [register("a", 0, "h1", 1), register("a", 0, "h1", 1).topics(&["V"]).version(0, 2)],
@@ -281,9 +282,10 @@ fn a_first_registration_with_one_topic_is_refused_and_leaves_nothing() {
 
 #[test]
 fn an_address_has_one_id_and_an_id_one_address() {
-    // A slave becomes master under its address.
+    // A slave registers again as master from the same address, which removes its slave id.
     check([register("a", 1, "h1", 1), register("a", 0, "h1", 1)], &["a 0=h1", "T a=6", "U a=6"]);
-    // Another address takes over the id. With an older state version it is ignored and loses its previous id.
+    // Another address takes over the id. If the newcomer has an older state version, its registration is ignored, and
+    // it also loses any id that it had before.
     check([register("a", 0, "h1", 1), register("a", 0, "h2", 2)], &["a 0=h2", "T a=6", "U a=6"]);
     check(
         [register("a", 0, "h1", 1).version(2, 1), register("a", 0, "h2", 2).version(1, 1)],
@@ -404,7 +406,7 @@ fn a_slave_acts_as_master_when_there_is_none() {
             "U a=6",
         ],
     );
-    // A slave is shown as master only if both its group and the NameServer enable that.
+    // A slave is shown as master only if it has `enableActingMaster` and the NameServer has `supportActingMaster`.
     check_with_acting_master(
         [register("a", 1, "h1", 1), Route("T")],
         &["route T: [{1: \"h1\"}]", "a 1=h1", "T a=6", "U a=6"],
@@ -430,7 +432,8 @@ fn the_table_is_bounded() {
         &two_brokers,
         &["b:0 TooManyQueues { limit: 3 }", "a 0=h1", "T a=6", "U a=6"],
     );
-    // A registered broker may refresh even when the table is full.
+    // A registered broker may repeat its registration even when the table is full, but a separate topic registration is
+    // ignored.
     let refreshes = [register("a", 0, "h1", 1), register("a", 0, "h1", 1).version(0, 2), RegisterTopic("T", "a")];
     check(Limits { members: 1, queues: 2 }, &refreshes, &["T on a ignored", "a 0=h1", "T a=6", "U a=6"]);
     check(Limits::default(), &[register("", 0, "h1", 1)], &[":0 BadName { what: \"brokerName\", len: 0 }"]);
@@ -446,7 +449,7 @@ fn an_overlong_topic_name_does_not_affect_other_routes() {
 }
 
 #[test]
-fn a_zone_keeps_its_own_brokers_and_those_without_master() {
+fn the_zone_filter_keeps_brokers_in_the_zone_and_groups_without_a_master() {
     let mut table = Table::new(Limits::default());
     let brokers = [("near", 0, Some("z1")), ("far", 0, Some("z2")), ("nowhere", 0, None), ("orphan", 1, Some("z2"))];
     for (name, id, zone) in brokers {

@@ -24,7 +24,7 @@ pub struct UnreadableFrame {
     pub reason: String,
 }
 
-/// Removes the frame for which [`decode`](super::decode) has just returned `error` from `input`.
+/// Removes the first frame from `input`, after [`decode`](super::decode) has failed on it with `error`.
 ///
 /// # Errors
 /// Returns `error` and leaves `input` unchanged if the bytes are not a remoting frame at all: the lengths or the
@@ -74,8 +74,9 @@ fn json_envelope(header: &[u8]) -> Option<Command> {
     Some(Command { opaque, flag, version, ..Command::default() })
 }
 
-/// Finds the last unquoted number that follows `quoted_key` and a colon in text that may be invalid JSON. Entries of
-/// `extFields` with the same key normally do not match, because clients quote their values.
+/// Searches `text`, which may be invalid JSON, for `quoted_key` followed by a colon and an unquoted number. Returns the
+/// number of the last match. Entries of `extFields` with the same key normally do not match, because clients quote
+/// their values.
 fn search_number(text: &[u8], quoted_key: &[u8]) -> Option<i32> {
     (0..text.len()).rev().find_map(|start| {
         let (key, rest) = text[start..].split_at_checked(quoted_key.len())?;

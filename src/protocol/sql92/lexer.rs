@@ -110,6 +110,7 @@ impl<'t> Lexer<'t> {
     /// Creates a syntax error at the byte `position` of the expression.
     pub(super) fn error(&self, position: usize, reason: &'static str) -> SyntaxError {
         SyntaxError {
+            // The position in characters rather than bytes.
             place: self.text[..position].chars().count(),
             found: self.text[position..].chars().take(ERROR_CONTEXT_CHARS).collect(),
             reason,

@@ -1,5 +1,5 @@
 //! The shared state of a connection: its handle, its outbox of commands to write, and the calls that await a response.
-//! Outgoing requests are in `calls`.
+//! A call is a request to the peer; `calls.rs` has the code that sends them.
 //!
 //! Each connection has one task that reads and writes its socket. The task is "parked" while it has nothing to do, and
 //! "draining" while it finishes its responses before a shutdown. A push is a one-way request to the peer. A "read" in
@@ -73,14 +73,14 @@ struct Outbox {
     commands: VecDeque<Outgoing>,
     /// Bytes of `commands`, plus those of commands that the task has taken but not yet written.
     bytes: usize,
-    /// Upper bound on the queued bytes that bypassed [`ReadThrottle`]. Only these indicate a slow peer, because
-    /// throttled reads already wait for it.
+    /// Upper bound on the queued bytes that bypassed [`ReadThrottle`]. Only these bytes count when deciding whether to
+    /// disconnect a slow peer. Throttled responses cannot pile up, because their store reads wait for the peer.
     unthrottled_bytes: usize,
     /// The reason why the connection is closing. It is set at most once, and makes the task end.
     closing: Option<CloseReason>,
     /// No more requests are read; the task ends when all responses are written.
     draining: bool,
-    /// The task has ended; nothing is accepted any more.
+    /// The task has ended, and no more commands can be queued.
     closed: bool,
     parked: Option<ParkedTask>,
     /// The socket, stored here while the task is parked. Boxed, because local connections have none.
@@ -125,7 +125,7 @@ pub(super) struct OutboxWork {
 pub(super) struct ParkRequest {
     pub(super) wake_on_commands: bool,
     pub(super) wake_on_capacity: bool,
-    /// The draining flag the task has acted on.
+    /// The value of `Outbox::draining` that the task last saw. The task does not park if the flag has changed since.
     pub(super) draining: bool,
     /// Bytes written since the task last took work from the outbox.
     pub(super) written: usize,
@@ -270,7 +270,7 @@ impl Connection {
 
     /// Ends a request and queues its response (`None` for oneway). Both happen under one lock, so a draining task
     /// always sees either the request in flight or its response. `bytes` is the size of the request, and `is_throttled`
-    /// says whether it holds permission for a store read.
+    /// says whether the request began a throttled store read, which ends here too.
     pub(super) fn end_request(&self, bytes: usize, response: Option<Outgoing>, is_throttled: bool, writer: Writer) {
         self.shared.transport.request_budget.release(bytes);
         let mut outbox = self.outbox();
@@ -321,7 +321,8 @@ impl Connection {
         wake_to_write(self.outbox());
     }
 
-    /// Whether the peer must be closed for not reading its responses. Unlike a push, a response cannot be refused.
+    /// Whether the peer must be closed for not reading its responses. A push can be rejected when the outbox is full,
+    /// but a response must be queued, so only closing the connection bounds its memory.
     fn is_slow_peer(&self, outbox: &Outbox) -> bool {
         let transport = &self.shared.transport;
         let limits = transport.limits();
@@ -383,8 +384,8 @@ impl Connection {
         wake(waker);
     }
 
-    /// Called by the task on each iteration. Releases the `written` bytes, takes the socket back if it was parked here,
-    /// and takes the queued commands if all earlier ones have been written.
+    /// Called by the task on each iteration. Returns the `written` bytes to the budget, takes the socket back if `park`
+    /// left it in the outbox, and takes the queued commands if all earlier ones have been written.
     pub(super) fn take_work(&self, written: usize, socket: &mut Option<Box<BufferedSocket>>) -> OutboxWork {
         let mut outbox = self.outbox();
         self.release_written(&mut outbox, written);
@@ -500,6 +501,8 @@ impl Outbox {
         self.next_opaque
     }
 
+    /// Takes the waker of the parked task if `should_wake` accepts the task or the connection is closing. The caller
+    /// must wake it after unlocking the outbox.
     fn wake_if(&mut self, should_wake: impl FnOnce(&ParkedTask) -> bool) -> Option<Waker> {
         if self.parked.as_ref().is_some_and(should_wake) || (self.closing.is_some() && self.parked.is_some()) {
             self.parked.take().map(|parked| parked.waker)

@@ -30,8 +30,8 @@ struct CommitState {
     /// master that lacks some of them (see `lower_commit_offset`).
     committed: PhysicalOffset,
     /// End of the data that consumers may read: everything committed, plus what was already readable when the store was
-    /// opened. A store taken over from a master or slave thus keeps its messages readable, although no group has
-    /// committed them yet.
+    /// opened. When a broker is migrated from master-slave mode, its old messages thus stay readable, although its new
+    /// group has not committed them yet.
     visible: PhysicalOffset,
 }
 
@@ -41,7 +41,8 @@ pub(crate) struct FlushState {
     policy: Policy,
     written: PhysicalOffset,
     flushed: PhysicalOffset,
-    /// The confirmed offset when `flushDiskType` last changed. The change to SYNC_FLUSH must not move that offset back.
+    /// The confirmed offset when `flushDiskType` last changed. After a change to SYNC_FLUSH, records that were already
+    /// readable must stay so, even though they are not flushed yet.
     confirmed_before_switch: PhysicalOffset,
     /// End of the range covered by the running fsync, if there is one.
     running_sync_end: Option<PhysicalOffset>,
@@ -49,10 +50,10 @@ pub(crate) struct FlushState {
     /// Start of the current `flushCommitLogThoroughInterval`, after which even a few dirty bytes are fsynced.
     thorough_interval_start: Moment,
     /// Whether a caller has requested an immediate fsync of everything written.
-    is_requested: bool,
-    /// End of the newest record in which the part of the topic or properties that lies in one disk sector is all zeros.
-    /// After a power loss, recovery would discard such a record as a torn write, unless the offset in the `durable`
-    /// file shows that it was fsynced.
+    is_sync_requested: bool,
+    /// End of the newest record with a "zero sector": a disk sector in which all of the record's topic or property
+    /// bytes are zero, because the client sent them so. After a power loss, recovery would discard such a record as a
+    /// torn write, unless the offset in the `durable` file shows that it was fsynced.
     zero_sector_end: PhysicalOffset,
     /// The offset last saved in the `durable` file.
     durable_saved: PhysicalOffset,
@@ -70,15 +71,15 @@ impl FlushState {
             running_sync_end: None,
             last_sync_started_at: now,
             thorough_interval_start: now,
-            is_requested: false,
+            is_sync_requested: false,
             zero_sector_end: end,
             durable_saved: end,
             commit_state: None,
         }
     }
 
-    /// Enables commit tracking for a log in a replication group. At least `committed` is committed, and the data below
-    /// `dispatched` was already readable.
+    /// Enables commit tracking for a log in a replication group. The log is known to be committed up to `committed`,
+    /// and the data below `dispatched` was already readable.
     pub(crate) fn enable_commits(&mut self, committed: PhysicalOffset, dispatched: PhysicalOffset) {
         let committed = committed.min(self.written);
         self.commit_state = Some(CommitState { committed, visible: committed.max(dispatched) });
@@ -93,11 +94,11 @@ impl FlushState {
         }
     }
 
-    /// Lowers the commit offset to `from`, so that the log can be truncated there. Used only with
+    /// Lowers the commit offset to `to`, so that the log can be truncated there. Used only with
     /// `Options::revocable_commits`, because a Controller may elect a master that lacks committed data.
-    pub(crate) fn lower_commit_offset(&mut self, from: PhysicalOffset) {
+    pub(crate) fn lower_commit_offset(&mut self, to: PhysicalOffset) {
         if let Some(commit_state) = &mut self.commit_state {
-            commit_state.committed = commit_state.committed.min(from);
+            commit_state.committed = commit_state.committed.min(to);
         }
     }
 
@@ -110,7 +111,8 @@ impl FlushState {
     /// Applies a new policy.
     pub(crate) fn reconfigure(&mut self, policy: Policy) {
         if policy.disk != self.policy.disk {
-            // Readers may have seen unflushed records, and producers may be waiting for an fsync.
+            // On a change to SYNC_FLUSH, unflushed records must stay readable. On a change to ASYNC_FLUSH, producers
+            // that already wait for an fsync must still get it at once.
             self.confirmed_before_switch = self.locally_confirmed();
             self.request();
         }
@@ -170,12 +172,12 @@ impl FlushState {
         if let Some(commit_state) = &mut self.commit_state {
             commit_state.visible = commit_state.visible.min(end);
         }
-        self.is_requested = false;
+        self.is_sync_requested = false;
     }
 
     /// Requests an fsync of everything written, regardless of the flush policy.
     pub(crate) fn request(&mut self) {
-        self.is_requested = self.flushed < self.written;
+        self.is_sync_requested = self.flushed < self.written;
     }
 
     /// Returns the range to fsync, if an fsync is due.
@@ -191,7 +193,7 @@ impl FlushState {
         if self.running_sync_end.is_some() || dirty == 0 {
             return None;
         }
-        if self.is_requested || self.policy.disk == FlushDiskType::Sync || dirty >= DIRTY_BYTES_MAX {
+        if self.is_sync_requested || self.policy.disk == FlushDiskType::Sync || dirty >= DIRTY_BYTES_MAX {
             return Some(Moment(0));
         }
         let thorough = self.thorough_interval_start.plus(millis(self.policy.commit_log_thorough_interval));
@@ -208,7 +210,7 @@ impl FlushState {
         self.running_sync_end = Some(upto);
         self.last_sync_started_at = now;
         self.thorough_interval_start = now;
-        self.is_requested = false;
+        self.is_sync_requested = false;
         let saves_durable_offset =
             self.zero_sector_end > self.flushed || upto - self.durable_saved >= SAVE_INTERVAL_BYTES;
         if saves_durable_offset {
@@ -242,7 +244,7 @@ mod tests {
     use super::*;
 
     /// Returns the state of a log that is flushed up to offset 100, at time 1,000 ms.
-    fn flush(disk: FlushDiskType) -> FlushState {
+    fn flush_state(disk: FlushDiskType) -> FlushState {
         let policy = Policy {
             disk,
             commit_log_interval: Duration::from_millis(500),
@@ -264,7 +266,7 @@ mod tests {
 
     #[test]
     fn sync_flush_starts_immediately_and_batches_concurrent_appends() {
-        let mut flush = flush(FlushDiskType::Sync);
+        let mut flush = flush_state(FlushDiskType::Sync);
         check(&flush, 1_000, None);
         flush.on_appended(PhysicalOffset(200));
         assert_eq!(flush.confirmed(), PhysicalOffset(100));
@@ -280,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_change_of_the_flush_type_never_lowers_the_confirmed_offset_or_delays_a_waiting_send() {
-        let mut flush = flush(FlushDiskType::Async);
+        let mut flush = flush_state(FlushDiskType::Async);
         flush.on_appended(PhysicalOffset(200));
         flush.reconfigure(Policy { disk: FlushDiskType::Sync, ..flush.policy.clone() });
         flush.on_appended(PhysicalOffset(300));
@@ -294,8 +296,8 @@ mod tests {
     }
 
     #[test]
-    fn async_flush_waits_for_pages_and_the_interval_below_the_dirty_limit() {
-        let mut flush = flush(FlushDiskType::Async);
+    fn async_flush_waits_for_its_interval_unless_the_dirty_byte_limit_is_reached() {
+        let mut flush = flush_state(FlushDiskType::Async);
         flush.on_appended(PhysicalOffset(200));
         assert_eq!(flush.confirmed(), PhysicalOffset(200));
         assert_eq!(flush.deadline(), Some(Moment(11_000)));
@@ -316,7 +318,7 @@ mod tests {
         let check = |flush: &FlushState, committed: i64, confirmed: i64| {
             assert_eq!((flush.committed().0, flush.confirmed().0), (committed, confirmed));
         };
-        let mut flush = flush(FlushDiskType::Async);
+        let mut flush = flush_state(FlushDiskType::Async);
         flush.enable_commits(PhysicalOffset(40), PhysicalOffset(60));
         check(&flush, 40, 60);
         flush.on_appended(PhysicalOffset(300));
@@ -334,14 +336,14 @@ mod tests {
     #[test]
     #[should_panic(expected = "committed data must not be truncated")]
     fn committed_data_is_never_truncated() {
-        let mut flush = flush(FlushDiskType::Async);
+        let mut flush = flush_state(FlushDiskType::Async);
         flush.enable_commits(PhysicalOffset(40), PhysicalOffset(60));
         flush.truncate(PhysicalOffset(39));
     }
 
     #[test]
     fn a_requested_flush_is_due_immediately() {
-        let mut flush = flush(FlushDiskType::Async);
+        let mut flush = flush_state(FlushDiskType::Async);
         flush.request();
         check(&flush, 1_000, None);
         flush.on_appended(PhysicalOffset(200));

@@ -28,7 +28,9 @@ pub const LITE_QUEUE: QueueId = QueueId(0);
 /// Hard limit on the number of LMQs, regardless of the properties that clients send.
 const LMQS_MAX: usize = 2_000_000;
 
-/// Returns the list of LMQs in the properties of a message in `topic`, unless the list has no effect in that topic.
+/// Returns the list of LMQs in the properties of a message in `topic`. Returns `None` if there is no list or it does
+/// not apply: a lite topic takes messages only from its parent topic, and other LMQs take none from retry, dead letter,
+/// LMQ or system topics.
 fn dispatch_list<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
     let list = lmq::dispatch_list(properties)?;
     let is_dispatched = match lite::split(list) {
@@ -49,8 +51,8 @@ pub(crate) fn needs_new_lmq(shared: &Shared, topic: &str, properties: &[u8]) -> 
     list.is_some_and(|list| lmq::elements(list).any(|name| shared.queues.get(name, LITE_QUEUE).is_none()))
 }
 
-/// Returns the LMQs of a message that has its offsets, each with the offset in it. A name that is listed twice is
-/// returned once.
+/// Returns the name of each LMQ that a message lists, with the queue offset that the message was assigned in that LMQ.
+/// A name that is listed twice is returned once.
 pub(crate) fn names_and_offsets<'p>(topic: &str, properties: &'p [u8]) -> SmallVec<[(&'p str, QueueOffset); 4]> {
     let Some(list) = dispatch_list(topic, properties) else { return SmallVec::new() };
     let mut found: SmallVec<[_; 4]> =
@@ -69,7 +71,8 @@ pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<App
         if let Some(list) = dispatch_list(&original.topic, &original.properties) {
             message.properties = properties_with_offsets(shared, original, list, &mut assigned_counts).into();
         } else if topic_name::is_lmq(&original.topic) && original.queue == LITE_QUEUE {
-            // This message is sent directly to an LMQ, which a later message may list.
+            // This message is sent directly to an LMQ and takes an offset there. Count it, because a later message of
+            // this append may list the same LMQ.
             *assigned_counts.entry(&original.topic).or_default() += 1;
         }
     }
@@ -90,7 +93,8 @@ fn properties_with_offsets<'a>(
     let mut text = String::from_utf8_lossy(&message.properties).into_owned();
     properties::remove(&mut text, key::INNER_MULTI_QUEUE_OFFSET);
     if !assigns_offsets(shared, list) {
-        // Offsets that the producer supplied must not stay in the record, because they would be dispatched.
+        // Offsets that the producer supplied must not stay in the record, because the dispatcher would use them to add
+        // the message to the LMQs.
         return text;
     }
     let offset_in = |name: &str| {

@@ -16,7 +16,7 @@ use crate::store::recovery::corruption;
 pub struct ScanLimit {
     /// Maximum number of entries.
     pub messages: usize,
-    /// The scan ends with the record that reaches this total size.
+    /// Limit on the total size of the records. The record that reaches it is still included, and ends the scan.
     pub bytes: usize,
 }
 
@@ -55,7 +55,7 @@ impl View {
         limit: ScanLimit,
         read_mode: ReadMode,
     ) -> Result<QueueScan, ReadError> {
-        let truncations = self.shared.log.truncations();
+        let truncations_before = self.shared.log.truncations();
         let empty = |next| Ok(QueueScan { entries: Vec::new(), next });
         let Some(queue) = self.shared.queues.get(topic, queue) else { return empty(from) };
         let range = queue.range();
@@ -66,7 +66,7 @@ impl View {
         }
         let units = self.shared.queues.read(&queue, first.0, count, read_mode)?;
         let (mut records, lengths) = self.gather_records(&units, limit.bytes, read_mode)?;
-        if self.shared.log.truncations() != truncations {
+        if self.shared.log.truncations() != truncations_before {
             // The log was truncated, so the entries may now point to different records.
             return empty(first);
         }

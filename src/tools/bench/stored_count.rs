@@ -31,7 +31,8 @@ impl StoredCount {
         Ok(StoredCount { brokers: brokers.to_vec(), initial_sums })
     }
 
-    /// Waits until the brokers have stopped storing messages that were already sent.
+    /// Waits until the brokers have stored the messages still in transit, that is, until their max offsets stop
+    /// growing.
     pub(super) async fn wait_for_pending_messages(&self, cluster: &Cluster) {
         for targets in &self.brokers {
             if let Err(error) = wait_until_settled(cluster, targets, u64::MAX).await {

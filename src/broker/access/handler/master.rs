@@ -3,8 +3,8 @@
 //! acting master.
 //!
 //! A ledger is a broker's users and policies in a form that can be merged. Its digest identifies its content, and its
-//! revision counts the master's changes. A session lasts while this broker keeps one role (its `standing`), and
-//! revisions are comparable only within one session. `config.is_elected()` means DLedger or Controller mode.
+//! revision counts the master's changes. A session lasts while this broker keeps one role, and revisions are comparable
+//! only within one session. `config.is_elected()` means DLedger or Controller mode.
 
 use std::time::Duration;
 
@@ -18,13 +18,15 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::access::{SyncUsersRequest, SyncUsersResponse};
 use crate::remoting::{Connection, ReplySlot};
 
-/// How long a change waits for replicas. Admin tools time out after 5 s.
+/// How long the response to a change of users or policies waits for replicas to save the change. It is below the 5 s
+/// after which admin tools time out.
 pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
-/// The interval at which a waiting change checks the group's members again, because the SyncStateSet may have shrunk.
+/// How often `await_replicas` rereads the group's members. If the SyncStateSet has shrunk, fewer replicas are needed.
 const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Users {
-    /// Merges the replica's ledger if it has sent one, and responds as soon as the replica lacks something.
+    /// Handles SYNC_USERS. Merges the replica's ledger if it has sent one. If the replica is up to date, holds the
+    /// request until the ledger or the session changes, or the long poll times out.
     pub(super) async fn respond_to_replica(
         &self,
         command: &Command,
@@ -95,7 +97,8 @@ impl Users {
         }
     }
 
-    /// Waits until a change, made in `session`, is on enough replicas to be acknowledged.
+    /// Waits until enough replicas have saved `revision`, which was created in `session`, so that the change can be
+    /// acknowledged.
     pub(super) async fn await_replicas(&self, session: i64, revision: i64) -> Result<(), Error> {
         let deadline = self.env.clock.monotonic() + CONFIRM_TIMEOUT;
         let mut sessions = self.session.subscribe();

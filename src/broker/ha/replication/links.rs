@@ -20,11 +20,13 @@ pub struct ReplicationLinks {
     pub leader_address: Option<String>,
     /// When the leader last sent something or the link was last established.
     pub last_contact: Millis,
-    /// The number of contacts with leaders. Comparing two values shows whether anything arrived in between.
+    /// Incremented whenever `last_contact` is set. Comparing two readings shows whether a leader was heard from in
+    /// between.
     pub contact_count: u64,
     /// Whether the local log is known to match the leader's.
     pub logs_match: bool,
-    /// Why this slave does not replicate from its master, or why a slave does not replicate from this master.
+    /// If replication has stopped because the logs of master and slave have diverged, the explanation for the operator.
+    /// This broker may be either of the two.
     pub divergence_reason: Option<String>,
     /// The offset set by `mqadmin resetMasterFlushOffset`. The broker only reports it in its HA status.
     pub master_flush_offset: PhysicalOffset,
@@ -44,8 +46,8 @@ impl ReplicationLinks {
     }
 
     /// Records that a follower has connected, by removing it from `disconnected`. A Java slave is identified only by
-    /// its host. If that host is not in `disconnected`, the slave is assumed to have moved, and the entry of another
-    /// Java slave is removed instead.
+    /// its host. If that host is not in `disconnected`, the slave is assumed to be a disconnected Java slave that now
+    /// has a new address, and the entry of one such slave is removed.
     pub(crate) fn on_opened(&mut self, replica: Replica) {
         if self.disconnected.remove(&replica).is_none()
             && let Replica::Host(_) = replica

@@ -1,19 +1,19 @@
 //! Fetching of queue ends: the max offsets of queues whose messages expired before a replica began to replicate. This
 //! module does no I/O.
 //!
-//! 1. The leader (the master or DLedger leader) sends data for an empty log at a nonzero offset. `handler/slave.rs`
-//!    refuses it.
+//! 1. The leader (the master or DLedger leader) sends data that starts at a nonzero offset, while the replica's log is
+//!    still empty. The replica refuses the data (`handler/slave.rs`).
 //! 2. The replica requests the queue ends from the leader, and the store saves them on disk.
 //! 3. The replication link reconnects, and the data is accepted.
 //!
 //! Without the queue ends, an idle queue would restart at offset 0 once this broker leads, and consumer groups with
 //! higher offsets would miss its messages. An mqcontainer broker returns all queue ends in a few pages. A Java master
-//! is queried for its topics and then for the max offset of each queue. Offsets found in the log itself take
-//! precedence.
+//! is queried for its topics and then for the max offset of each queue. If a queue has messages in the replicated log,
+//! their queue offsets override the fetched value.
 //!
-//! Invariant: a DLedger member accepts no data of a log that starts at a nonzero offset before it has the queue ends. A
-//! slave waits only [`WAIT_TIMEOUT_MILLIS`] for a master that cannot be queried, because a replica with wrong queue
-//! offsets is better than none. It keeps querying afterwards, even after a restart.
+//! Invariant: a DLedger member never starts its log at a nonzero offset without the queue ends. A slave waits only
+//! [`WAIT_TIMEOUT_MILLIS`] for a master that cannot be queried, because a replica with wrong queue offsets is better
+//! than no replica. The slave keeps querying afterwards, even after a restart.
 
 use crate::protocol::body::queue_ends::{AFTER_TOPIC_FIELD, PAGE_BYTES_FIELD, PAGE_BYTES_MAX, QueueEnds};
 use crate::protocol::body::stats::KvTable;
@@ -42,8 +42,9 @@ pub(crate) struct QueueEndsFetcher {
     /// Whether the queue ends still have to be fetched.
     is_needed: bool,
     is_query_in_flight: bool,
-    /// Whether the query in flight refers to another log than the one now being replicated.
-    is_outdated: bool,
+    /// Whether the query in flight was sent before the leader's epochs changed, so that its response may describe a
+    /// different commit log.
+    is_query_stale: bool,
     next_query_at: Moment,
     stage: FetchStage,
 }
@@ -60,8 +61,8 @@ enum FetchStage {
     DispatchedOffset,
     /// The topics of a Java master.
     Topics { position: i64 },
-    /// The max offset of the last remaining queue of the last topic in `topics`. Each topic is listed with its number
-    /// of queues that have not been queried yet.
+    /// The max offset of one queue of a Java master. `topics` lists each topic with the number of its queues that are
+    /// still to be queried. The last topic and its highest queue id come first.
     Queue { topics: Vec<(String, i32)>, ends: QueueEnds },
 }
 
@@ -96,25 +97,25 @@ impl FetchStage {
             return Err(format!("code {}: {}", response.code, response.remark.as_deref().unwrap_or("no remark")));
         }
         let body = response.body.to_bytes();
-        let to_message = |error: json::JsonError| error.to_string();
+        let error_text = |error: json::JsonError| error.to_string();
         *self = match std::mem::take(self) {
             FetchStage::FirstPage if is_java => FetchStage::DispatchedOffset,
-            FetchStage::FirstPage => return Ok(self.on_page(json::from_java(&body).map_err(to_message)?, response)),
+            FetchStage::FirstPage => return Ok(self.on_page(json::from_java(&body).map_err(error_text)?, response)),
             FetchStage::NextPage { mut ends, .. } => {
-                let page: QueueEnds = json::from_java(&body).map_err(to_message)?;
+                let page: QueueEnds = json::from_java(&body).map_err(error_text)?;
                 ends.ends.extend(page.ends);
                 // The pages were read at different times. All of them cover the log up to the lowest position.
                 ends.position = ends.position.min(page.position);
                 return Ok(self.on_page(ends, response));
             }
             FetchStage::DispatchedOffset => {
-                let KvTable { table } = json::from_java(&body).map_err(to_message)?;
+                let KvTable { table } = json::from_java(&body).map_err(error_text)?;
                 let number = |name| table.get(name).and_then(|value: &String| value.parse::<i64>().ok());
                 let end = number("commitLogMaxOffset").ok_or("the response has no commitLogMaxOffset")?;
                 FetchStage::Topics { position: end - number("dispatchBehindBytes").unwrap_or(0).max(0) }
             }
             FetchStage::Topics { position } => {
-                let table: TopicConfigTable = json::from_java(&body).map_err(to_message)?;
+                let table: TopicConfigTable = json::from_java(&body).map_err(error_text)?;
                 let queues = table.topic_config_table.into_iter();
                 let queues = queues.map(|(topic, config)| (topic, config.read_queue_nums.max(config.write_queue_nums)));
                 let ends = QueueEnds { position, ..QueueEnds::default() };
@@ -186,8 +187,9 @@ impl QueueEndsFetcher {
         }
     }
 
-    /// Schedules a fetch at startup. Either an earlier run of this broker started the log without the queue ends, or
-    /// the log's oldest files have expired. The two cases cannot be distinguished.
+    /// Schedules a fetch at startup, for a log that starts at a nonzero offset and whose queue ends were never fetched.
+    /// An earlier run may have started that log without them. The log's oldest files may also just have expired, but
+    /// the two cases cannot be distinguished.
     pub(crate) fn mark_missing(&mut self) {
         self.is_needed = true;
     }
@@ -202,7 +204,7 @@ impl QueueEndsFetcher {
         effects: &mut dyn Effects<QueueEndsEffect>,
     ) {
         if turn.view.log_range().1.0 == 0 && current != epochs {
-            self.is_outdated = self.is_query_in_flight;
+            self.is_query_stale = self.is_query_in_flight;
             self.stage = FetchStage::FirstPage;
             effects.push(QueueEndsEffect::Clear);
         }
@@ -229,9 +231,9 @@ impl QueueEndsFetcher {
         effects: &mut dyn Effects<QueueEndsEffect>,
     ) {
         self.is_query_in_flight = false;
-        let is_outdated = std::mem::take(&mut self.is_outdated);
+        let is_query_stale = std::mem::take(&mut self.is_query_stale);
         let response =
-            if is_outdated { Err("a different commit log is being replicated now".to_owned()) } else { response };
+            if is_query_stale { Err("a different commit log is being replicated now".to_owned()) } else { response };
         match response.and_then(|response| self.stage.on_response(&response)) {
             Ok(None) => {}
             Ok(Some(ends)) => {

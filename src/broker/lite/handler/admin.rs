@@ -58,11 +58,11 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
     let (lite, context) = &mut lite_and_context(core, actions);
     lite.polls.release(context, |consumer, _| *consumer.group == *group);
     lite.subscriptions.remove_group(group);
-    lite.leases.revoke_all(|pair| *pair.group == *group);
+    lite.leases.revoke_all(|topic_group| *topic_group.group == *group);
     lite.evictions.clear_group(group);
     journal::write(context, LITE_EVICTIONS, lite.evictions.take_pending_lines());
     // If the group consumes lite topics, stop accepting inherited receipt handles, so that an old handle cannot
-    // acknowledge a message for a recreated group. This applies to the handles of all groups.
+    // acknowledge a message for a recreated group. This invalidates the inherited handles of all other groups too.
     if context.catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
         lite.inherited_handles = InheritedHandles::default();
     }

@@ -1,5 +1,5 @@
-//! The actor's I/O in Controller mode: writing state files, switching the master to replicate from, and publishing
-//! status to the container.
+//! The actor's I/O in Controller mode: writing state files, pointing replication at a new master, and publishing status
+//! to the container.
 //!
 //! `Replica` is this broker's Controller mode state, `Upstream` holds the addresses of its master, and a `Term` is a
 //! master epoch.

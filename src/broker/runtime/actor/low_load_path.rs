@@ -1,5 +1,5 @@
-//! The low-load path, on which the actor does work itself instead of waking other tasks. It is chosen anew for each
-//! turn (batch of requests).
+//! The low-load path, on which the actor does work itself instead of waking other tasks. Each turn (batch of requests)
+//! decides anew whether to use it.
 //!
 //! ```text
 //!              responses are written by    pulls are read by    while the actor writes the commit log
@@ -7,9 +7,9 @@
 //! low load     the actor, after the turn   the actor            no other thread is woken
 //! ```
 //!
-//! A turn that wakes two tasks also wakes a second runtime thread, which costs more than the tasks' work. A single
-//! message already wakes two: one for its response and one for the pull waiting for it. Under high load, other threads
-//! should help, and each socket write should carry many responses.
+//! A turn that wakes two tasks also wakes a second runtime thread, which costs more than the tasks' work. Without this
+//! path, even a single message would wake two tasks: one for its response and one for the pull waiting for it. Under
+//! high load, other threads should help, and each socket write should carry many responses.
 //!
 //! A slot (`ReplySlot`) is the handle through which the response to one request is sent.
 
@@ -132,15 +132,15 @@ mod tests {
     #[test]
     fn slow_write_disables_blocking_in_place_during_cooldown() {
         let (millis, mut low_load) = (Duration::from_millis, LowLoadPath::default());
-        // `wrote` is the start time and the duration of a commit log write, in milliseconds. `expected` says whether
+        // `write` is the start time and the duration of a commit log write, in milliseconds. `expected` says whether
         // the actor may block in place at 11 s and at 12 s.
-        let mut check = |requests: usize, wrote: (u64, u64), expected: [bool; 2]| {
+        let mut check = |requests: usize, write: (u64, u64), expected: [bool; 2]| {
             low_load.begin_turn(requests, true);
-            low_load.record_write(millis(wrote.0), millis(wrote.1));
+            low_load.record_write(millis(write.0), millis(write.1));
             assert_eq!(
                 [11_000, 12_000].map(|now| low_load.may_block_in_place(millis(now))),
                 expected,
-                "{requests} {wrote:?}"
+                "{requests} {write:?}"
             );
         };
         check(1, (1_000, 9), [true, true]);

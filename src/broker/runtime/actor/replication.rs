@@ -12,8 +12,8 @@ use crate::broker::ha::upstream::Upstream;
 pub(super) const LINK_EVENTS_MAX: usize = 64;
 
 impl ActorHost {
-    /// Publishes the addresses of the upstream, the broker to replicate from, to the slave's tasks. The container adds
-    /// an in-process link if that broker runs in this process.
+    /// Tells the slave's replication tasks the addresses of the upstream (the broker from which they replicate). The
+    /// container adds an in-process link if that broker runs in this process.
     pub(super) fn set_upstream(&self, upstream: Upstream) {
         self.resources.upstream.send_if_modified(|current| {
             let is_unchanged = current.address == upstream.address && current.ha_address == upstream.ha_address;
@@ -40,9 +40,9 @@ impl ActorHost {
         let publish_flag =
             |to: &watch::Sender<bool>, value| to.send_if_modified(|current| std::mem::replace(current, value) != value);
         publish_flag(&self.resources.is_following, machine.core.ha.is_following());
-        let Core { ha: leadership, schedule, .. } = &machine.core;
+        let Core { ha, schedule, .. } = &machine.core;
         let is_acting_master =
-            leadership.group.is_acting() || *self.resources.is_acting_master.borrow() && !schedule.delays.is_idle();
+            ha.group.is_acting() || *self.resources.is_acting_master.borrow() && !schedule.delays.is_idle();
         publish_flag(&self.resources.is_acting_master, is_acting_master);
         let state = machine.log_state();
         if state != self.published_log_state {

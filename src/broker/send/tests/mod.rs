@@ -103,8 +103,8 @@ fn sends_are_validated_as_in_java() {
     assert_eq!(max_offset(&broker, "t", 0), 1);
 }
 
-/// Regression test: a first commit log record flagged as rolled back was mistaken for corruption and stopped the
-/// broker. The `sysFlag` values 4, 8 and 12 mean prepared, committed and rolled back.
+/// Regression test: if the first record of the commit log was flagged as rolled back, it was mistaken for corruption
+/// and stopped the broker. The `sysFlag` values 4, 8 and 12 mean prepared, committed and rolled back.
 #[test]
 fn transaction_flags_on_a_normal_message_are_ignored() {
     for flags in ["4", "8", "12"] {
@@ -163,6 +163,7 @@ fn sync_flush_responds_after_the_fsync() {
     let mut broker = TestBroker::with_config("flushDiskType = \"SYNC_FLUSH\"");
     broker.create_topic("t");
     assert_eq!(send(&mut broker, "t", &[], "x").code, 0);
+    // An fsync is a store job, so none completes from here on.
     broker.store_jobs_enabled = false;
     let waiting_send = broker.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", ""), "x"));
     let no_wait_send = broker.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", "WAIT\u{1}false\u{2}"), "x"));
@@ -190,7 +191,7 @@ fn stat_total(broker: &mut TestBroker, name: &str, key: &str) -> u64 {
 }
 
 #[test]
-fn a_delivered_message_counts_for_its_real_topic() {
+fn a_delayed_message_is_counted_in_the_stats_of_its_real_topic_on_delivery() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
     assert_eq!(send(&mut broker, "t", &[("i", "DELAY\u{1}2\u{2}")], "x").code, 0);
@@ -200,7 +201,7 @@ fn a_delivered_message_counts_for_its_real_topic() {
     assert_eq!(
         scheduled_bytes,
         broker.machine.core.turn.view.usage().log_bytes.unsigned_abs(),
-        "the whole record counts"
+        "TOPIC_PUT_SIZE counts the whole record, not only the body"
     );
     assert_eq!((put_totals(&mut broker, "t"), stat_total(&mut broker, "BROKER_PUT_NUMS", "c")), ([0, 0], 1));
     broker.advance_millis(5_000);
@@ -241,9 +242,9 @@ fn put_latency_includes_the_batch_write() {
         let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
         (table["putMessageDistributeTime"][..52].to_owned(), table["putMessageEntireTimeMax"].clone())
     };
-    // Two appends are measured: the message and its delayed delivery. Each write reports 60 ms but does not advance the
-    // test clock. With SYNC_FLUSH, the producer's latency is instead measured on that clock, up to the fsync that
-    // completes 7 ms later.
+    // Two appends are measured: the message and its delayed delivery. Each write is recorded as taking 60 ms
+    // (`append_duration`), although the test clock does not advance during it. With SYNC_FLUSH, the producer's latency
+    // is instead measured on that clock, up to the fsync that completes 7 ms later.
     let asynchronous = measure_put_latency("");
     assert_eq!(asynchronous, ("[<=0ms]:0 [0~10ms]:0 [10~50ms]:0 [50~100ms]:2 [100~2".to_owned(), "60".to_owned()));
     let synchronous = measure_put_latency("flushDiskType = \"SYNC_FLUSH\"");

@@ -1,16 +1,18 @@
 //! The slave side of replication: decides which appends and truncations from the leader (the master or DLedger leader)
 //! are allowed, and applies them. Used by the broker's actor and by the simulators.
 //!
-//! An append at the end of the log is allowed if its epoch is on disk. An append to an empty log at a nonzero offset is
-//! refused until the max offsets of the leader's queues are known, and in DLedger mode also its metadata.
+//! An append at the end of the log is allowed if the data's epoch is saved in the local epoch file. An append to an
+//! empty log at a nonzero offset is refused until the max offsets of the leader's queues are known, and in DLedger mode
+//! until the leader's topics and groups are saved too.
 //!
 //! The outcome of a truncation depends on the mode. To quarantine data is to copy it to a separate directory first.
 //! - In DLedger mode, the log is truncated, because the data was never acknowledged.
 //! - In Controller mode, the log is truncated. The data is quarantined if consumers could see it or the master is a
-//!   Java broker. A whole log that spans more than a minute is kept instead: this replica has diverged from its leader.
-//!   If the log has a later epoch than the master's, the next rule applies.
-//! - Otherwise, the data is quarantined and truncated only if a power failure of the master can explain its loss. If
-//!   the data spans more than a minute or is the whole log, it is kept: this replica has diverged from its leader.
+//!   Java broker. But if the truncation would remove the whole log, and its store times span more than a minute, the
+//!   log is kept: this replica has diverged from its leader.
+//! - In master-slave mode, and in Controller mode if the local log has a later epoch than the master's, the data is
+//!   quarantined and truncated only if the master can have lost it in a power failure. If the data spans more than a
+//!   minute or is the whole log, it is kept: this replica has diverged from its leader.
 //!
 //! A slave cannot tell whether its leader has lost its disk, was restored from an old backup or was started with the
 //! wrong directory. A diverged slave therefore serves the data that it has, accepts neither log data nor metadata from
@@ -35,7 +37,8 @@ use crate::broker::ha::acting_master::handler::may_truncate;
 use crate::broker::ha::replication::catch_up::{CatchUpStatus, UpstreamStatus};
 
 /// The longest range of store times that a slave truncates on the assumption that its master lost power. With
-/// ASYNC_FLUSH the master flushes every 10 s, and the kernel writes back pages that are 30 s old.
+/// ASYNC_FLUSH the master flushes every 10 s, and the kernel writes back pages that are 30 s old, so a power failure
+/// should lose less than this.
 pub const POWER_FAILURE_MILLIS: i64 = 60_000;
 
 /// A change of the local log that the replication link requests.
@@ -195,13 +198,13 @@ impl Leadership {
     /// Returns this replica's catch-up status, or `None` if the broker is not a slave.
     pub fn catch_up_status(&mut self, turn: &Turn) -> Option<CatchUpStatus> {
         let is_linked = self.links.leader_address.is_some();
-        let end = match &self.log.member {
+        let local_end = match &self.log.member {
             _ if !turn.is_slave() => return None,
             None => turn.durable_offset(),
             Some(member) => {
                 let committed = member.raft().leader_committed();
                 // Records from before the leader's election are committed only together with the first record of its
-                // term. Until then, its commit offset may be too low.
+                // term. Until then, the leader's commit offset may be too low.
                 let epoch = self.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == member.term().0);
                 let is_commit_known = epoch.is_some_and(|epoch| committed > epoch.start);
                 let status = if is_commit_known { UpstreamStatus::EndsAt(committed) } else { UpstreamStatus::Unknown };
@@ -209,7 +212,7 @@ impl Leadership {
                 member.raft().committed()
             }
         };
-        Some(self.catch_up.update(end, is_linked, turn.config.replication.max_gap_not_in_sync))
+        Some(self.catch_up.update(local_end, is_linked, turn.config.replication.max_gap_not_in_sync))
     }
 }
 
@@ -269,8 +272,8 @@ pub fn apply_replication(
 /// the offset and the bytes that remain, or `None` if the overlapping bytes differ or cannot be read.
 fn strip_overlap(store: &Store, at: PhysicalOffset, bytes: &Bytes) -> Option<(PhysicalOffset, Bytes)> {
     let overlap = usize::try_from(store.written() - at).unwrap_or(0).min(bytes.len());
-    // The store may hold part of a record that does not count as written yet. In that case the link simply continues
-    // where it left off.
+    // `store.received()` is the offset at which the store expects the next byte, including a partial record that it has
+    // not written yet. Data that starts there is new, so there is nothing to strip.
     if overlap == 0 || at >= store.written() || store.received() == at {
         return Some((at, bytes.clone()));
     }
