@@ -25,7 +25,7 @@ pub struct Broker {
     pub cluster: String,
     /// The broker name, which a master shares with its slaves.
     pub name: String,
-    /// The broker id. A master has 0, also if it was elected.
+    /// The broker id. A master always registers with id 0, even in DLedger or Controller mode.
     pub id: i64,
     /// The address for clients.
     pub address: String,
@@ -86,7 +86,8 @@ pub struct Scope {
 pub struct RuntimeInfo(pub BTreeMap<String, String>);
 
 impl RuntimeInfo {
-    /// Parses the first word of the value of `key`. Rates have three words: for 10 seconds, 1 minute and 10 minutes.
+    /// Parses the first word of the value of `key`. The value of a rate has three numbers: the averages over 10
+    /// seconds, 1 minute and 10 minutes.
     #[must_use]
     pub fn get<T: FromStr>(&self, key: &str) -> Option<T> {
         self.0.get(key)?.split_whitespace().next()?.parse().ok()
@@ -182,7 +183,7 @@ impl AdminClient {
         Ok(primaries(self.replica_groups_in(&Scope::default()).await?))
     }
 
-    /// Returns the masters in `scope`. A broker name without a master is reported as an error.
+    /// Returns the masters in `scope`. For each broker name without a master, the result contains a `NoMaster` error.
     ///
     /// # Errors
     /// No NameServer responds, or the scope names a broker or cluster that is not registered.
@@ -192,7 +193,8 @@ impl AdminClient {
         Ok(masters)
     }
 
-    /// Like [`AdminClient::masters`], but refuses to guess which of several clusters should get a new topic or group.
+    /// Like [`AdminClient::masters`], for creating a topic or group. Fails if there are several clusters and `scope`
+    /// selects neither a cluster nor brokers.
     pub(super) async fn masters_for_creation(&self, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
         let masters = self.masters(scope).await?;
         let mut clusters: Vec<&str> = masters.value.iter().map(|broker| broker.cluster.as_str()).collect();
@@ -206,7 +208,7 @@ impl AdminClient {
 
     /// Like [`AdminClient::brokers_to_query`], for the brokers in `scope` that have `topic`.
     pub(crate) async fn brokers_to_query_for(&self, topic: &str, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
-        // A route presents an acting master as a master, so the broker ids come from the cluster information.
+        // A route lists an acting master under id 0, so take the real broker ids from the cluster information.
         let (route, groups) = tokio::join!(self.route(topic), self.replica_groups_in(scope));
         let (route, mut groups) = (route?.unwrap_or_default(), groups?);
         groups.retain(|group| route.queue_datas.iter().any(|queues| queues.broker_name == group.primary.name));
@@ -250,7 +252,7 @@ impl AdminClient {
         self.call_json(broker, command(request::GET_BROKER_HA_STATUS, |_| ())).await
     }
 
-    /// Returns a broker's configuration by Java key. A Java broker includes its secrets.
+    /// Returns a broker's configuration under Java's key names. The response of a Java broker includes secret values.
     ///
     /// # Errors
     /// The request fails.

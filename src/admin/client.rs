@@ -63,7 +63,7 @@ impl AdminClient {
         AdminClient::with_transport(namesrv, &Transport::new(AdminClient::limits()))
     }
 
-    /// Like [`AdminClient::new`], for a transport that the caller has configured, starting from
+    /// Like [`AdminClient::new`], but uses the caller's transport. Its limits should be based on
     /// [`AdminClient::limits`].
     #[must_use]
     pub fn with_transport(namesrv: &str, transport: &Arc<Transport>) -> AdminClient {
@@ -152,8 +152,8 @@ impl AdminClient {
     async fn call_address(&self, address: &str, command: Command, timeout: Duration) -> Result<Command, CallError> {
         let response = self.remoting.call(address, command, timeout).await;
         if matches!(response, Err(CallError::Connect { .. })) {
-            // Reset the reconnect backoff. Callers that retry have their own schedule, which the backoff would only
-            // delay.
+            // Reset the reconnect backoff. Callers decide themselves when to retry, and the backoff would only delay
+            // them.
             self.remoting.forget(address, "the connection attempt failed");
         }
         response

@@ -7,8 +7,8 @@
 //! - For POP consumers, SEND_MESSAGE puts it into `%RETRY%group_topic`. Its retry count is reset to 0, because a Proxy
 //!   does not deliver a message that has used up its attempts.
 //!
-//! Single messages cannot be deleted, so the consumer offset of `TOOLS_CONSUMER` in the dead letter topic records which
-//! ones have been resent.
+//! A dead letter cannot be deleted after it is resent. Instead, the consumer offset of the group `TOOLS_CONSUMER` in
+//! the dead letter topic records how far resending has progressed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -134,9 +134,9 @@ pub struct Resender {
     cursors: VecDeque<Cursor>,
     /// How the group consumes, by broker name.
     usage: BTreeMap<String, GroupUsage>,
-    /// The groups that sends to POP retry topics have needed, each with its broker: a broker accepts a send to
-    /// `%RETRY%name` only if it has a group `name`. The value is whether this resender created the group and must
-    /// delete it again.
+    /// A broker accepts a send to `%RETRY%name` only if it has a group `name`, so a send to the POP retry topic
+    /// `%RETRY%group_topic` needs a placeholder group `group_topic`. This maps each broker and placeholder used so far
+    /// to whether this resender created the group and must delete it again.
     placeholder_groups: BTreeMap<(Broker, String), bool>,
 }
 
@@ -165,7 +165,7 @@ impl AdminClient {
         Ok(Partial { value: sums.into_values().collect(), errors })
     }
 
-    /// Describes each queue of a dead letter topic that holds messages.
+    /// Returns the counts for each non-empty queue of a dead letter topic on one broker.
     async fn dead_letters_on(&self, broker: &Broker, topic: String) -> Result<Vec<DeadLetterQueue>, Error> {
         let (ranges, _) =
             none_if(response::TOPIC_NOT_EXIST, self.queue_ranges(broker, &topic).await)?.unwrap_or_default();
@@ -246,7 +246,8 @@ impl Resender {
     }
 
     /// Returns the next dead letter, or `None` at the end. If messages were deleted before they could be read, it
-    /// returns an error and continues. After a failed read, it continues with the next queue.
+    /// returns an error, and the next call continues after them. If a read fails, the next call continues with the next
+    /// queue.
     pub async fn next(&mut self) -> Option<Result<Message, Error>> {
         loop {
             let cursor = self.cursors.front_mut()?;
@@ -291,7 +292,8 @@ impl Resender {
     /// Resends the dead letter that [`Resender::next`] has just returned, and returns the retry topic.
     ///
     /// # Errors
-    /// The message may not have been resent. The rest of its queue is then skipped, so that a later run resumes here.
+    /// Resending or recording the progress failed, so the message may or may not have been resent. The rest of its
+    /// queue is then skipped, so that a later run resumes at this message.
     pub async fn resend(&mut self, dead_letter: &Message) -> Result<String, Error> {
         let result = self.try_resend(dead_letter).await;
         if result.is_err() {
@@ -382,7 +384,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_consume_mode_is_inferred_only_from_evidence() {
+    fn the_consume_mode_is_inferred_from_the_retry_topics_in_use() {
         let mode = |topics: &[&str], stored_in| {
             let topics = topics.iter().map(|topic| (*topic).to_owned()).collect();
             GroupUsage { topics, ..GroupUsage::default() }.mode("g", "t", Some(stored_in))

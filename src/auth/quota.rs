@@ -1,8 +1,9 @@
 //! Quotas: limits on the messages and bytes per second of each user and each topic.
 //!
-//! Each limit is a token bucket that holds one second's worth. A request is admitted while the bucket is not empty and
-//! is then charged in full, even if that leaves a debt. A message that is larger than the bucket therefore still
-//! passes, and a fetch can be charged after its size is known. The long-term rate is the configured one in both cases.
+//! Each limit is a token bucket that holds one second's worth of tokens. A request is admitted while the bucket is not
+//! empty and is then charged in full, even if that leaves a debt. A message that is larger than the bucket therefore
+//! still passes, and a fetch can be charged after its size is known. The long-term rate is the configured one in both
+//! cases.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -16,7 +17,8 @@ const BURST: Duration = Duration::from_secs(1);
 /// Maximum number of users that have their own bucket. Further users share one bucket. The same applies to topics.
 pub const BUCKETS_MAX: usize = 100_000;
 
-/// Maximum number of users with the default quota whose usage is reported by name. The same limit applies to topics.
+/// Among the users with the default quota, at most this many have their usage reported under their own name. The same
+/// limit applies to topics.
 pub const REPORTED_NAMES_MAX: usize = 200;
 
 /// The name under which the usage of all remaining users or topics is reported.
@@ -195,7 +197,8 @@ struct Accounts {
     scope: Scope,
     default: Rate,
     by_name: HashMap<String, Account>,
-    /// The account that all further names share once `by_name` is full. Names that are too long for a topic use it too.
+    /// The account that all further names share once `by_name` is full. Names longer than any valid topic name use it
+    /// too.
     shared: Account,
     /// The combined usage of the accounts that are not reported by name.
     others: Usage,
@@ -223,7 +226,8 @@ impl Accounts {
     /// `others`, which counts the usage of an account that is not reported by name.
     fn account(&mut self, now: Duration, name: &str) -> Option<(&mut Account, &mut Usage)> {
         if !self.by_name.contains_key(name) {
-            // The broker's own topics carry messages that were already accepted, so only a named quota limits them.
+            // The broker's own topics carry messages that were already accepted, so the default quota does not apply to
+            // them. Only a quota configured for the specific topic does.
             let is_internal = || topic_name::is_system(name) || topic_name::is_retry(name) || topic_name::is_dlq(name);
             if self.default == Rate::default() || (self.scope == Scope::Topic && is_internal()) {
                 return None;
@@ -348,7 +352,7 @@ mod tests {
         assert_eq!(admitted(&mut buckets, 0, ("ann", "T"), ONE_MESSAGE), 10);
         assert_eq!(admitted(&mut buckets, 300, ("ann", "U"), ONE_MESSAGE), 3);
         assert_eq!(admitted(&mut buckets, 300, ("bob", "T"), ONE_MESSAGE), 10);
-        assert_eq!(admitted(&mut buckets, 60_000, ("ann", "T"), ONE_MESSAGE), 10, "idle time is not saved up");
+        assert_eq!(admitted(&mut buckets, 60_000, ("ann", "T"), ONE_MESSAGE), 10, "the bucket does not overfill");
     }
 
     #[test]
@@ -361,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_by_the_topic_costs_the_user_nothing() {
+    fn send_refused_by_a_topic_quota_is_not_charged_to_the_user() {
         let mut buckets = buckets(rates(10, 0), rates(4, 0));
         assert_eq!(
             ["A", "A", "B", "C"].map(|topic| admitted(&mut buckets, 0, ("ann", topic), ONE_MESSAGE)),
@@ -370,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn named_rate_replaces_the_default_and_internal_topics_need_one() {
+    fn named_rate_replaces_the_default_and_internal_topics_are_exempt_from_the_default() {
         let mut topics = rates(5, 0);
         topics.named.insert("Free".to_owned(), Rate::default());
         topics.named.insert("%RETRY%slow".to_owned(), Rate { messages: 2, bytes: 0 });
@@ -383,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn any_number_of_names_stays_limited_in_bounded_memory() {
+    fn topics_beyond_the_bucket_limit_share_one_bucket_until_idle_ones_are_evicted() {
         let mut buckets = buckets(Rates::default(), rates(1, 0));
         let total =
             (0..BUCKETS_MAX + 50).map(|number| admitted(&mut buckets, 0, ("ann", &format!("T{number}")), ONE_MESSAGE));

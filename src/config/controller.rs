@@ -34,13 +34,14 @@ pub(super) fn split_from_namesrv(mut document: Document) -> Document {
     if enable_entry.and_then(|entry| Kind::Bool.read(&entry.value)) != Some(Value::Bool(true)) {
         return document;
     }
+    // `Section::key` finds only the keys that mqcontainer implements. `Section::knows` also accepts Java's other keys.
     let is_controller_only =
         |entry: &RawEntry| Section::Controller.knows(&entry.key) && !Section::Namesrv.knows(&entry.key);
     let is_controller_entry =
         |entry: &&RawEntry| is_controller_only(entry) || Section::Controller.key(&entry.key).is_some();
     let entries: Vec<RawEntry> = namesrv.entries.iter().filter(is_controller_entry).cloned().collect();
-    // Java's NameServer also has keys, such as `configStorePath`, that only the Controller implements here. In the
-    // NameServer's table they would be reported as not implemented.
+    // Some keys, such as `configStorePath`, apply to both servers in Java but only to the Controller in mqcontainer.
+    // Remove them from the NameServer's table too, where they would be reported as not implemented.
     let is_implemented_only_by_controller =
         |entry: &RawEntry| Section::Controller.key(&entry.key).is_some() && Section::Namesrv.key(&entry.key).is_none();
     namesrv.entries.retain(|entry| !is_controller_only(entry) && !is_implemented_only_by_controller(entry));
@@ -49,7 +50,7 @@ pub(super) fn split_from_namesrv(mut document: Document) -> Document {
     document
 }
 
-/// Builds the Controller's options. Returns `None` after adding the errors to `diagnostics` if they are invalid.
+/// Builds the Controller's options. If the options are invalid, adds the errors to `diagnostics` and returns `None`.
 pub(super) fn build(
     table: &RawTable,
     container: &Values,

@@ -24,7 +24,7 @@ impl Config {
         if let Some(proxy) = self.proxy.as_ref().filter(|proxy| is_exposed(proxy.bind) && !proxy.access.is_enabled()) {
             warnings.push(&proxy.values.location, "authenticationEnabled", OPEN_CLIENT_PORT);
         }
-        let open_ports = self.open_process_ports();
+        let open_ports = self.open_infrastructure_ports();
         let has_access_control = self.brokers.iter().any(|broker| broker.access.is_enabled())
             || self.proxy.as_ref().is_some_and(|proxy| proxy.access.is_enabled());
         if has_access_control && let Some((_, location)) = open_ports.iter().find(|(name, _)| *name == "namesrv") {
@@ -46,9 +46,9 @@ impl Config {
         }
     }
 
-    /// Returns the kinds of port that other machines can reach and for which `[security]` could require credentials but
-    /// does not. Each comes with the location of its address in the configuration.
-    fn open_process_ports(&self) -> Vec<(&'static str, SourceLocation)> {
+    /// Returns the open ports among those that `[security]` can protect. Each is given as its name in `[security]` and
+    /// the place in the configuration where its bind address is set.
+    fn open_infrastructure_ports(&self) -> Vec<(&'static str, SourceLocation)> {
         let (container, security) = (&self.container, &self.security);
         let container_address = |is_used: bool| is_used.then_some((container.bind, &container.values));
         // `has_broker(true)` looks for a DLedger member, which has a Raft port, and `has_broker(false)` for any other

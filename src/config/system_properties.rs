@@ -26,7 +26,8 @@ impl HostEnv {
         properties
     }
 
-    /// Returns the value of the last `-D` option with this name, unless it is empty.
+    /// Returns the value of the last `-D` option with this name, or `None` if there is no such option or its value is
+    /// empty.
     pub(crate) fn system_property(&self, name: &str) -> Option<String> {
         let last = self.system_properties().into_iter().rfind(|property| property.name == name)?;
         Some(last.value).filter(|value| !value.is_empty())

@@ -60,7 +60,7 @@ struct AdminState {
     env: Env,
     /// The name under which the tasks of this service appear in logs and metrics.
     owner: Arc<str>,
-    /// A quota of the shared I/O thread pool, for reading configuration files.
+    /// This service's share of the I/O pool, for reading configuration files.
     config_read_pool: crate::env::PoolShare,
     changes_in_progress: AtomicUsize,
     current_config: Mutex<CurrentConfig>,
@@ -268,6 +268,7 @@ fn success_with_remark(remark: String) -> Command {
 
 fn error_response(error: &Error) -> Command {
     let code = match error {
+        // `NotThatOne` means that brokers with the requested name exist, but none matches the rest of the identity.
         Error::NotExist | Error::NotThatOne { .. } => response::BROKER_NOT_EXIST,
         Error::Busy { .. } => response::SYSTEM_BUSY,
         Error::Config(errors) if errors.is_black_listed() => response::NO_PERMISSION,

@@ -1,8 +1,8 @@
 //! The options of Java's start commands, in the syntax of Apache Commons CLI.
 //!
-//! An option has a short name of one or two letters and a long name, which may be abbreviated and may follow one dash
-//! or two. A value is the next word, follows `=`, or is attached to a one-letter name. Words that belong to no option
-//! are called loose words.
+//! An option has a short name of one or two letters and a long name. The long name may be abbreviated, and may be
+//! written with one dash or two. A value is the next word, follows `=`, or is attached to a one-letter name. Words that
+//! belong to no option are called loose words.
 
 use std::fmt::Write;
 
@@ -140,7 +140,8 @@ fn find_flag<'w>(flags: &[Flag], word: &'w str) -> Option<(Flag, Option<&'w str>
     (value.is_none() || flag.value_name.is_some()).then_some((*flag, value))
 }
 
-/// Removes double quotes around a value, as Java does. They remain when no shell processes the command line.
+/// Removes double quotes around a value, as Java does. A value still has its quotes if the command was started without
+/// a shell.
 fn without_quotes(value: &str) -> &str {
     let inner = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
     inner.filter(|inner| !inner.contains('"')).unwrap_or(value)

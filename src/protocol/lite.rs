@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_must_be_valid_directory_names() {
+    fn names_that_are_empty_too_long_or_contain_separators_are_rejected() {
         assert_eq!(split("%LMQ%$chat$room-1"), Some(("chat", "room-1")));
         for name in ["", "a$b", "a,b", "a@b", "../b", "a\nb", &"x".repeat(250)] {
             assert_eq!(split(&queue_name("chat", name)), None, "{name}");

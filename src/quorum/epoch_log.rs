@@ -42,15 +42,16 @@ impl EpochLog {
     }
 
     /// Starts a new epoch at `end`, the end of the log, when no election provides a usable number, as in master-slave
-    /// mode. The number is derived from the seed. Drops epochs that start beyond `end`, since their bytes never
-    /// arrived.
+    /// mode. The number is derived from the seed. Drops epochs that start beyond `end`: they were adopted from a former
+    /// leader, but none of their bytes were replicated.
     pub fn begin_next_epoch(&mut self, end: PhysicalOffset) {
         Arc::make_mut(&mut self.epochs).truncate(end + 1);
         self.begin(Epoch { number: self.epochs.next_number(self.seed), start: end });
     }
 
     /// Starts `epoch`, whose number comes from an election (a term or master epoch) and whose start is normally the end
-    /// of the log. Drops epochs that start beyond that offset, since their bytes never arrived.
+    /// of the log. Drops epochs that start beyond that offset: they were adopted from a former leader, but none of
+    /// their bytes were replicated.
     pub fn begin(&mut self, epoch: Epoch) {
         let epochs = Arc::make_mut(&mut self.epochs);
         epochs.truncate(epoch.start + 1);

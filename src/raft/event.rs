@@ -17,7 +17,8 @@ pub struct Options {
     pub election_min_millis: i64,
     /// Maximum election timeout.
     pub election_max_millis: i64,
-    /// How long a successor may take to catch up and be elected. Writes are refused meanwhile.
+    /// In a leadership transfer, how long the successor may take to catch up and be elected. Writes are refused
+    /// meanwhile.
     pub transfer_millis: i64,
 }
 
@@ -37,8 +38,8 @@ impl Options {
     /// Returns the duration of the leader's lease, counted from the sending of a heartbeat that a majority
     /// acknowledged.
     ///
-    /// A voter refuses to vote for `election_min_millis` by its own clock. The lease is a tenth shorter, which allows
-    /// one machine's clock to run 5 % slow and another's 5 % fast.
+    /// After a heartbeat, a follower refuses to vote until `election_min_millis` have passed on its own clock. The
+    /// lease is a tenth shorter, which allows one machine's clock to run 5 % slow and another's 5 % fast.
     #[must_use]
     pub fn lease_millis(&self) -> i64 {
         self.election_min_millis - self.election_min_millis / 10
@@ -55,10 +56,10 @@ pub enum Event {
         /// The message.
         message: Message,
     },
-    /// A member's process has certainly ended: its connection closed and a new one was refused, or it ran in this
-    /// container. The event must be delivered in order with that member's messages, before any message of its next
-    /// incarnation. If the member was the leader, its lease is void and an election starts without waiting for the
-    /// election timeout.
+    /// A member's process has certainly ended: its connection closed and a new one was refused, or the member ran in
+    /// this container and has stopped. The event must be delivered in order with that member's messages, before any
+    /// message of its next incarnation. If the member was the leader, its lease is void and an election starts without
+    /// waiting for the election timeout.
     ProcessEnded {
         /// The member whose process ended.
         member: MemberId,
@@ -87,8 +88,8 @@ pub enum Event {
     /// `matchIndex[member]`). On a follower, with itself as `member`: replication has truncated any divergent tail, and
     /// the local log matches the leader's up to `end`.
     ///
-    /// A leader keeps the largest `end` that a member reports in the term. `end` must be a record boundary, because
-    /// recovery truncates a torn record.
+    /// A leader keeps the largest `end` that a member reports in the term. `end` must be a record boundary, because a
+    /// member that restarts discards a partial record and would then have less than it reported.
     Matched {
         /// The member whose log matches.
         member: MemberId,
@@ -123,7 +124,8 @@ pub enum Event {
     },
     /// The local log is durable, as its flush mode defines it, up to `end`. A leader counts only reports made after its
     /// [`Action::Lead`], so the first one must accompany [`Event::TermOpened`] even if the offset has not changed. A
-    /// follower needs these reports only while it may have lost acknowledged data, to learn when it has caught up.
+    /// follower uses these reports only if it may have lost data that it had acknowledged: they tell it when it has
+    /// caught up again.
     Durable {
         /// The durable offset.
         end: PhysicalOffset,
@@ -133,15 +135,15 @@ pub enum Event {
         /// The error, for logging.
         reason: String,
     },
-    /// The disk has filled up or has space again. This triggers nothing by itself: members report it to the leader,
-    /// which uses it to choose a successor.
+    /// The disk has filled up or has space again. This triggers nothing by itself: members report their disk state to
+    /// the leader, which considers it when choosing a successor.
     DiskSpace {
         /// Whether the disk has space for messages.
         has_disk_space: bool,
     },
-    /// Requests a leadership transfer, because an operator asked for it, `preferredLeaderId` names another member or
-    /// the leader's disk is full. Call [`super::Raft::check_transfer`] first, because a refused request is silently
-    /// ignored.
+    /// Requests a leadership transfer. This happens on an operator's request, when `preferredLeaderId` names another
+    /// member, or when the leader's disk is full. Call [`super::Raft::check_transfer`] first, because a refused request
+    /// is silently ignored.
     Transfer {
         /// The intended successor.
         to: MemberId,

@@ -25,7 +25,8 @@ use crate::env::{self, AcceptError, AcceptedConnection, Acceptor, TaskKind, Task
 /// The listen backlog: how many connections the kernel queues until they are accepted (Java: `SO_BACKLOG`).
 pub const BACKLOG: i32 = 1024;
 
-/// The time within which a connection from the reserve for other servers must send a request that shows it to be one.
+/// Above the connection limit, a few reserved slots remain for other servers, such as brokers. A connection in such a
+/// slot is on probation: within this time, it must send a request that identifies its peer as a server.
 const PROBATION_TIME: Duration = Duration::from_secs(3);
 
 /// A port that is bound but does not accept connections yet.
@@ -74,7 +75,7 @@ impl Listener {
 
     /// Serves until `tasks` is cancelled. It then stops accepting and reading, writes outstanding responses for at most
     /// [`Limits::drain`](super::Limits::drain), and closes. All its tasks belong to `tasks`, so `tasks.ended()` waits
-    /// for that.
+    /// until the port and its connections are closed.
     pub fn serve(self, owner: &Arc<str>, service: Arc<dyn Service>, transport: &Arc<Transport>, tasks: &Tasks) {
         let port = Port {
             local: self.local,
@@ -105,7 +106,7 @@ pub(super) struct Port {
 impl Port {
     async fn run(self, socket: TcpListener, greeter: Option<Arc<dyn Greeter>>, registration: PortRegistration) {
         let mut acceptor = Acceptor::new(socket, &self.owner, self.transport.connection_limit());
-        // A port with a greeter belongs to the Proxy, to which no server connects.
+        // Only the Proxy's ports have a greeter. They serve only clients, so they need no reserved slots for servers.
         if greeter.is_none() {
             acceptor = acceptor.with_reserve(self.transport.server_reserve());
         }
@@ -170,8 +171,8 @@ impl Port {
     }
 }
 
-/// Serves a connection that was accepted above the connection limit. It is closed and counted as refused unless its
-/// service ends the probation in time.
+/// Serves a connection that was accepted above the connection limit. It is closed and counted as refused unless the
+/// port's `Service` recognizes the peer as a server within `PROBATION_TIME`.
 async fn run_on_probation(driver: Driver) {
     let connection = driver.connection().clone();
     connection.set_on_probation(true);

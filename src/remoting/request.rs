@@ -1,6 +1,7 @@
 //! Incoming requests, and the reply slots that guarantee a response to each. A reply slot is the handle through which a
 //! request's response is sent. A gate is an admission controller that counts the requests in flight. The read throttle
-//! delays store reads for a peer until it has received its earlier responses.
+//! delays store reads for a peer until the peer has received its earlier responses. A request that the throttle has let
+//! through holds a read permit.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::env::mailbox::oneshot;
 use crate::protocol::codes::{language, response};
 use crate::protocol::command::Command;
 
-/// The memory that a server needs to hold a long poll, in addition to the length of its frame.
+/// The memory that a server needs to hold a long poll, in addition to the request's frame.
 pub(crate) const POLL_OVERHEAD_BYTES: usize = 1024;
 
 /// The handler of a port's requests.
@@ -54,7 +55,7 @@ pub trait Gate: Send + Sync {
 /// A gate's record of an admitted request. The reply slot stores it and returns it to the gate with the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
-    /// The index of the lane, the gate's class of requests that share a limit.
+    /// The index of the lane, which is a class of requests that share an admission limit.
     pub lane: usize,
     /// The length of the request's frame in bytes.
     pub bytes: usize,
@@ -85,12 +86,13 @@ pub type Left = RequestOutcome;
 /// dropped first, so that no client waits in vain.
 #[must_use = "dropping the slot responds with an error"]
 pub struct ReplySlot {
+    /// The header fields that the response derives from the request, such as `opaque`.
     echo: EchoedFields,
     oneway: bool,
     suspended: bool,
     /// See [`ReplySlot::count_as_poll`].
     is_poll: bool,
-    /// Whether the request counts as a store read in its peer's read throttle.
+    /// Whether the slot holds a read permit; see `may_read`.
     holds_read_permit: bool,
     bytes: usize,
     /// `None` once the response has been delivered.
@@ -163,8 +165,8 @@ impl ReplySlot {
         self.respond_lazily(response)
     }
 
-    /// Like `respond`, but wakes no task: the response is written when the returned value is sent or dropped. Returns
-    /// `None` if there is nothing to write, because the request is oneway or has no connection.
+    /// Like `respond`, but wakes no task: the response stays queued until the caller calls `send` on the returned value
+    /// or drops it. Returns `None` if there is nothing to write, because the request is oneway or has no connection.
     pub fn respond_deferred(mut self, response: Command) -> Option<UnsentResponse> {
         let expects_response = !self.oneway;
         let connection = match &self.target {

@@ -39,7 +39,7 @@ fn signed(user: &str, code: i32, topic: &str, group: &str) -> Command {
 }
 
 #[test]
-fn listed_addresses_pass_unsigned_and_are_reported_as_unverified() {
+fn whitelisted_addresses_are_admitted_by_address_without_a_signature() {
     let acl = parse(FILE).unwrap();
     let mut request = any_request(DELETE_TOPIC_IN_BROKER, "t", "g");
     assert_eq!(acl.check(&request, ip("10.10.103.7")), Ok(PlainAdmission::GlobalAddress));
@@ -140,10 +140,10 @@ fn migration_reports_what_it_leaves_out() {
 }
 
 /// A regular expression for a permission in the file, including the invalid ones `ANY` and `pub`.
-const WORD: &str = "(PUB|SUB|PUB\\|SUB|DENY|ANY|pub)";
+const PERMISSION: &str = "(PUB|SUB|PUB\\|SUB|DENY|ANY|pub)";
 const TOPIC: &str = "(a|ab|%RETRY%a|%DLQ%a|RMQ_SYS_TRACE_TOPIC)";
 
-fn text(pattern: &str) -> impl Strategy<Value = String> + use<> {
+fn matching(pattern: &str) -> impl Strategy<Value = String> + use<> {
     prop::string::string_regex(pattern).unwrap()
 }
 
@@ -151,11 +151,11 @@ proptest! {
     #![proptest_config(seeded())]
 
     #[test]
-    fn migration_widens_nothing_and_keeps_sending_and_consuming(
+    fn migration_grants_no_new_rights_and_keeps_the_rights_to_send_and_consume(
         is_admin in any::<bool>(),
-        defaults in [WORD, WORD],
-        topics in prop::collection::vec(text(&format!("({TOPIC}|a\\*|\\*)={WORD}")), 0..4),
-        groups in prop::collection::vec(text(&format!("(a|b|a\\*)={WORD}")), 0..3),
+        defaults in [PERMISSION, PERMISSION],
+        topics in prop::collection::vec(matching(&format!("({TOPIC}|a\\*|\\*)={PERMISSION}")), 0..4),
+        groups in prop::collection::vec(matching(&format!("(a|b|a\\*)={PERMISSION}")), 0..3),
         (topic, group) in (TOPIC, "(a|b|ab)"),
     ) {
         let acl = parse(&format!(
@@ -170,9 +170,10 @@ proptest! {
             let request = signed("account", code, &topic, &group);
             let was_allowed = acl.check(&request, ip("::1")).is_ok();
             let is_allowed = user.authorize(&required_rights(Port::Broker, &request, "c").unwrap(), ip("::1")).is_ok();
-            prop_assert!(was_allowed || !is_allowed, "code {code} was widened");
-            let is_kept = matches!(code, SEND_MESSAGE | PULL_MESSAGE | POP_MESSAGE | HEART_BEAT | UPDATE_AND_CREATE_TOPIC);
-            prop_assert!(!is_kept || was_allowed == is_allowed, "code {code} was lost");
+            prop_assert!(was_allowed || !is_allowed, "code {code} is allowed only after the migration");
+            let must_keep =
+                matches!(code, SEND_MESSAGE | PULL_MESSAGE | POP_MESSAGE | HEART_BEAT | UPDATE_AND_CREATE_TOPIC);
+            prop_assert!(!must_keep || was_allowed == is_allowed, "code {code} is no longer allowed");
         }
     }
 

@@ -66,7 +66,7 @@ impl Locks {
         }
     }
 
-    /// Returns whether the group holds an unexpired lock on any queue, which means that it consumes in order.
+    /// Returns whether the group holds an unexpired lock on any queue, which shows that it has ordered consumers.
     #[must_use]
     pub fn has_active_lock(&self, now: Moment, group: &str) -> bool {
         self.groups.get(group).is_some_and(|held| held.values().any(|lock| !lock.is_expired(now)))

@@ -124,7 +124,7 @@ pub enum Action {
     CheckTransaction {
         /// The connections of the producer group.
         producers: Vec<ConnectionId>,
-        /// Selects one of the permitted producers, modulo their number.
+        /// The index of the recipient among the permitted producers, taken modulo their count.
         index: usize,
         /// The request.
         command: Command,
@@ -197,7 +197,7 @@ pub enum Action {
         /// The message.
         message: Message,
     },
-    /// Sets the DLedger member to replicate from in a term. Links of other terms are dropped.
+    /// Sets the DLedger member to replicate from in a term. Replication links of other terms are dropped.
     FollowMember {
         /// The term.
         term: Term,
@@ -206,7 +206,8 @@ pub enum Action {
         /// The address at which the leader serves remoting requests, once it has announced it.
         request_address: Option<SocketAddr>,
     },
-    /// Sets the Controller-elected master to replicate from, if there is one. Links of other epochs are dropped.
+    /// Sets the Controller-elected master to replicate from, if there is one. Replication links of other epochs are
+    /// dropped.
     FollowMaster {
         /// The master epoch.
         term: Term,
@@ -231,7 +232,7 @@ pub enum Action {
         /// The end of the committed data (exclusive).
         end: PhysicalOffset,
     },
-    /// Ends this broker with a fatal error.
+    /// Stops this broker with a fatal error.
     Fail {
         /// The cause of the failure.
         reason: String,
@@ -273,11 +274,11 @@ pub enum Action {
         /// The max offset of each queue.
         ends: QueueEnds,
     },
-    /// Discards the offsets set by `AdoptQueueEnds`, because they belong to a different commit log. A queue's "end" is
-    /// its max offset.
+    /// Discards the queues' max offsets that `AdoptQueueEnds` has set. It is used when a replica with an empty log
+    /// starts to replicate a different commit log, to which those offsets do not apply.
     ClearQueueEnds,
-    /// Forwards a message that this slave may not store to another master (Java: `EscapeBridge`). The result is
-    /// `Event::Escaped`.
+    /// Forwards a message to the master of another broker group, because a slave may not store it (Java:
+    /// `EscapeBridge`). The result is `Event::Escaped`.
     Escape {
         /// The message.
         message: Box<NewMessage>,
@@ -372,8 +373,8 @@ pub enum AfterAppend {
         /// The topic it was delivered to.
         topic: Arc<str>,
     },
-    /// A timer message that is delivered or copied forward (appended again before its commit log file expires), or the
-    /// progress record that says which timers have been delivered.
+    /// One of three timer records: the delivery of a timer message, a new copy of one whose commit log file is about to
+    /// expire, or the progress record that says which timers have been delivered.
     Timer {
         /// The destination topic.
         topic: Arc<str>,
@@ -392,7 +393,7 @@ pub enum AfterAppend {
         /// The durability required before responding.
         durability: Durability,
     },
-    /// A change of the topics or groups of a DLedger group.
+    /// A change of topics or subscription groups in DLedger mode.
     MetadataChange {
         /// The sequence number of the change among those made by this member.
         sequence: u64,
@@ -406,7 +407,7 @@ pub enum AfterAppend {
         /// The offset table that was appended.
         table: OffsetTable,
     },
-    /// The first record of a term in a DLedger group.
+    /// The first record of a new DLedger leader's term, or of a new master's epoch in Controller mode.
     TermMarker {
         /// The term.
         term: Term,
@@ -421,7 +422,7 @@ pub enum AfterCall {
         /// The query that was sent.
         request: PreOnlineQuery,
     },
-    /// A client's request to lock queues on a majority of the group.
+    /// A client's request to lock queues on a majority of the group's brokers.
     Lock {
         /// The request to respond to.
         to: RequestId,
@@ -441,7 +442,7 @@ pub enum AfterCall {
 pub enum AfterEscape {
     /// The half message of an open transaction, which another master takes over.
     HalfMessage {
-        /// Identifies the period as acting master in which this slave forwarded the message.
+        /// A slave can be acting master several times. This identifies the period in which it forwarded the message.
         generation: u64,
         /// The queue offset of the half message.
         offset: QueueOffset,
@@ -491,7 +492,7 @@ pub struct RegistrationInfo {
     pub identity: BrokerIdentity,
     /// The broker's current role.
     pub role: Role,
-    /// The configuration in force, with all that was changed at run time.
+    /// The current configuration, including runtime changes.
     pub config: Arc<Broker>,
     /// The topics to register.
     pub topics: RegisteredTopics,

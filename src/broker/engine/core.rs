@@ -123,7 +123,7 @@ pub struct Core {
     pub ha: Leadership,
     pub(crate) responses: PendingResponses,
     pub(crate) stats: Stats,
-    /// The work on JSON bodies that the current turn has done.
+    /// Counts the JSON that the current turn has processed, so that the actor yields before it delays other tasks.
     pub(crate) budget: TurnBudget,
     /// The topic table's change count when the metrics last checked for new topics.
     pub(crate) metrics_topic_revision: Option<u64>,
@@ -139,7 +139,8 @@ pub struct Core {
 }
 
 impl Core {
-    /// Creates the core of a broker whose store is open. `seed` makes its unique ids differ from those of its last run.
+    /// Creates the core of a broker whose store is open. The random `seed` makes the message ids that the broker
+    /// generates differ from those of its last run.
     ///
     /// # Errors
     /// Fails if a metadata file is not JSON in the Java broker's format.
@@ -158,8 +159,8 @@ impl Core {
         let mut offsets = offsets.map_err(in_file(ConfigFile::offsets(&config.store)))?.unwrap_or_default();
         offsets.set_separate_lmq_table(config.store.lmq);
         if config.dledger.is_none() {
-            // The file may still hold the commit log position of its offsets, from when this store belonged to a
-            // DLedger member. Only DLedger members use that position.
+            // Only a DLedger member tracks up to which commit log position its consumer offsets are current. The file
+            // may still hold such a position if the store once belonged to a member.
             offsets.set_log_position(None);
         }
         let modes = RequestModes::load(loaded.request_modes.as_deref()).map_err(in_file(ConfigFile::RequestModes))?;
@@ -258,7 +259,7 @@ impl Core {
             Event::Raft(event) => self.handle_raft_event(now, event, actions),
             Event::StoreFailed { reason } => self.on_store_failed(now, &reason, actions),
             Event::MetadataFetched(fetched) => self.adopt_table(now, fetched, None, actions),
-            Event::MetadataCompared(fetched, known) => self.adopt_table(now, fetched, Some(known), actions),
+            Event::MetadataCompared(fetched, diff) => self.adopt_table(now, fetched, Some(diff), actions),
             Event::MasterStatus(upstream_status) => self.ha.on_upstream_status(upstream_status),
             Event::MembersUpdated(members) => on_live_members_reported(
                 &mut self.consumption,
@@ -288,7 +289,7 @@ impl Core {
         );
     }
 
-    /// Handles the result of an append. `elapsed` is the duration of the write of its batch.
+    /// Handles the result of an append. `elapsed` is how long it took to write the batch that contained the append.
     pub fn on_appended(
         &mut self,
         now: Now,
@@ -308,8 +309,8 @@ impl Core {
                 self.on_epoch_marker_appended(term, actions)
             }
             AfterAppend::TermMarker { term } => self.on_term_marker_appended(now, term, result, actions),
-            AfterAppend::MetadataChange { sequence: number, responses } => {
-                self.on_metadata_change_appended(now, number, responses, result, actions)
+            AfterAppend::MetadataChange { sequence, responses } => {
+                self.on_metadata_change_appended(now, sequence, responses, result, actions)
             }
             AfterAppend::Pop(tag) => pop::handler::on_appended(self, tag, result, actions),
             AfterAppend::LiteJournal => lite::handler::on_journal_appended(&self.turn, result),
@@ -389,8 +390,8 @@ impl Core {
         maintain_timers(&self.metadata, &mut self.schedule, &self.ha, &self.turn, actions);
         if self.ha.may_start_deliveries(&self.turn) {
             self.schedule.delays.wake_for_retention(self.turn.time, self.turn.view.expiring_before());
-            let polls = self.schedule.delays.start_due_reads(self.turn.time);
-            actions.extend(polls.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
+            let reads = self.schedule.delays.start_due_reads(self.turn.time);
+            actions.extend(reads.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
         }
         let (topics, offsets) = (&self.metadata.topics, &self.consumption.offsets);
         // The closure tells the statistics whether a topic, or a pair of topic and group, still exists. The name
@@ -534,8 +535,8 @@ impl Core {
 
     fn on_flushed(&mut self, flushed: PhysicalOffset, actions: &mut Vec<Action>) {
         self.on_durability_advanced(DurabilityAdvanced::Flushed(flushed), actions);
-        // In DLedger and Controller mode, the delivery of a delayed message is durable only once it is committed, so
-        // `on_committed` reports it instead.
+        // In DLedger and Controller mode, the delivery of a delayed message is durable only once the group has
+        // committed it. In those modes, `on_committed` notifies the delay levels instead.
         if !self.turn.config.is_elected() {
             self.schedule.delays.on_flushed(flushed);
         }
@@ -603,9 +604,9 @@ impl Core {
     fn run_housekeeping(&mut self, actions: &mut Vec<Action>) {
         let now = self.turn.time.steady;
         let mut inactive = self.clients.producers.expire(now);
-        let (changed, consumers) = self.clients.consumers.expire(now);
-        self.clients.notifier.on_changed(changed, now);
-        inactive.extend(consumers);
+        let (changed_groups, inactive_consumers) = self.clients.consumers.expire(now);
+        self.clients.notifier.on_changed(changed_groups, now);
+        inactive.extend(inactive_consumers);
         inactive.sort();
         inactive.dedup();
         let reason = "no heartbeat for 120 s";

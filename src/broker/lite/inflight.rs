@@ -11,21 +11,22 @@ use crate::broker::engine::request::RequestId;
 use crate::broker::offsets::TopicGroup;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
 
-/// How far pop times may run ahead of the wall clock, which they must do when several are needed in one millisecond.
+/// How far pop times may run ahead of the wall clock. They get ahead when several distinct pop times are needed within
+/// one millisecond.
 const CLOCK_LEAD_MILLIS_MAX: i64 = 1_000;
 
-/// Issues the pop times of receipt handles. The pop time is all that identifies a handle's delivery, so two deliveries
-/// of one offset must get different times, even within one millisecond.
+/// Issues the pop times of receipt handles. Only the pop time tells which delivery of a message a handle belongs to, so
+/// two deliveries of one message must get different times, even within one millisecond.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PopClock {
     time: Millis,
-    /// Whether `time` is in a receipt handle, so that the next `tick` must advance it.
+    /// Whether `time` has been issued in a receipt handle. If so, the next `tick` must advance `time`.
     has_issued_time: bool,
 }
 
 impl PopClock {
-    /// Returns the pop time for a new receipt handle: the clock's time, which is first set to `now` if it is behind or
-    /// too far ahead.
+    /// Returns the clock's time as the pop time for a new receipt handle. If the clock is behind `now` or too far
+    /// ahead, it is first set to `now`.
     pub(super) fn issue(&mut self, now: Millis) -> Millis {
         if !(0..=CLOCK_LEAD_MILLIS_MAX).contains(&self.time.since(now)) {
             self.time = now;
@@ -34,7 +35,8 @@ impl PopClock {
         self.time
     }
 
-    /// Returns the pop time for a handle that replaces the `newest` handle of the same delivery.
+    /// Returns the pop time for a further handle of the same delivery, as after a change of its invisible time.
+    /// `newest` is the pop time in the handle that is replaced.
     pub(super) fn next_after(&mut self, newest: Millis, now: Millis) -> Millis {
         if self.time == newest {
             self.tick();
@@ -76,8 +78,9 @@ pub(super) struct QueueLease {
     pub(super) unacked: Vec<InFlightMessage>,
     /// The offset after the last message of the batch.
     pub(super) end: QueueOffset,
-    /// The poll that received the batch. `client` is the client that sent the poll.
+    /// The pop request that received the batch.
     pub(super) poll_id: RequestId,
+    /// The id of the client that sent that request.
     pub(super) client: Arc<str>,
 }
 

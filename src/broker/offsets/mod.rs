@@ -4,9 +4,9 @@
 //! master or of a slave that was acting master. A DLedger leader also writes its changes to the commit log; until then
 //! they are "unlogged".
 //!
-//! The table is keyed by topic and consumer group, called a pair. Any other part of the broker may use this state.
-//! `reset_plan.rs` classifies a reset as a skip (forwards) or a rewind (backwards); the request that resets offsets is
-//! in `handler/reset.rs`.
+//! The table is keyed by topic and consumer group, called a pair. This is a shared module, which every feature of the
+//! broker may use. `reset_plan.rs` classifies a reset as a skip (forwards) or a rewind (backwards); the request that
+//! resets offsets is in `handler/reset.rs`.
 //!
 //! Invariant: merging an older copy of the table never undoes the rewind or deletion of an offset (`resets.rs`).
 
@@ -52,8 +52,8 @@ impl Ord for TopicGroup {
     /// Compares pointers first: most keys share their `Arc`s with the topic and group tables, so equal names rarely
     /// need a string comparison.
     fn cmp(&self, other: &TopicGroup) -> Ordering {
-        let names = |one: &Arc<str>, other| if Arc::ptr_eq(one, other) { Ordering::Equal } else { one.cmp(other) };
-        names(&self.topic, &other.topic).then_with(|| names(&self.group, &other.group))
+        let compare = |one: &Arc<str>, other| if Arc::ptr_eq(one, other) { Ordering::Equal } else { one.cmp(other) };
+        compare(&self.topic, &other.topic).then_with(|| compare(&self.group, &other.group))
     }
 }
 
@@ -99,7 +99,8 @@ pub struct ConsumerOffsets {
     committed: PairTable,
     /// The offsets up to which messages were delivered, for the in-flight metrics.
     pulled: PairTable,
-    /// Offset resets that the client has not received yet. Commits to these queues are ignored until it has.
+    /// Offset resets that the client has not received yet. Until then, commits to these queues are ignored, because
+    /// they would undo the reset.
     reset: PairTable,
     /// On a slave, the master's table at the last sync.
     on_master: PairTable,
@@ -134,7 +135,8 @@ impl ConsumerOffsets {
         self.changes.count()
     }
 
-    /// Returns the computation of the file content to persist, and marks the table clean. Later changes make it dirty again.
+    /// Returns a computation that serializes the table for saving, and marks the table clean. Later changes make it
+    /// dirty again.
     pub fn begin_persist(&mut self) -> Computation<Vec<u8>> {
         self.changes.begin_save();
         self.compute(ConsumerOffsets::to_json)
@@ -219,7 +221,7 @@ impl ConsumerOffsets {
         pulled.max(self.get(topic, group, queue))
     }
 
-    /// Resets a consumer offset for an operator. The next pull on that queue receives the new offset.
+    /// Resets a consumer offset at an operator's request. The next pull on that queue receives the new offset.
     pub fn reset(&mut self, now: Millis, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);
         self.reset.update(&key, |queues| queues.insert(queue, offset));
@@ -347,8 +349,8 @@ impl ConsumerOffsets {
         });
     }
 
-    /// Applies the topic deletion record at commit log offset `start`. If the table is already past that record, its
-    /// offsets belong to a recreated topic and are kept.
+    /// Applies the topic deletion record at commit log offset `start`. If the table already reflects that record, any
+    /// offsets of the topic were committed after it was recreated, and are kept.
     pub fn on_topic_deleted(&mut self, now: Millis, start: PhysicalOffset, topic: &str) {
         if !self.has_applied(start) {
             self.remove_topic(now, topic);
@@ -408,17 +410,18 @@ impl ConsumerOffsets {
     /// Takes unlogged changes for one commit log record of roughly `bytes` bytes.
     pub fn take_unlogged(&mut self, bytes: usize) -> OffsetTable {
         const ENTRY_OVERHEAD_BYTES: usize = 32;
-        let (mut table, mut taken) = (OffsetTable::new(), 0);
-        while taken < bytes
+        let (mut table, mut taken_bytes) = (OffsetTable::new(), 0);
+        while taken_bytes < bytes
             && let Some((key, queue)) = self.unlogged.as_mut().and_then(UnloggedEntries::pop_first)
         {
             let offset = self.committed.get(&key).and_then(|queues| queues.get(&queue)).copied();
-            taken += key.topic.len() + key.group.len() + ENTRY_OVERHEAD_BYTES;
+            taken_bytes += key.topic.len() + key.group.len() + ENTRY_OVERHEAD_BYTES;
             table.entry(key).or_default().insert(queue, offset.unwrap_or(DELETED_OFFSET));
         }
-        // The table stores, as an offset in the topic `LITE_JOURNAL`, how many lite topic deletions have been applied
-        // to it. A record with lite topic offsets includes that count. If a member has already applied later deletions,
-        // the record may bring back deleted offsets, so the member must apply those deletions again; see `apply`.
+        // A member that applies this record may meanwhile have deleted some of its lite topics, and the record would
+        // bring their offsets back. The record therefore says how many lite topic deletions it reflects, so that the
+        // member can repeat the later ones (see `apply`). That count is stored as a consumer offset in the queue
+        // `LITE_DELETIONS` of the topic `LITE_JOURNAL`.
         if table.keys().any(|key| lite::split(&key.topic).is_some()) {
             let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
             let count = self.committed(&key, LITE_DELETIONS).unwrap_or(DELETED_OFFSET);
@@ -437,9 +440,9 @@ impl ConsumerOffsets {
     /// Merges an offset record from a DLedger group's commit log into the table.
     ///
     /// The count of applied lite topic deletions ([`ConsumerOffsets::lite_deletions`]) becomes the lower of the table's
-    /// and the record's, so that later deletions are applied again. A record never raises the count, because that would
-    /// skip deletions that this table still needs: it may hold offsets of a deleted lite topic that the record's writer
-    /// never had, and so never removed.
+    /// and the record's, so that the deletions that the record does not reflect are applied again. A record never
+    /// raises the count, because this member must apply every deletion itself: it may hold offsets of a deleted lite
+    /// topic that the leader never had, and the leader's records would not remove those.
     pub fn apply(&mut self, table: OffsetTable) {
         for (key, mut queues) in table {
             if *key.topic == *LITE_JOURNAL && *key.group == *LITE_JOURNAL_GROUP {
@@ -459,7 +462,7 @@ impl ConsumerOffsets {
     }
 
     /// Records that offsets were rewound or deleted, so that an older copy of the table cannot undo this. The data
-    /// version also advances, because Java brokers compare only that.
+    /// version also advances, because Java brokers use only the version to decide which table is newer.
     fn record_rewind(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
         if self.log_position.is_none() {
             self.rewinds.record(now, keys);

@@ -16,7 +16,7 @@ pub(super) struct PairTable {
     offsets: RedBlackTreeMapSync<TopicGroup, QueueOffsets>,
     /// The keys of `offsets` as (group, topic).
     by_group: RedBlackTreeSetSync<(Arc<str>, Arc<str>)>,
-    /// The pairs that were added since `track_additions` was called, if it was.
+    /// The pairs that were added since `track_additions` was called, or `None` if it was never called.
     added: Option<RedBlackTreeSetSync<TopicGroup>>,
 }
 
@@ -89,7 +89,7 @@ impl PairTable {
         self.offsets.insert_mut(pair, queues);
     }
 
-    /// Changes the offsets of a pair, which is added without offsets if it is missing.
+    /// Applies `change` to the offsets of a pair. A missing pair is added, starting with no offsets.
     pub(super) fn update<T>(&mut self, pair: &TopicGroup, change: impl FnOnce(&mut QueueOffsets) -> T) -> T {
         if let Some(queues) = self.offsets.get_mut(pair) {
             return change(queues);

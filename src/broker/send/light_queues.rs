@@ -9,13 +9,14 @@ use crate::broker::error::Error;
 use crate::protocol::lmq;
 use crate::protocol::properties::{self, key};
 
-/// Space that is left in the properties for what the broker adds to a delayed, timer or transactional message.
+/// Space that is reserved in the properties for what the broker adds to a delayed, timer or transactional message.
 const BROKER_PROPERTIES_BYTES: usize = 1_024;
 
 /// Checks that a message for `topic` can be added to all LMQs that its properties list.
 ///
 /// # Errors
-/// A name is invalid, the limit on LMQs is reached, or the properties have no space for the offsets.
+/// A name is invalid, the limit on LMQs is reached, or the properties have no space for the message's offset in each
+/// LMQ, which the store adds.
 pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) -> Result<(), Error> {
     if !turn.config.store.multi_dispatch || !lmq::is_dispatched_from(topic) {
         return Ok(());

@@ -30,10 +30,11 @@ const INFORMATIONAL_PROPERTIES: [&str; 17] = [
     key::ORIGIN_MESSAGE_ID,
 ];
 
-/// Properties that a message needs only while it waits for delivery.
+/// Properties that a message needs only while it waits in the schedule topic or the timer topic.
 const DELAY_PROPERTIES: [&str; 3] = [key::DELAY_TIME_LEVEL, key::REAL_QUEUE_ID, key::REAL_TOPIC];
 
-/// Space for the lite topic offset property that the store adds: its name, two separators and at most 15 digits.
+/// Space for the property in which the store records a message's offset in its lite topic: the property's name, two
+/// separators and at most 15 digits.
 const LITE_OFFSET_BYTES: usize = key::INNER_MULTI_QUEUE_OFFSET.len() + 17;
 
 /// Removes dispensable properties until the message is within the limit. Returns whether it now fits.
@@ -71,7 +72,7 @@ pub(crate) fn shrink_to_limit(message: &mut NewMessage) -> bool {
     fits
 }
 
-/// Removes `names` in their order until `text` is within `limit`. Returns whether it is.
+/// Removes `names` in their order until `text` is within `limit`. Returns whether `text` fits in the end.
 fn remove_until_within(text: &mut String, names: &[&str], limit: usize) -> bool {
     for name in names {
         if text.len() > limit {

@@ -25,17 +25,17 @@ pub(super) struct OpenHalf {
     pub(super) offset: QueueOffset,
     /// The half message's commit log offset.
     pub(super) physical: PhysicalOffset,
-    /// An offset in the queue of op records, which mark half messages as finished. No op record below it refers to this
-    /// half message or a later one.
+    /// Where a search of the op queue for this half message can start. Op records mark half messages as finished, and
+    /// none below this offset refers to this half message or a later one.
     pub(super) op_offset: QueueOffset,
-    /// Check rounds, which send the periodic check-backs, skip the half message until this time.
+    /// The earliest time for a check-back. The periodic transaction check skips the half message until then.
     pub(super) due: Moment,
-    /// The hash that all copies of the half message share. It is known for every half message that was read from the
-    /// commit log.
+    /// The hash that all copies of the half message share. It is always set if the half message was read from the
+    /// commit log, and may otherwise be `None`.
     pub(super) fingerprint: Option<Fingerprint>,
     /// Whether the broker wrote this half message as a copy of an earlier one.
     pub(super) is_copy: bool,
-    /// Whether the half message was already in the commit log at the last role change.
+    /// Whether the half message was recovered from the commit log when this broker started or changed its role.
     pub(super) is_inherited: bool,
     /// The message to store on commit, if it is still in memory.
     pub(super) cached: Option<Box<PendingMessage>>,

@@ -9,7 +9,8 @@
 //!
 //! A member that was added at runtime is missing from configuration files that were not updated, but it still votes.
 //! Without its address, the other members would neither accept its messages nor follow it. `raftPeers` therefore stores
-//! the last effective peer list. Only the leader changes the voters, and only on request.
+//! the last effective peer list. Editing the configuration file never changes the voters: only the leader does that, at
+//! an operator's request.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,7 +32,7 @@ pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc
         return Arc::clone(broker);
     }
     let (disk, config) = (Arc::clone(&env.disk), Arc::clone(broker));
-    // `share(1, 1)` is a quota of the I/O thread pool with weight 1 and room for one job.
+    // `share(1, 1)` is a share of the I/O pool with weight 1 and room for one job.
     let effective = env.pool.share(1, 1).run(move || load_effective_peers(&*disk, &config)).await;
     effective.unwrap_or_else(|_pool_full| Arc::clone(broker))
 }

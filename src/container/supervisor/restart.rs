@@ -35,7 +35,7 @@ pub enum Event {
     Failed,
 }
 
-/// The action that the lifecycle task takes after an event.
+/// The action that the task that supervises the broker takes after an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// No action is needed.
@@ -69,7 +69,7 @@ impl RestartBackoff {
 mod tests {
     use super::*;
 
-    /// Applies each event at its second and checks the resulting restart delays, in seconds.
+    /// Applies `events`, each given as (time in seconds, event), and checks the resulting restart delays, in seconds.
     fn check(events: &[(u64, Event)], expected: &[u64]) {
         let mut backoff = RestartBackoff::default();
         let mut delays = Vec::new();
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_run_counts_as_healthy() {
+    fn a_healthy_run_resets_the_backoff_only_once() {
         use Event::{Failed, Started};
         check(&[(0, Started), (100, Failed), (101, Failed), (200, Failed)], &[1, 2, 4]);
     }

@@ -9,7 +9,7 @@ use super::heartbeat::SubscriptionData;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConsumeQueueUnits {
-    /// The group's SQL filter as JSON, or the reason why it has none.
+    /// The group's SQL filter as JSON, or the reason why the group has no such filter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter_data: Option<String>,
     /// The queue's max offset, one past its last entry.

@@ -27,7 +27,7 @@ fn queue(queue_id: i32) -> MessageQueue {
 }
 
 #[test]
-fn a_route_is_compact_and_quotes_broker_ids() {
+fn an_encoded_route_omits_null_fields_and_quotes_broker_ids() {
     let route = route::TopicRouteData {
         broker_datas: vec![route::BrokerData {
             broker_addrs: BTreeMap::from([(0, "127.0.0.1:10911".into()), (1, "127.0.0.1:10921".into())]),
@@ -191,7 +191,7 @@ fn a_topic_mapping_parses_numeric_keys_beside_flattened_fields() {
 }
 
 #[test]
-fn versions_are_ordered_by_state_counter_and_time() {
+fn data_versions_are_ordered_by_state_version_then_counter_then_time() {
     let version = |state_version, counter, timestamp| DataVersion { counter, state_version, timestamp };
     let mut versions = vec![version(1, 0, 0), version(0, 2, 1), version(0, 1, 9), version(0, 1, 8)];
     versions.sort();

@@ -54,7 +54,8 @@ fn both_codecs_round_trip() {
     check_round_trip(&command(Serialization::Json));
     check_round_trip(&command(Serialization::Binary));
     check_round_trip(&Command { code: request::POP_MESSAGE, ..command(Serialization::Binary) });
-    // 3442 is POP_MESSAGE truncated to 16 bits. Only a request's code is restored, so a response keeps it.
+    // The binary header has 16 bits for the code, which truncates POP_MESSAGE to 3442. The decoder restores the full
+    // code only in requests, so a response with code 3442 must stay unchanged.
     check_round_trip(&Command { code: 3442, flag: FLAG_RESPONSE, ..command(Serialization::Binary) });
 }
 
@@ -96,7 +97,7 @@ fn check_error(mut bytes: BytesMut, expected: &FrameError) {
 }
 
 #[test]
-fn lengths_are_refused_before_anything_is_read() {
+fn invalid_lengths_are_rejected_before_the_rest_of_the_frame_arrives() {
     let length = |length: i32| FrameError::Length { length };
     for invalid in [-1, 0, 3, i32::MIN, MAX_FRAME as i32 - 3, i32::MAX] {
         check_error(BytesMut::from(&invalid.to_be_bytes()[..]), &length(invalid));
@@ -104,7 +105,7 @@ fn lengths_are_refused_before_anything_is_read() {
     let longest = BytesMut::from(&(MAX_FRAME as i32 - 4).to_be_bytes()[..]);
     assert_eq!(decode(&mut longest.clone()), Ok(None));
     // Builds the start of a frame of length 10. The header word has the serialize type in its top byte and the header
-    // length below.
+    // length in the lower three bytes.
     let word = |word: u32| {
         let mut bytes = BytesMut::from(&10_u32.to_be_bytes()[..]);
         bytes.put_u32(word);
@@ -146,6 +147,7 @@ fn malformed_headers_give_specific_errors() {
     check_error(frame(1, &header[..12]), &length("flag", 4, 3));
     check_error(corrupted(13, &[0xFF; 4]), &length("remark", -1, header.len() - 17));
     check_error(corrupted(13, &[0x7F, 0, 0, 0]), &length("remark", 0x7F00_0000, header.len() - 17));
+    // The decoder repairs invalid UTF-8 only up to `REPAIR_BYTES_MAX` bytes. In a longer header, it is an error.
     let long_remark = Command { remark: Some("x".repeat(REPAIR_BYTES_MAX)), ..command(Serialization::Binary) };
     let mut too_long_to_repair = BytesMut::from(&encode_to_bytes(&long_remark)[..]);
     too_long_to_repair[PREFIX_BYTES + 17] = 0xFF;
@@ -154,7 +156,7 @@ fn malformed_headers_give_specific_errors() {
 }
 
 #[test]
-fn fields_are_bounded() {
+fn the_number_of_header_fields_is_limited() {
     let fields = |count: usize| {
         let mut command = Command::default();
         for number in 0..count {
@@ -231,7 +233,10 @@ proptest! {
     }
 
     #[test]
-    fn any_split_gives_the_same_frames(commands in proptest::collection::vec(any_command(), 1..4), cuts in proptest::collection::vec(any::<prop::sample::Index>(), 0..8)) {
+    fn decoding_does_not_depend_on_how_the_input_is_split(
+        commands in proptest::collection::vec(any_command(), 1..4),
+        cuts in proptest::collection::vec(any::<prop::sample::Index>(), 0..8),
+    ) {
         let bytes: Vec<u8> = commands.iter().flat_map(|command| encode_to_bytes(command).to_vec()).collect();
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(bytes.len())).collect();
         cuts.extend([0, bytes.len()]);

@@ -47,8 +47,8 @@ header! {
 header! {
     /// A field that mqcontainer adds to 352 GET_SUBSCRIPTIONGROUP_CONFIG. Java ignores it.
     GroupLookup = "GetSubscriptionGroupConfigRequestHeader" {
-        /// Whether an unknown group is an error even with `autoCreateSubscriptionGroup`, so that the query changes
-        /// nothing.
+        /// Whether an unknown group is an error even with `autoCreateSubscriptionGroup`, so that the query never
+        /// creates a group.
         existing_only: bool => "existingOnly" or false,
     }
 }
@@ -86,8 +86,8 @@ header! {
         offset: Option<QueueOffset> => "offset",
         /// Resets to the first message at or after this time; -1 means the max offset.
         timestamp: Millis => "timestamp" or Millis(0),
-        /// Applies when the consumers perform the reset (`useServerSideResetOffset=false`): if false, offsets only move
-        /// back.
+        /// Whether offsets may move forward as well as back. It matters only when the consumers perform the reset
+        /// (`useServerSideResetOffset=false`).
         is_force: bool => "isForce" or false,
     }
 }
@@ -136,7 +136,7 @@ header! {
         group: &'a str => "group",
         /// Topic.
         topic: &'a str => "topic",
-        /// The new value; if absent, the request only reads the current one.
+        /// Whether the group may read the topic. If absent, the request only returns the current setting.
         readable: Option<bool> => "readable",
     }
 }

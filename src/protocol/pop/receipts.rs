@@ -59,8 +59,8 @@ fn push_number(text: &mut String, prefix: &str, number: impl itoa::Integer) {
 
 /// A parsed pop response, from which a consumer builds receipt handles.
 ///
-/// A broker may replace a record's retry topic with the topic that was popped. Such a record carries its handle in the
-/// `POP_CK` property, so the handle need not be built from this type.
+/// When a broker delivers a record from a retry topic, it may rewrite the record's topic to the one that the consumer
+/// requested. It then puts the handle into the record's `POP_CK` property, and this type is not needed for that record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipts<'a> {
     /// The fields that all handles of the response share.
@@ -92,8 +92,8 @@ impl<'a> Receipts<'a> {
         })
     }
 
-    /// Returns the handle of the record with this topic, queue and offset, or `None` if the response does not list its
-    /// queue.
+    /// Returns the handle of the record at `queue` and `offset` of the topic `stored_in`, or `None` if the response
+    /// does not list its queue.
     #[must_use]
     pub fn handle(&self, stored_in: &str, queue: QueueId, offset: QueueOffset) -> Option<Handle<'a>> {
         let source = Source::from_topic(stored_in);

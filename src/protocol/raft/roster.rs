@@ -1,5 +1,5 @@
-//! The roster, which lists the Raft members that a container (one mqcontainer process) hosts. It is sent to each other
-//! container after the connection's handshake, and again in full whenever it changes.
+//! The roster, which lists the Raft members that a container (one mqcontainer process) hosts. A container sends its
+//! roster to every peer after the connection's handshake, and again in full whenever the roster changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use super::codec::Reader;
 use super::envelopes::{EnvelopeError, FRAME_HEAD_BYTES, group, put_group};
 use super::{Envelope, MemberId, decode_frame};
 
-/// Marks a roster frame. It takes the place of the envelope count, which is at most [`super::ENVELOPES_MAX`].
+/// Marks a roster frame. Other frames have their envelope count in this position, and that is at most
+/// [`super::ENVELOPES_MAX`].
 const ROSTER_MARKER: u16 = u16::MAX;
 
 /// Maximum number of members in a roster.
@@ -51,7 +52,7 @@ impl Roster {
             out.extend_from_slice(&incarnation.0.to_be_bytes());
             count += 1;
         }
-        // The length is at most `ROSTER_MAX` times about 300 bytes, so it fits.
+        // The length is at most `ROSTER_MAX` times about 300 bytes, so it fits in a `u32`.
         let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
         out[start..start + 4].copy_from_slice(&length.to_be_bytes());
         out[start + 4..start + 6].copy_from_slice(&ROSTER_MARKER.to_be_bytes());

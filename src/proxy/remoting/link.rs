@@ -1,8 +1,8 @@
 //! A link: one remoting client's connection to the master of one broker name. It forwards requests in both directions.
 //!
-//! A `Relay` is the Proxy's state for that client (`relay.rs`). A read permit is the client connection's permission to
-//! fetch messages for one more response. It is granted when the connection has buffer space, and `ReplySlot::suspend`
-//! gives it up while the request waits.
+//! A `Relay` is the Proxy's state for that client (`relay.rs`). A poll is a request that the broker may hold until
+//! messages arrive, such as a pull or a pop. A read permit is the client connection's permission to fetch messages for
+//! one more response. It is granted when the connection has buffer space, and `ReplySlot::suspend` releases it.
 //!
 //! The Proxy or a broker is *closed* if it requires credentials (`access.is_closed()`), and otherwise *open*. A `Grant`
 //! names the sender of a request and the rights that the request needs. `Signing` says whether a forwarded request
@@ -34,22 +34,22 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const CALLS_MAX: u32 = 256;
 
 /// When a client has more requests in flight than this, each of its polls first waits for space in the client's
-/// response buffer. That buffer can hold this many responses of 4 MiB each.
+/// response buffer. Up to this number, no wait is needed, because the buffer can hold as many responses of 4 MiB each.
 const BACKPRESSURE_THRESHOLD: usize = 8;
 
 /// How long a poll may hold the client's read permit while its broker is slow. The client's polls to other brokers wait
 /// for that permit, so this bounds their delay.
 const READ_PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// The same limit for a poll that keeps the client's signature. The Proxy cannot change it into an immediate fetch, so
-/// a longer wait usually means that the broker has no messages.
+/// Replaces `READ_PERMIT_HOLD_MAX` for a poll that keeps the client's signature. The Proxy cannot edit such a poll to
+/// return at once, so a late response usually means that the broker is holding the poll for lack of messages.
 const SIGNED_POLL_HOLD_MAX: Duration = Duration::from_millis(20);
 
 /// A client request that is waiting to be forwarded to a broker.
 pub(super) struct ForwardRequest {
     pub(super) command: Command,
     pub(super) reply: ReplySlot,
-    /// `Unchecked` at an open Proxy, where the broker checks the client's own signature.
+    /// This is `Grant::Unchecked` at an open Proxy, where the broker checks the client's own signature.
     pub(super) grant: Grant,
 }
 
@@ -79,7 +79,8 @@ impl Link {
     pub(super) async fn run(mut self, mut queued_requests: Receiver<Box<ForwardRequest>>) {
         while let Some(forward_request) = queued_requests.recv().await {
             match self.ensure_connection().await {
-                // `ensure_connection` has just sent this heartbeat, or an identical one was sent a moment ago.
+                // A heartbeat needs no forwarding, because `ensure_connection` sends the client's latest heartbeat if
+                // the broker does not have it yet.
                 Ok(_) if forward_request.command.code == request::HEART_BEAT => {
                     forward_request.reply.respond(Command::default())
                 }
@@ -125,23 +126,23 @@ impl Link {
         if let Some(latest) = self.relay.heartbeat()
             && !open.heartbeat.ptr_eq(&Arc::downgrade(&latest))
         {
-            let is_done = replay_heartbeat(&self.relay, &master, &open.connection, &latest).await;
-            if is_done.map_err(|error| failure_response(&self.relay, &error))? {
+            let is_final = replay_heartbeat(&self.relay, &master, &open.connection, &latest).await;
+            if is_final.map_err(|error| failure_response(&self.relay, &error))? {
                 open.heartbeat = Arc::downgrade(&latest);
             }
         }
         Ok((master, open.connection.clone()))
     }
 
-    /// Forwards one request. A one-way request is also sent as a call, so that it counts against the limits until the
-    /// broker has received it.
+    /// Forwards one request. Even a one-way request is sent as a call that expects a response, so that it counts as in
+    /// flight until the broker has received it.
     async fn forward(&self, master: Master, connection: Connection, forward_request: ForwardRequest) {
         let ForwardRequest { mut command, mut reply, grant } = forward_request;
         let shared = &self.relay.shared;
         if let Err(error) = check_access(shared, &grant, &master).await {
             return reply.respond(access::refusal(shared, &error));
         }
-        // Apply the Proxy's quotas. `charges` later counts the fetched messages in the response against them.
+        // Apply the Proxy's quotas. When the response arrives, `charges` deducts its messages from those quotas.
         let charges = match shared.access.admit_forwarded(&grant, &command) {
             Ok(charges) => charges,
             Err(refusal) => return reply.respond(*refusal),
@@ -189,7 +190,8 @@ async fn check_access(shared: &Shared, grant: &Grant, master: &Master) -> Result
     if shared.access.is_closed() { shared.access.check(grant, master).await } else { Ok(()) }
 }
 
-/// Sends the client's heartbeat to a broker. Returns `false` if it should be sent again before the next request.
+/// Sends the client's heartbeat to a broker. Returns `true` if the outcome is final: the heartbeat was accepted, or
+/// denied for lack of permission. Otherwise it should be sent again before the next request.
 async fn replay_heartbeat(
     relay: &Relay,
     master: &Master,

@@ -5,7 +5,7 @@
 //!
 //! The connecting side starts the challenge only if its own ports require credentials from that peer, or if the peer
 //! has asked for credentials before. Links between open ports therefore stay compatible with Java brokers and older
-//! releases, and the members of a cluster can close their ports one at a time.
+//! releases, and the members of a cluster can start to require credentials one at a time.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -32,7 +32,7 @@ const CLOSED_PEERS_MAX: usize = 4_096;
 /// Minimum time between two warnings about refused links. Peers retry several times a second.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Time for which a refused peer's connection stays open, so that it can read the reason.
+/// How long a refused connection stays open, so that the peer can read the request for credentials.
 const REFUSAL_LINGER: Duration = Duration::from_secs(1);
 
 /// Maximum number of bytes that are read and discarded from a refused peer.
@@ -41,11 +41,11 @@ const REFUSAL_BYTES_MAX: u64 = 1_024;
 /// What a link carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkKind {
-    /// The commit log of a master with an HA port, in Java's master-slave protocol, its AutoSwitchHA or mqcontainer's
-    /// own protocol.
+    /// The commit log of a master with an HA port, in Java's master-slave protocol, Java's AutoSwitchHA protocol or
+    /// mqcontainer's own protocol.
     Replication,
-    /// The commit log of a DLedger leader. Its acknowledgements decide what Raft commits, so it needs credentials if
-    /// either HA ports or Raft ports require them.
+    /// The commit log of a DLedger leader. The acknowledgements on such a link decide what Raft commits, so the link
+    /// needs credentials if either HA ports or Raft ports require them.
     DledgerReplication,
     /// The Raft messages of DLedger groups.
     Raft,
@@ -99,7 +99,7 @@ impl LinkSecurity {
         }))
     }
 
-    /// Creates settings without TLS and credentials.
+    /// Creates settings that use neither TLS nor credentials.
     #[must_use]
     pub fn open(env: &Env) -> LinkSecurity {
         LinkSecurity::new(env, &Security::default(), None, None)
@@ -113,8 +113,8 @@ impl LinkSecurity {
     /// Returns the acceptor of a port, and the limits within which its connections must complete their handshakes.
     #[must_use]
     pub fn listen(port: TcpListener, owner: &Arc<str>, timeout: Duration) -> (Acceptor, Arc<Handshakes>) {
-        // The limit is twice the number of pending handshakes, because an evicted connection still counts against it
-        // until its task runs again and closes it.
+        // The connection limit is twice the handshake limit, because an evicted connection keeps its connection permit
+        // until its task runs again and closes the socket.
         let limit = ConnectionLimit::new(2 * PENDING_HANDSHAKES_MAX as u64, WhenFull::Wait);
         (Acceptor::new(port, owner, &limit), Handshakes::new(PENDING_HANDSHAKES_MAX, timeout))
     }
@@ -165,11 +165,11 @@ impl LinkSecurity {
         if let Some(tls) = &self.0.tls_client {
             stream = tls.connect(address, stream).await?;
         }
-        // Forget the address now and remember it again only after a successful challenge, because the server there may
-        // have been replaced by one that does not support the challenge.
-        let has_required_credentials = locked(&self.0.closed_peers).remove(address);
+        // Remove the address from `closed_peers` now and add it again only after a successful challenge, because the
+        // server there may have been replaced by one that does not support the challenge.
+        let peer_requires_credentials = locked(&self.0.closed_peers).remove(address);
         if let Some(credentials) = &self.0.security.credentials
-            && (has_required_credentials || self.needs_credentials(kind, stream.remote().ip()))
+            && (peer_requires_credentials || self.needs_credentials(kind, stream.remote().ip()))
         {
             challenge::start(&mut stream, credentials, &*self.0.env.entropy).await?;
             self.remember_closed_peer(address);
@@ -194,7 +194,8 @@ impl LinkSecurity {
         Err(io::Error::other("the peer requires credentials, which the next attempt presents"))
     }
 
-    /// Logs why a connection to a port of the broker `owner` was not admitted, and audits it if it lacked credentials.
+    /// Logs why a connection to a port of the broker `owner` was not admitted, and writes an audit record if the peer
+    /// had no valid credentials.
     pub fn report_not_admitted(&self, owner: &str, peer: SocketAddr, error: &io::Error) {
         self.log_failure(peer, error);
         if let Some(audit) = self.0.audit.get().filter(|_| error.kind() == io::ErrorKind::PermissionDenied) {

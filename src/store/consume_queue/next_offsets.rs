@@ -69,7 +69,8 @@ pub(crate) fn scan_next_offsets(
         if record.topic == TOPIC_TOMBSTONES
             && let Some(topic) = tombstones::deleted_topic(record)
         {
-            // The topic's offsets restart at 0. Dispatch may already have removed queues that this scan has seen.
+            // The topic was deleted, so the offsets of its queues restart at 0. Include the queues seen earlier in this
+            // scan, because dispatch runs concurrently and may already have removed them from `shared.queues`.
             let scanned_queues = queues.values().map(|(queue, ..)| queue).filter(|queue| *queue.topic == *topic);
             let restarted: Vec<_> = scanned_queues.cloned().chain(shared.queues.queues_for_topic(topic)).collect();
             for queue in restarted {

@@ -26,8 +26,9 @@ use crate::store::consume_queue::queue::{OffsetSource, Queue};
 use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
-/// Maximum bytes buffered for dispatch. With `SYNC_FLUSH` they wait for the fsync. At 200 MB/s this covers 40 ms.
-const CHUNK_BYTES_MAX: usize = 8 << 20;
+/// Maximum bytes buffered for dispatch. With `SYNC_FLUSH`, records stay in the buffer until they are fsynced. At
+/// 200 MB/s, this size is enough for an fsync that takes 40 ms.
+const BUFFERED_BYTES_MAX: usize = 8 << 20;
 /// Capacity that the chunk list keeps while it is empty.
 const IDLE_CHUNK_CAPACITY: usize = 4;
 /// Minimum size of a read-back from the log.
@@ -36,7 +37,7 @@ const READ_BACK_BYTES: usize = 1 << 20;
 /// The state of dispatch.
 pub(crate) struct Reput {
     chunks: VecDeque<Chunk>,
-    chunk_bytes: usize,
+    buffered_bytes: usize,
     dispatched: PhysicalOffset,
     /// Store time of the newest record that was dispatched.
     newest_time: Millis,
@@ -69,7 +70,7 @@ pub(crate) enum ReputError {
 pub(crate) enum OffsetOrigin {
     /// The master assigned all of them.
     Replicated,
-    /// This store assigned them from the given position on, and a former master before it.
+    /// This broker assigned those at or after the given log position. A former master assigned the earlier ones.
     LocalFrom(PhysicalOffset),
 }
 
@@ -86,10 +87,10 @@ impl OffsetOrigin {
 /// The results that one call of `Reput::advance` collects for its caller.
 pub(crate) struct ReputOutput<'a> {
     pub(crate) arrivals: &'a mut Vec<Arrival>,
-    /// Change in the number of in-memory queue entries.
+    /// Change in the number of entries in the queues' tails, which are the parts buffered in memory.
     pub(crate) tail_growth: isize,
     /// Queues that dropped their entries because a record's queue offset jumped, as when a topic was deleted and
-    /// recreated. The caller must erase those entries from their files.
+    /// recreated. The caller must erase those entries from the queue files.
     pub(crate) restarted: Vec<Arc<Queue>>,
     /// The dispatched DLedger metadata change records, each with its position.
     pub(crate) metadata_changes: &'a mut Vec<(PhysicalOffset, Bytes)>,
@@ -114,7 +115,8 @@ impl ReputOutput<'_> {
         bytes: &Bytes,
         offset_source: OffsetSource,
     ) {
-        // Skip corrupt records that repair marked as lost, because their remains could parse as a different change.
+        // Skip a corrupt record that recovery has marked as lost, because its damaged content could be misread as a
+        // different metadata change.
         if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost(record) {
             self.metadata_changes.push((record.physical_offset, bytes.slice(..record.bytes.len())));
         }
@@ -134,7 +136,7 @@ impl Reput {
     pub(crate) fn new(dispatched: PhysicalOffset, newest_time: Millis) -> Reput {
         Reput {
             chunks: VecDeque::new(),
-            chunk_bytes: 0,
+            buffered_bytes: 0,
             dispatched,
             newest_time,
             read_back: ReadBack::None,
@@ -161,7 +163,7 @@ impl Reput {
         assert!(self.read_back != ReadBack::Running, "the log must not be truncated during a read-back");
         self.read_back = ReadBack::None;
         self.chunks = VecDeque::new();
-        self.chunk_bytes = 0;
+        self.buffered_bytes = 0;
         self.dispatched = self.dispatched.min(end);
         self.deleted_topics.values_mut().for_each(|deleted_at| *deleted_at = end.min(*deleted_at));
     }
@@ -173,8 +175,8 @@ impl Reput {
 
     /// Buffers an appended chunk. If the buffer is full, the chunk is dropped and later read back from the log.
     pub(crate) fn buffer_chunk(&mut self, chunk: Chunk) {
-        if self.chunk_bytes + chunk.bytes.len() <= CHUNK_BYTES_MAX {
-            self.chunk_bytes += chunk.bytes.len();
+        if self.buffered_bytes + chunk.bytes.len() <= BUFFERED_BYTES_MAX {
+            self.buffered_bytes += chunk.bytes.len();
             self.chunks.push_back(chunk);
         }
     }
@@ -234,14 +236,14 @@ impl Reput {
                     self.dispatched = shared.log.file_end(position);
                 }
                 RecordParseResult::Incomplete { needed } if fits(position, needed, confirmed) => {
-                    // The chunk ends inside a confirmed record, which happens only if it was read back. Replace it with
-                    // a read-back that is long enough for the record.
+                    // The chunk ends inside a confirmed record, which happens only if the chunk was read back. Replace
+                    // the chunk with a read-back that is long enough for the record.
                     self.drop_first_chunk();
                     self.request_read_back(needed);
                     break;
                 }
-                // On a replica, the confirmed offset comes from the master and may lie inside a record. Wait until it
-                // advances.
+                // On a replica, the confirmed offset comes from the master and may lie inside a record. Wait until the
+                // whole record is confirmed.
                 RecordParseResult::Incomplete { needed } if fits(position, needed, shared.log.written()) => break,
                 RecordParseResult::Incomplete { .. } => {
                     let reason = "the record extends beyond the end of the log".to_owned();
@@ -273,10 +275,10 @@ impl Reput {
         }
     }
 
-    /// Takes the queue assignment (the queue and offset that the append chose) and the digest (the precomputed tags
-    /// code and key hashes) of the next record, so that it need not be parsed. Returns `None` if the record has no
-    /// digest or is not confirmed, if its queue was deleted since the append, or if any deleted topic still has
-    /// undispatched records.
+    /// Takes what the append has precomputed for the next record, so that the record need not be parsed: its assignment
+    /// (queue and queue offset) and its digest (tags code and key hashes). Returns `None` if the record has no digest
+    /// or is not confirmed, if its queue was deleted since the append, or if any deleted topic still has undispatched
+    /// records.
     fn take_digested(&mut self, confirmed: PhysicalOffset) -> Option<(QueueAssignment, DigestedRecord)> {
         let (position, Chunk { assignments, digested, .. }) = (self.dispatched, self.chunks.front_mut()?);
         while digested.pop_front_if(|record| record.position < position).is_some() {}
@@ -313,7 +315,8 @@ impl Reput {
         }
     }
 
-    /// Takes the queue of the record at `position`, if the append remembered it.
+    /// Takes the consume queue that the append assigned to the record at `position`, if the chunk records it. This
+    /// saves looking up the queue.
     fn take_known_queue(&mut self, position: PhysicalOffset) -> Option<Arc<Queue>> {
         let assignments = &mut self.chunks.front_mut()?.assignments;
         while assignments.front()?.position < position {
@@ -324,7 +327,7 @@ impl Reput {
 
     fn drop_first_chunk(&mut self) {
         if let Some(chunk) = self.chunks.pop_front() {
-            self.chunk_bytes -= chunk.bytes.len();
+            self.buffered_bytes -= chunk.bytes.len();
         }
     }
 
@@ -347,7 +350,7 @@ impl Reput {
         if let Some(chunk) = chunk
             && chunk.start == self.dispatched
         {
-            self.chunk_bytes += chunk.bytes.len();
+            self.buffered_bytes += chunk.bytes.len();
             self.chunks.push_front(chunk);
         }
     }

@@ -11,7 +11,7 @@
 //! - All queues are complete below the position at which the replay starts.
 //! - Data after the end of the log is durably erased before anything is appended, so that no later crash can bring it
 //!   back.
-//! - The checkpoint is lowered before any data is removed.
+//! - The checkpoint is lowered before any data is removed, so that after a crash it does not claim removed data.
 
 pub(super) mod checkpoint;
 pub(super) mod corruption;
@@ -135,11 +135,11 @@ impl Store {
             disk.create_dir(dir).map_err(Error::io("create", dir))?;
         }
         let lock = lock(options, disk.as_ref())?;
-        // Delete any incomplete quarantine copy (a copy of log data that a replica had to discard) that a crash has
-        // left.
+        // A replica quarantines log data by copying it aside before a truncation. If a crash interrupted that, delete
+        // the incomplete copy.
         remove_unfinished(disk.as_ref(), &store.root);
-        // Check and write the marker that ties the directory to this broker. If the directory is new or was copied from
-        // another, the random `new_copy_id` becomes the id of this replica in the marker.
+        // Check that the directory belongs to this broker, and record the owner in a marker file. A directory that is
+        // new or was copied from another store is a new replica, and gets the random `new_copy_id` as its id.
         if let Some((owner, new_copy_id)) = &options.owner {
             claim(disk.as_ref(), store, owner, *new_copy_id)?;
         }
@@ -153,8 +153,8 @@ impl Store {
             write_abort()?;
         }
         let recovered = execute::execute(options.clone(), disk, &disk_state, progress, now.wall)?;
-        // The boot id in the old abort file is the evidence of a power loss. Replace it only now, so that a start that
-        // fails earlier leaves the evidence for the next one.
+        // A power loss is detected by comparing the boot id in the old `abort` file with the current one. Replace the
+        // file only after recovery, so that the next start still detects the power loss if this one fails.
         if disk_state.crashed {
             match write_abort() {
                 // Tolerate a full disk, because the old abort file still marks the store as running.
@@ -206,8 +206,8 @@ fn write_abort_file(options: &Options, disk: &dyn Disk) -> Result<(), Error> {
     disk.replace(&path, content.as_bytes(), None).map_err(Error::io("write", &path))
 }
 
-/// Returns whether the machine has rebooted since the `abort` file was written. A Java broker's file has no boot id. In
-/// that case, as in Java, all written data is assumed to be present.
+/// Returns whether the machine has rebooted since the `abort` file was written, so that data that was not fsynced may
+/// be lost. A Java broker's file has no boot id. In that case, as in Java, all written data is assumed to be present.
 fn has_lost_power(options: &Options, disk: &dyn Disk) -> Result<bool, Error> {
     let path = options.store.abort();
     if !disk.exists(&path) {

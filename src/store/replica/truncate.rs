@@ -8,10 +8,10 @@
 //!     -> zero and fsync the rest of the file -> trim and fsync the queue files -> truncate the index
 //! ```
 //!
-//! The checkpoint is lowered first. Recovery starts at the checkpoint, so after a crash it would miss the zeroed range
-//! if the checkpoint still pointed past it. The zeroing follows the deletions, because recovery would take zeros before
-//! a valid file for corruption and keep the records after them. A crash at any point thus leaves a prefix of the old
-//! log.
+//! The checkpoint is lowered first, because recovery scans the log from there and would not find a new end that lies
+//! before the checkpoint. Later files are deleted before the zeroing, because recovery would treat zeros that are
+//! followed by a valid file as corruption and would keep that file's records. A crash at any point thus leaves a prefix
+//! of the old log.
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -120,8 +120,8 @@ impl Store {
         self.truncation.is_some()
     }
 
-    /// Starts the next job of a requested truncation once no other job is running, and returns its work. No other job
-    /// starts until the truncation is done.
+    /// Returns the next job of a requested truncation (the quarantine copy or the truncation itself) and marks it as
+    /// running. Returns `None` while another job is running. No other job starts until the truncation is done.
     pub(in crate::store) fn start_truncation_work(&mut self) -> Option<Work> {
         if !self.is_idle() {
             return None;
@@ -144,8 +144,8 @@ impl Store {
     }
 
     /// Returns the store times of the first record at or after `from` and of the newest record, or `None` if there is
-    /// no such record. An unreadable first record gets time 0, so that the caller assumes that a truncation would
-    /// discard old data. Blocks on disk I/O.
+    /// no such record. Callers use this to judge the age of the data that a truncation at `from` would discard. To be
+    /// safe, an unreadable first record gets time 0 and so counts as old. Blocks on disk I/O.
     #[must_use]
     pub fn store_time_range_from(&self, from: PhysicalOffset) -> Option<(Millis, Millis)> {
         let (log, end) = (&self.shared.log, self.written());
@@ -165,7 +165,8 @@ impl Store {
 
     /// Updates the store's in-memory positions after a truncation has finished.
     pub(crate) fn on_truncated(&mut self, result: &TruncationResult, events: &mut Vec<Event>) {
-        // The queues' max offsets that another broker reported must be fetched again for the truncated log.
+        // Clearing `reported_ends_position` marks the queues' max offsets that the master reported as outdated, so that
+        // the broker fetches them again.
         (self.truncation, self.reported_ends_position) = (None, None);
         if result.end < self.reput.dispatched() {
             self.timers = timers::TimerScheduler::new(&self.shared);

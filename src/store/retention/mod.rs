@@ -2,8 +2,9 @@
 //! `CleanCommitLogService`, `CleanConsumeQueueService` and `FlushConsumeQueueService`).
 //!
 //! `maintenance` schedules the background jobs. One of them, `disk_usage`, measures the disks. From its result,
-//! `policy` chooses the commit log files to delete, `pins` protects those with pending work, and `disk_limits` computes
-//! the limits that `admission` checks appends against. `reserve` holds back enough space to start on a full disk.
+//! `policy` chooses the commit log files to delete, `pins` protects the files whose messages still have pending work,
+//! and `disk_limits` computes the limits that `admission` checks appends against. `reserve` holds back enough space for
+//! a broker to start on a full disk.
 //!
 //! Invariants:
 //!
@@ -11,7 +12,7 @@
 //! - A commit log file is deleted only when the queues, the index and the DLedger metadata derived from it are durable.
 //! - Pending work, such as an undelivered timer message, is copied forward (appended again) before its file is deleted.
 //!   It is dropped only as a last resort on a full disk (see `pins`).
-//! - Sends are rejected early enough to leave space for those copies.
+//! - As the disk fills, sends are rejected early enough to leave space for those copies.
 
 pub(super) mod admission;
 pub(super) mod disk_limits;

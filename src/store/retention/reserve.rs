@@ -1,6 +1,7 @@
 //! A reserve of a little disk space and one inode, so that a broker can start on a full disk and serve reads.
 //!
-//! The file `reserve` is created while there is plenty of space, and is deleted when a start finds the disk full.
+//! The file `reserve` is created while there is plenty of space, and is deleted if the disk is full when the broker
+//! starts.
 
 use std::io;
 use std::path::Path;
@@ -8,13 +9,13 @@ use std::path::Path;
 use crate::env::{Disk, DiskSpace, OpenMode};
 use crate::store::error::Error;
 
-/// Enough space for the small files that a start writes: the `abort` file (which marks a running broker), the epoch
-/// file (the history of masters), and the Raft state of a DLedger member.
+/// Enough space for the small files that a broker writes at startup: the `abort` file (which marks a running broker),
+/// the epoch file (the history of masters), and the Raft state of a DLedger member.
 const RESERVE_BYTES: usize = 64 << 10;
 /// The reserve is created when this many times its size is available.
 const FREE_SPACE_FACTOR: u64 = 64;
 
-/// Creates or completes the reserve, if there is plenty of space.
+/// Creates the reserve file, or extends it to its full size, if there is plenty of space.
 pub(crate) fn ensure(disk: &dyn Disk, reserve_path: &Path, space: DiskSpace) -> Result<(), Error> {
     if space.available < FREE_SPACE_FACTOR * RESERVE_BYTES as u64 {
         return Ok(());

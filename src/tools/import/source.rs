@@ -20,8 +20,8 @@ use super::scan::{self, ScanEnd};
 use super::selection::Candidate;
 use crate::env::{Disk, LockGuard};
 
-/// A parsed value of `--from`: a member's store directory, and optionally other locations of its DLedger data files and
-/// its ordinary commit log.
+/// A parsed value of `--from`: a member's store directory, and the directories of its DLedger data files and its
+/// ordinary commit log if they are not in the default places.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SourceLocation {
     pub(super) root: PathBuf,
@@ -116,7 +116,8 @@ impl Source {
         })
     }
 
-    /// Returns this member's election state, counting the votes of the members in `all`.
+    /// Returns the facts by which the import chooses the member with the newest log. They include how many members in
+    /// `all` last voted for this one.
     pub(super) fn candidate(&self, all: &[Source]) -> Candidate {
         let votes = all.iter().filter(|other| self.id.is_some() && other.voted_for == self.id).count();
         Candidate {
@@ -132,8 +133,9 @@ impl Source {
         self.id.is_some() && self.voted_for == self.id
     }
 
-    /// Returns whether a graceful shutdown recorded the entry before `end` as the last one. Any later bytes are then
-    /// left over from a truncation, because DLedger does not erase truncated entries.
+    /// Returns whether the last entry that a scan found (`end.last`) is the one that a graceful shutdown recorded as
+    /// the last of the log. Any later bytes are then left over from a truncation, because DLedger does not erase
+    /// truncated entries.
     pub(super) fn stopped_at(&self, end: &ScanEnd) -> bool {
         end.last.is_some() && end.last.map(|last| last.index) == self.last_index_at_shutdown
     }
@@ -194,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_location_is_a_root_with_optional_directories() {
-        let parse = |given| SourceLocation::parse(given, Path::new("/now"));
+        let parse = |given| SourceLocation::parse(given, Path::new("/cwd"));
         let location = |root: &str, data: &[&str], commit_log: Option<&str>| SourceLocation {
             root: root.into(),
             data_dirs: data.iter().map(PathBuf::from).collect(),
@@ -203,7 +205,7 @@ mod tests {
         assert_eq!(parse("/a").unwrap(), location("/a", &[], None));
         assert_eq!(
             parse("a,data=b,data=/c,commitlog=d").unwrap(),
-            location("/now/a", &["/now/b", "/c"], Some("/now/d"))
+            location("/cwd/a", &["/cwd/b", "/c"], Some("/cwd/d"))
         );
         for invalid in ["", ",data=x", "/a,data=", "/a,x", "/a,log=x"] {
             assert!(matches!(parse(invalid), Err(ImportError::InvalidFrom { .. })), "{invalid}");

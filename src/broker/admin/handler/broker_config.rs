@@ -39,9 +39,9 @@ impl Core {
         let update = self.turn.config.update_on_request(text).map_err(config_update_error)?;
         let remarks = Remarks { on_success: update.remark(), on_failure: update.remark_on_failed_write() };
         let (config, mut changes) = (update.config, update.applied);
-        // The Raft voters change only if the request names a membership key, because the configuration file may list
-        // other voters than the Raft group has. They change even if this broker already has the requested value: it may
-        // have stored that value earlier, as a follower, when it could not change the voters.
+        // Change the Raft voters only if the request sets `dLegerPeers` or `raft.learners`. The configured list may be
+        // outdated, so an unrelated update must not apply it. Do so even if the value is unchanged: this broker may
+        // have stored it earlier as a follower, when it could not change the voters.
         if update.names_members {
             self.change_voters(now, config.dledger.as_ref(), actions)?;
         }
@@ -61,16 +61,19 @@ impl Core {
             // members and keeps the configuration for restarting the broker after a failure.
             actions.push(Action::RegisterTopics);
         }
+        // The broker's permission limits that of its registered topics, and NameServers update their routes only for a
+        // new version of the topic table.
         if self.turn.config.requests.permission != previous_permission {
             self.metadata.topics.bump_version(now);
         }
+        // A requested value that is already in effect is written too, because the file may have been edited.
         changes.extend(update.confirmed);
         self.responses.config_file.on_update(to, changes, remarks, actions);
         Ok(Outcome::Deferred)
     }
 
-    /// Handles GET_BROKER_CONFIG: returns every key and value in properties format. Unlike in Java, this does not
-    /// modify the configuration.
+    /// Handles GET_BROKER_CONFIG: returns every key and value in properties format. Unlike Java's handler, it has no
+    /// side effect on the configuration.
     pub(crate) fn get_config(&self) -> Command {
         let mut text = String::new();
         for (key, value) in self.turn.config.effective() {

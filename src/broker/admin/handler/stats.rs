@@ -2,7 +2,7 @@
 //!
 //! A request that needs data from the store has two steps. Its handler fills in the values that the broker has in
 //! memory and returns a [`StatsQuery`]. A reader task then runs that query, which usually reads the store times of
-//! messages from the commit log. The other handlers return their response directly.
+//! messages from the commit log. Handlers that need nothing from the store return their response directly.
 //!
 //! `catalogue` holds the topic and group tables, `consumption` the consumer offsets, and `turn` the context that all
 //! handlers share: time, configuration and a view of the store.
@@ -155,7 +155,7 @@ pub(crate) fn topic_stats(
     let queues = config.write_queue_nums.max(config.read_queue_nums);
     let body = TopicStatsTable {
         offset_table: (0..queues)
-            .map(|queue_id| (queue(turn, topic, queue_id), range(turn, topic, queue_id)))
+            .map(|queue_id| (queue(turn, topic, queue_id), offset_range(turn, topic, queue_id)))
             .collect(),
         topic_put_tps: tps_over_last_minute(stats, name::TOPIC_PUT_NUMS, topic),
     };
@@ -205,8 +205,8 @@ fn topics_to_report(
 
 /// Handles GET_BROKER_CONSUME_STATS: reports every group's progress on all topics, or only on ordered topics.
 ///
-/// This visits every topic-group pair in the broker's turn, because subscriptions and rates have no snapshot that
-/// another thread could read. Only the work per queue is left to the query.
+/// This visits every topic-group pair in the broker's turn, because subscriptions and consume rates cannot be read from
+/// another thread. The returned query does the work for each queue outside the turn.
 pub(crate) fn broker_consume_stats(
     catalogue: &Catalogue,
     clients: &Clients,
@@ -245,7 +245,7 @@ pub(crate) fn consume_time_span(
     let (_, config) = catalogue.topic_or_light_queue(turn, topic)?;
     let queues = (0..config.write_queue_nums).map(|queue_id| {
         let consumed = consumption.offsets.get(topic, header.group, QueueId(queue_id)).unwrap_or(QueueOffset(-1));
-        (queue(turn, topic, queue_id), range(turn, topic, queue_id), consumed)
+        (queue(turn, topic, queue_id), offset_range(turn, topic, queue_id), consumed)
     });
     Ok(Query::Stats(StatsQuery::TimeSpan { now: turn.time.wall, queues: queues.collect() }))
 }
@@ -302,7 +302,7 @@ pub(crate) fn queue(turn: &Turn, topic: &str, queue: i32) -> MessageQueue {
     MessageQueue { broker_name: turn.identity.name.clone(), queue_id: queue, topic: topic.to_owned() }
 }
 
-fn range(turn: &Turn, topic: &str, queue: i32) -> TopicOffset {
+fn offset_range(turn: &Turn, topic: &str, queue: i32) -> TopicOffset {
     let range = turn.view.queue_range(topic, QueueId(queue));
     TopicOffset { last_update_timestamp: 0, max_offset: range.max.0, min_offset: range.min.0 }
 }

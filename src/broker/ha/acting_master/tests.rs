@@ -24,6 +24,7 @@ use crate::replication::epochs::Epochs;
 use crate::replication::progress::{Replica, Session, SessionId};
 use crate::store::NewMessage;
 
+/// The configuration of a group of three brokers in which slaves may act as master.
 const GROUP: &str = "enableSlaveActingMaster = true\ntotalReplicas = 3\nslaveReadEnable = true\n";
 
 fn slave(extra_config: &str) -> TestBroker {
@@ -39,7 +40,7 @@ fn report_members(broker: &mut TestBroker, ids: &[i64]) {
 
 /// Drains the broker's outgoing actions as short descriptions. Pre-online status updates, epoch saves and registrations
 /// are omitted.
-/// - `906 of ADDRESS`: a request with code 906 is sent to that member. The codes are 21 (topics), 42 (unlock queues),
+/// - `906 to ADDRESS`: a request with code 906 is sent to that member. The codes are 21 (topics), 42 (unlock queues),
 ///   43 (consumer offsets), 45 (delay offsets), 201 (groups), 906 (HA address), 1007 (epochs) and 990103 (step down).
 /// - `follow ADDRESS HA_ADDRESS`: the broker replicates from there. `follow None None` stops replication.
 /// - `escape t 3 of 1 x0 ...`: a message for queue 3 of topic `t` is forwarded to another master. The topic has 1 write
@@ -48,7 +49,7 @@ fn take_actions(broker: &mut TestBroker) -> Vec<String> {
     let describe = |action: Action| match action {
         Action::SetPresence(Presence::Online) => Some("online".to_owned()),
         Action::SetPresence(Presence::PreOnline { .. }) | Action::SaveEpochs { .. } | Action::RegisterTopics => None,
-        Action::CallMember { address, command, .. } => Some(format!("{} of {address}", command.code)),
+        Action::CallMember { address, command, .. } => Some(format!("{} to {address}", command.code)),
         Action::SetUpstream(upstream) => Some(format!("follow {:?} {:?}", upstream.address, upstream.ha_address)),
         Action::Escape { message, queues, .. } => {
             let properties = String::from_utf8_lossy(&message.properties).replace(['\u{1}', '\u{2}'], " ");
@@ -104,7 +105,7 @@ fn finish_escape(broker: &mut TestBroker, then: AfterEscape, result: Result<(), 
     broker.handle_event(Event::Escaped { then, result: result.map_err(str::to_owned) });
 }
 
-/// Returns the request codes that a broker rejects with a remark containing `reason`, regardless of other errors in the
+/// Returns the request codes that a broker rejects with a remark containing `reason`. Each code is tried with an empty
 /// request.
 fn rejected_codes(config: &str, reason: &str) -> Vec<i32> {
     let mut broker = TestBroker::with_config(config);
@@ -175,7 +176,7 @@ fn an_acting_master_escapes_due_messages() {
     replicate_delayed(&mut broker, "two");
     broker.advance_millis(2_000);
     // The master was alive when the slave started, so the slave requested its HA address.
-    assert_eq!(take_actions(&mut broker), ["906 of 10.0.0.0:10911"]);
+    assert_eq!(take_actions(&mut broker), ["906 to 10.0.0.0:10911"]);
     broker.handle_event(Event::CallCompleted {
         then: AfterCall::PreOnline { request: PreOnlineQuery::Exchange },
         response: Ok(Command::default()),
@@ -194,7 +195,8 @@ fn an_acting_master_escapes_due_messages() {
     finish_escape(&mut broker, after_delayed(1), Ok(()));
     assert_eq!(broker.machine.core.schedule.delays.progress().next(), Some((1, QueueOffset(2))));
 
-    // The master is back. It delivers whatever comes due from now on, both before and after the NameServers report it.
+    // The returning master asks the slave to step down. From then on the slave forwards no due messages, even before
+    // the NameServers list the master again.
     assert_eq!(broker.call(own::STEP_DOWN, &[], "").code, 0);
     super::tests::replicate_delayed(&mut broker, "three");
     broker.advance_millis(2_000);
@@ -214,12 +216,12 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     replicate_delayed(&mut broker, "two");
     broker.advance_millis(3_000);
     assert_eq!(take_actions(&mut broker), [""; 0], "a pre-online master delivers nothing");
-    let rejected_codes = [SEND_MESSAGE_V2, PULL_MESSAGE, GET_ALL_CONSUMER_OFFSET, LOCK_BATCH_MQ]
+    let response_codes = [SEND_MESSAGE_V2, PULL_MESSAGE, GET_ALL_CONSUMER_OFFSET, LOCK_BATCH_MQ]
         .map(|code| broker.call(code, &[], "").code);
-    assert_eq!(rejected_codes, [14; 4]);
+    assert_eq!(response_codes, [14; 4]);
 
     report_members(&mut broker, &[0, 1]);
-    assert_eq!(take_actions(&mut broker), ["1007 of 10.0.0.1:10911"]);
+    assert_eq!(take_actions(&mut broker), ["1007 to 10.0.0.1:10911"]);
     let respond = |broker: &mut TestBroker, query, body: &str| {
         let response = Command { body: body.to_owned().into_bytes().into(), ..Command::default() };
         broker.handle_event(Event::CallCompleted {
@@ -229,28 +231,28 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     };
     // A Java slave reports nothing about its log.
     respond(&mut broker, PreOnlineQuery::Log, "");
-    assert_eq!(take_actions(&mut broker), ["follow None None", "906 of 10.0.0.1:10911"]);
+    assert_eq!(take_actions(&mut broker), ["follow None None", "906 to 10.0.0.1:10911"]);
     respond(&mut broker, PreOnlineQuery::Exchange, "");
     assert_eq!(take_actions(&mut broker), [""; 0]);
     connect_slave(&mut broker, 1);
-    assert_eq!(take_actions(&mut broker), ["21 of 10.0.0.1:10911"]);
+    assert_eq!(take_actions(&mut broker), ["21 to 10.0.0.1:10911"]);
     let newer = r#"{"dataVersion":{"counter":99},"topicConfigTable":{"made-later":{"perm":6}}}"#;
     respond(&mut broker, PreOnlineQuery::Topics, newer);
-    assert_eq!(take_actions(&mut broker), ["201 of 10.0.0.1:10911"]);
+    assert_eq!(take_actions(&mut broker), ["201 to 10.0.0.1:10911"]);
     respond(&mut broker, PreOnlineQuery::Groups, r#"{"subscriptionGroupTable":{"older":{}}}"#);
     assert!(
         broker.machine.core.metadata.topics.get("made-later").is_some()
             && broker.machine.core.metadata.topics.get("t").is_some()
     );
-    assert_eq!(take_actions(&mut broker), ["990103 of 10.0.0.1:10911"]);
+    assert_eq!(take_actions(&mut broker), ["990103 to 10.0.0.1:10911"]);
     let unknown = Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
     broker.handle_event(Event::CallCompleted {
         then: AfterCall::PreOnline { request: PreOnlineQuery::StepDown },
         response: Ok(unknown),
     });
-    assert_eq!(take_actions(&mut broker), ["45 of 10.0.0.1:10911"]);
+    assert_eq!(take_actions(&mut broker), ["45 to 10.0.0.1:10911"]);
     respond(&mut broker, PreOnlineQuery::DelayOffsets, r#"{"offsetTable":{1:1,2:99}}"#);
-    assert_eq!(take_actions(&mut broker), ["43 of 10.0.0.1:10911"]);
+    assert_eq!(take_actions(&mut broker), ["43 to 10.0.0.1:10911"]);
     respond(&mut broker, PreOnlineQuery::ConsumerOffsets, r#"{"offsetTable":{"t@g":{0:6,1:6},"gone@g":{0:9}}}"#);
     assert_eq!(take_actions(&mut broker), ["online"]);
     let offset = |broker: &TestBroker, topic, queue| {
@@ -325,7 +327,7 @@ fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
             .core
             .ha
             .catch_up_status(&broker.machine.core.turn)
-            .is_some_and(|copying| copying.is_catching_up())
+            .is_some_and(|status| status.is_catching_up())
     );
     broker.store_jobs_enabled = true;
     broker.advance_millis(0);
@@ -335,24 +337,24 @@ fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
             .core
             .ha
             .catch_up_status(&broker.machine.core.turn)
-            .is_some_and(|copying| !copying.is_catching_up())
+            .is_some_and(|status| !status.is_catching_up())
     );
 }
 
 #[test]
 fn a_master_catches_up_with_a_longer_slave_log() {
-    // `slave` is the slave's response with its epochs. In it, `SAME` stands for the end of the master's log, and `MORE`
-    // for an offset beyond that.
-    let check = |slave: &str, expected: &[&str]| {
+    // `slave_log` is the slave's response with its epochs and the end of its log. In it, `SAME` stands for the end of
+    // the master's log, and `MORE` for an offset beyond that.
+    let check = |slave_log: &str, expected: &[&str]| {
         let mut broker = TestBroker::with_config(&format!("brokerRole = \"SYNC_MASTER\"\n{GROUP}"));
         let adopted = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
         broker.handle_event(Event::Replication(LinkEvent::AdoptEpochs { epochs: adopted, term: None }));
         let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
         broker.append_as_replicated(replicated);
         report_members(&mut broker, &[0, 1]);
-        assert_eq!(take_actions(&mut broker), ["1007 of 10.0.0.1:10911"]);
+        assert_eq!(take_actions(&mut broker), ["1007 to 10.0.0.1:10911"]);
         let end = broker.machine.core.turn.view.log_range().1;
-        let body = slave.replace("MORE", &(end.0 + 50).to_string()).replace("SAME", &end.0.to_string());
+        let body = slave_log.replace("MORE", &(end.0 + 50).to_string()).replace("SAME", &end.0.to_string());
         let mut response = Command { body: body.into_bytes().into(), ..Command::default() };
         response.ext.set("haServerAddr", "10.0.0.1:10912");
         broker.handle_event(Event::CallCompleted {
@@ -362,20 +364,20 @@ fn a_master_catches_up_with_a_longer_slave_log() {
         assert_eq!(take_actions(&mut broker), expected);
         broker
     };
-    let leads = ["follow None None", "906 of 10.0.0.1:10911"];
-    let broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":SAME}"#, &leads);
+    let takes_lead = ["follow None None", "906 to 10.0.0.1:10911"];
+    let broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":SAME}"#, &takes_lead);
     assert!(broker.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
     // The slave's log has diverged, so the master cannot fetch it without truncating its own.
-    check(r#"{"epochList":[{"epoch":3,"startOffset":0},{"epoch":4,"startOffset":7}],"maxOffset":MORE}"#, &leads);
-    let fetch = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
-    let mut broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &fetch);
+    check(r#"{"epochList":[{"epoch":3,"startOffset":0},{"epoch":4,"startOffset":7}],"maxOffset":MORE}"#, &takes_lead);
+    let follows_slave = [r#"follow Some("10.0.0.1:10911") Some("10.0.0.1:10912")"#];
+    let mut broker = check(r#"{"epochList":[{"epoch":3,"startOffset":0}],"maxOffset":MORE}"#, &follows_slave);
     let rejects_followers_and_truncation = |broker: &TestBroker| {
         !broker.machine.core.ha.accepts_followers(&broker.machine.core.turn) && !may_truncate(&broker.machine.core.turn)
     };
     assert!(rejects_followers_and_truncation(&broker));
     let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
     broker.append_as_replicated(replicated);
-    assert_eq!(take_actions(&mut broker), leads);
+    assert_eq!(take_actions(&mut broker), takes_lead);
     assert!(broker.machine.core.ha.accepts_followers(&broker.machine.core.turn));
     // The epochs from a delayed handshake must not replace the master's new epoch.
     let late = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
@@ -428,8 +430,8 @@ fn messages_sent_back_to_a_slave_escape_to_another_master() {
 #[test]
 fn a_strict_lock_needs_more_than_half_of_the_group() {
     let body = r#"{"clientId":"c","consumerGroup":"g","mqSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
-    // `ids` are the live brokers, and `responses` the votes of the others, where an empty one is a timeout. `expected`
-    // is the number of locked queues and the unlock requests that follow.
+    // `ids` are the live brokers. `responses` are the other brokers' responses to the lock request, and an empty string
+    // stands for a timeout. `expected` is the number of locked queues and the unlock requests that follow.
     let check = |config: &str, ids: &[i64], responses: &[&str], expected: (usize, &[&str])| {
         let mut broker = slave(config);
         report_members(&mut broker, &[]);
@@ -457,7 +459,7 @@ fn a_strict_lock_needs_more_than_half_of_the_group() {
     let granted = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
     let strict = "lockInStrictMode = true";
     check(strict, &[0, 1, 2], &[granted, ""], (1, &[]));
-    check(strict, &[0, 1, 2], &["", r#"{"lockOKMQSet":[]}"#], (0, &["42 of 10.0.0.0:10911", "42 of 10.0.0.1:10911"]));
+    check(strict, &[0, 1, 2], &["", r#"{"lockOKMQSet":[]}"#], (0, &["42 to 10.0.0.0:10911", "42 to 10.0.0.1:10911"]));
     check(strict, &[2], &[], (0, &[]));
     check("", &[2], &[], (1, &[]));
 }
@@ -499,8 +501,8 @@ fn a_master_is_not_ready_while_another_replica_may_have_a_longer_log() {
     // replicate or has left the list.
     check(&[(Members(&[0, 1, 2]), true), (Handshake(1, 0), true), (Follows(2), false), (Members(&[0, 3]), false)]);
     check(&[(Members(&[0, 1]), true), (Members(&[0]), false)]);
-    // A slave has a longer log, or repeats its handshake without replicating. Another slave's link does not resolve
-    // that.
+    // The master is not ready if a slave in that list has a longer log, or if any slave makes three handshakes without
+    // replicating. It becomes ready when that same slave starts to replicate, but not when another one does.
     let longer_log = || (Handshake(1, 500), true);
     check(&[
         (Members(&[0, 1]), true),
@@ -512,6 +514,7 @@ fn a_master_is_not_ready_while_another_replica_may_have_a_longer_log() {
     ]);
     check(&[(Members(&[0, 1]), true), longer_log(), (Members(&[0, 1]), true), (Follows(1), false)]);
     check(&[(Handshake(1, 0), false), (Handshake(1, 0), false), (Handshake(1, 0), true), (Follows(1), false)]);
+    // Both slaves make two handshakes first, which is still tolerated.
     let both = [1, 1, 2, 2].map(|slave| (Handshake(slave, 9), false));
     check(
         &[&both[..], &[(Handshake(1, 9), true), (Handshake(2, 9), true), (Follows(1), true), (Follows(2), false)]]

@@ -30,8 +30,10 @@ pub struct DeferredQueries {
 
 #[derive(Debug)]
 struct DeferredReset {
+    /// The lookup that converts the reset's timestamp into queue offsets.
     search: OffsetSearch,
-    /// The end of the acknowledged messages at arrival. The search starts once the log is dispatched up to it.
+    /// The commit log offset up to which sends had been acknowledged when the reset arrived. The search starts once the
+    /// log is dispatched up to this offset.
     end: PhysicalOffset,
     deadline: Moment,
 }
@@ -76,7 +78,8 @@ impl DeferredQueries {
         self.resets.push_back(DeferredReset { search, end, deadline: now.plus(WAIT_MILLIS) });
     }
 
-    /// Removes the oldest reset if its search can start or it has timed out. The flag says whether it can start.
+    /// Removes the oldest reset if it is due. Returns its search with `true` if the search can start, or with `false`
+    /// if the reset has timed out.
     pub(super) fn pop_due_reset(&mut self, turn: &Turn) -> Option<(OffsetSearch, bool)> {
         self.next_reset_deadline(turn).filter(|deadline| *deadline <= turn.time.steady)?;
         self.resets.pop_front().map(|reset| (reset.search, turn.view.dispatched() >= reset.end))

@@ -31,7 +31,8 @@ pub(crate) struct MasterOffsetPoller {
     /// The addresses of the current master.
     upstream: watch::Receiver<Upstream>,
     actor_mailbox: Sender<Inbound>,
-    /// The slave's own address; a NameServer may name it as master for a moment after the slave has changed its id.
+    /// The slave's own address, which is never polled. Just after a master has become a slave, a NameServer may still
+    /// report its address as the master's.
     own_address: String,
 }
 

@@ -1,10 +1,10 @@
-//! Admin response handling. The response to a deletion or an offset reset is held until its effects on POP consumers
-//! are durable in the commit log.
+//! Holds the response to an offset reset, or to the deletion of a topic or group, until the operation's effects on POP
+//! consumers are durable in the commit log.
 //!
-//! Each start of the POP service has its own id, and a response is valid only if the service that applied the operation
-//! is still running. The service's *journal* writes its checkpoints and acks to the revive topic. *Unlogged* consumer
-//! offsets are those that a DLedger leader has not appended to its log yet. A *tombstone* is the record of a topic's
-//! deletion.
+//! The POP service tracks in-flight messages, and gets a new id each time it starts. Success is reported only if the
+//! service that applied the operation is still running, because a stopped one may not have written its records. The
+//! service's *journal* writes its checkpoints and acks to the revive topic. *Unlogged* consumer offsets are those that
+//! a DLedger leader has not appended to its log yet. A *tombstone* is the record of a topic's deletion.
 
 use super::log_end_with_durability;
 use super::respond_with_durability;
@@ -20,14 +20,14 @@ use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::ids::PhysicalOffset;
 
-/// How long a response waits for its records to be appended. Admin tools time out after 5 s.
+/// How long a response waits for the operation's records to be appended. Admin tools time out after 5 s.
 const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 
 /// Registers a request whose response must pass through [`hold_response`].
 ///
 /// # Errors
-/// [`Error::Busy`] at a master that cannot cancel in-flight messages now, because it is still catching up with its
-/// group (pre-online) or Controller mode forbids it to write (fenced).
+/// [`Error::Busy`] if messages may be in flight but this master cannot cancel their delivery now, because it is still
+/// catching up with its group (pre-online) or Controller mode forbids it to write (fenced).
 pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
     if !core.ha.is_delivering(&core.turn) {
         if !core.turn.is_slave()
@@ -40,6 +40,7 @@ pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
     }
     // The id of the running POP service, or of the one that starts next.
     let service_id = core.pop.services_started + u64::from(core.pop.service.is_none());
+    // The files that must be saved before the response. A DLedger group records these changes in its log instead.
     let files = match core.ha.dledger_member() {
         Some(_) => Vec::new(),
         None => vec![ConfigFile::offsets(&core.turn.config.store), ConfigFile::Topics],
@@ -50,8 +51,8 @@ pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
     Ok(())
 }
 
-/// Holds the response to a request that `expect_response` registered, instead of letting the broker send it now. An
-/// error response promises nothing, so it is returned for sending at once.
+/// Holds the response to a request that `expect_response` registered, instead of letting the broker send it now.
+/// Returns the response if it should be sent at once, because it is an error or the request was not registered.
 pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Option<Command> {
     let expected = core.pop.admin_responses.take_expected(to).filter(|_| response.code == response::SUCCESS);
     let Some(ExpectedResponse { service_id, mut files }) = expected else { return Some(response) };
@@ -97,8 +98,8 @@ pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     }
 }
 
-/// Sends a held response once its records are durable. The POP records end at `journal_end`; the offset records of a
-/// DLedger group may be anywhere in the log.
+/// Sends a held response once its records are durable. The POP records end at `journal_end`. A DLedger member does not
+/// track where its consumer offset records end, so it waits for the whole log.
 fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: PhysicalOffset, actions: &mut Vec<Action>) {
     let (mut durability, log_end) = (response_durability(core), core.turn.view.log_range().1);
     let operation_end = journal_end.max(core.metadata.tombstones.latest_end().min(log_end));
@@ -109,8 +110,8 @@ fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: Physic
         durability.flush = true;
         actions.push(Action::FlushLog);
     }
-    // Offset 0 means that the response need not wait. Otherwise it waits for the current end of the log, because
-    // waiting responses are queued in commit log order.
+    // Offset 0 means that the response need not wait. Otherwise it waits for `log_end` rather than `required_end`,
+    // because the queue of waiting responses must stay sorted by offset.
     let end = if log_end_with_durability(core, durability) >= required_end { PhysicalOffset(0) } else { log_end };
     respond_with_durability(core, vec![(held.request_id, held.response)], (durability, end), actions);
 }

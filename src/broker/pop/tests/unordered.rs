@@ -28,7 +28,7 @@ fn unacked_messages_are_redelivered_after_their_invisible_time() {
 }
 
 #[test]
-fn the_first_handle_stays_valid_after_extensions() {
+fn the_first_handle_stays_valid_after_the_invisible_time_is_extended() {
     let test_broker = &mut broker("", &["a", "b"]);
     let popped = pop(test_broker, &[]);
     for _ in 0..3 {
@@ -58,7 +58,7 @@ fn suspending_a_message_does_not_count_as_an_attempt() {
 }
 
 #[test]
-fn a_repeated_pop_gets_the_same_messages() {
+fn a_pop_with_the_same_attempt_id_gets_the_same_messages_after_a_restart() {
     for order in ["false", "true"] {
         let test_broker = &mut broker("", &["a", "b", "c"]);
         let attempt_id = |id| [("attemptId", id), ("maxMsgNums", "2"), ("order", order)];
@@ -74,7 +74,7 @@ fn a_repeated_pop_gets_the_same_messages() {
 }
 
 #[test]
-fn a_batch_is_one_record_and_the_offset_advances_when_all_messages_are_acked() {
+fn a_batch_ack_is_one_record_and_the_offset_advances_when_all_messages_are_acked() {
     let test_broker = &mut broker("", &["a", "b", "c"]);
     let popped = pop(test_broker, &[]);
     let time = test_broker.now.wall;
@@ -82,6 +82,7 @@ fn a_batch_is_one_record_and_the_offset_advances_when_all_messages_are_acked() {
     let body =
         format!(r#"{{"acks":[{{"b":"BQ==","c":"g","it":10000,"pt":{time},"q":0,"r":"0","rq":0,"so":0,"t":"t"}}]}}"#);
     assert_eq!(test_broker.call(request::BATCH_ACK_MESSAGE, &[], &body).code, 0);
+    // The revive topic holds the pop's checkpoint and one record for both acks.
     assert_eq!(test_broker.machine.store.view().queue_range(REVIVE_TOPIC, QueueId(0)).max.0, 2);
     assert_eq!(committed(test_broker), Some(0));
     ack(test_broker, &popped[1]);
@@ -142,7 +143,7 @@ fn extreme_invisible_and_poll_times_do_not_overflow() {
 }
 
 #[test]
-fn lag_counts_what_is_in_flight_until_its_ack() {
+fn lag_includes_in_flight_messages_until_they_are_acked() {
     let test_broker = &mut broker("", &["a", "b", "c"]);
     // Returns (is retry topic, lag, in-flight messages) for each topic of the group.
     let lag = |test_broker: &mut TestBroker| {
@@ -189,8 +190,8 @@ fn priority_factor_sets_the_share_of_pops_served_by_priority() {
     for priority in ["0", "1"].repeat(100) {
         broker.produce("t", 0, priority, &format!("{}\u{1}{priority}", key::PRIORITY));
     }
-    // The pops that ignore priority rotate through the queues, so about half of them also start with the higher
-    // priority.
+    // `factor` is the percentage of pops that respect priority, and `expected` is how many of 100 pops get a message of
+    // the higher priority. The other pops alternate between the two queues, so about half of them get one too.
     for (factor, expected) in [("100", 100), ("60", 80), ("0", 50)] {
         let group = format!(r#"{{"groupName":"{factor}","attributes":{{"+priority.factor":"{factor}"}}}}"#);
         assert_eq!(broker.call(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
@@ -201,7 +202,7 @@ fn priority_factor_sets_the_share_of_pops_served_by_priority() {
 }
 
 #[test]
-fn the_old_retry_topic_is_drained_after_a_switch_to_the_new_one() {
+fn the_v1_retry_topic_is_drained_after_a_switch_to_v2_only_if_configured() {
     for (reads_v1, expected) in [(true, ["a'", "a''"]), (false, ["", ""])] {
         let test_broker = &mut broker("", &["a"]);
         pop(test_broker, &[]);

@@ -19,8 +19,8 @@ use crate::env::mailbox::Sender;
 use crate::env::{Computation, Disk, Job, TaskKind};
 
 impl ActorHost {
-    /// Computes the content of a metadata file and then writes it. A large table is serialized on the compute pool,
-    /// which counts as a job in flight until `Inbound::FileEncoded` arrives.
+    /// Computes the content of a metadata file and then writes it. A large table is serialized on the compute pool.
+    /// That work counts as a job in flight until `Inbound::FileEncoded` arrives.
     pub(super) fn save_metadata_file(
         &mut self,
         file: ConfigFile,
@@ -42,7 +42,8 @@ impl ActorHost {
         drop(tasks.spawn(TaskKind::Compute, &self.resources.owner, encode));
     }
 
-    /// Runs a computation that frees a large table on the compute pool.
+    /// Drops a large table on the compute pool, so that freeing its memory does not delay the actor. `table` is the
+    /// computation that owns it.
     pub(super) fn free(&self, table: Computation<()>) {
         let tasks = &self.resources.env.tasks;
         let pool = tasks.compute_pool().clone();
@@ -152,7 +153,7 @@ impl ActorHost {
     }
 }
 
-/// Reports a job's result, or on drop that there will be none because the job panicked.
+/// Sends a job's result to the actor. If the job panics first, dropping the guard sends `Inbound::JobLost` instead.
 struct CompletionGuard {
     results: Option<Sender<Inbound>>,
 }

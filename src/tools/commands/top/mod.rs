@@ -98,7 +98,7 @@ async fn query(admin: &AdminClient, view: View) -> Result<Partial<Snapshot>, adm
 }
 
 /// Returns the producers that are connected to the brokers, with one entry per client and producer group. For each
-/// broker name, it queries the primary: the master, or a slave if there is no master.
+/// broker name, it queries the master, or a slave if there is no master.
 pub(super) async fn producers(admin: &AdminClient) -> Result<Partial<Vec<ClientConnection>>, admin::Error> {
     let Partial { value: brokers, mut errors } = admin.brokers_to_query().await?;
     let mut all_producers = Vec::new();

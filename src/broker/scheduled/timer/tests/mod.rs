@@ -1,9 +1,10 @@
-//! Tests of timers in a broker group with Java brokers, whose checkpoint is only a time up to which all timers are
-//! delivered.
+//! Tests of timers on slaves, including slaves of a Java master. Java's timer checkpoint can only say that all timers
+//! up to some time are delivered, so a Java master must not adopt the checkpoint of a slave that has missed any.
 //!
-//! A slave acting as master delivers timers by *escape*: it forwards them to another master. It skips timers for the
-//! revive topic, which belong to its own broker group. STEP_DOWN asks it to stop acting, and returns 2 (SYSTEM_BUSY)
-//! until it is ready and then 0 (SUCCESS). Delays are in milliseconds from `START`.
+//! A slave acting as master delivers timers by *escape*: it forwards them to another master. It skips timers for POP's
+//! revive topic, because only its own master can deliver those. STEP_DOWN asks the slave to stop acting. The response
+//! is 2 (SYSTEM_BUSY) until the slave's checkpoint covers its deliveries, and then 0 (SUCCESS). Delays are in
+//! milliseconds from `START`.
 
 mod recall;
 
@@ -87,7 +88,8 @@ fn slave_steps_down_once_its_checkpoint_covers_all_deliveries() {
     slave.store_jobs_enabled = true;
     slave.advance_millis(0);
     assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 0);
-    assert_eq!([9, 3].map(|seconds| escapes(&mut slave, seconds).len()), [0, 1], "the next one is left to the master");
+    // The slave leaves the second timer to its master, but resumes delivery when no master has appeared after 10 s.
+    assert_eq!([9, 3].map(|seconds| escapes(&mut slave, seconds).len()), [0, 1], "the slave pauses, then resumes");
 }
 
 #[test]
@@ -107,6 +109,8 @@ fn java_ignores_checkpoint_of_a_replica_that_may_lack_pending_timers() {
         at = slave.machine.store.append_raw(at, record, START).unwrap();
     }
     assert_eq!(act_as_master(&mut slave), 1);
+    // The missing timer could be due at any time up to the maximum delay of three days. The slave's checkpoint is safe
+    // to adopt only once the master has delivered all timers up to that time.
     assert_eq!(
         [0, 2 * DAY_MILLIS, 4 * DAY_MILLIS].map(|delivered| java_accepts_checkpoint(&mut slave, delivered)),
         [false, false, true]
@@ -114,7 +118,7 @@ fn java_ignores_checkpoint_of_a_replica_that_may_lack_pending_timers() {
 }
 
 #[test]
-fn java_ignores_slave_checkpoint_until_it_has_delivered_the_skipped_timers() {
+fn java_master_adopts_checkpoint_only_after_delivering_the_timers_that_the_slave_skipped() {
     for (topic, expected) in [("t", [true; 3]), (REVIVE_TOPIC, [false, false, true])] {
         let mut slave = TestBroker::with_config(SLAVE);
         replicate_timer(&mut slave, topic, 2_000, &[]);
@@ -145,7 +149,7 @@ fn promoted_slave_delivers_skipped_timers_without_duplicates() {
 fn timer_rolled_by_java_has_one_pending_timer_log_unit() {
     let mut slave = TestBroker::with_config(&format!("{SLAVE}\nmappedFileSizeTimerLog = 1024"));
     // Java *rolls* a timer that is beyond the range of its wheel: it stores the message again with a higher
-    // TIMER_ROLL_TIMES. Each entry is (message id, roll count), and each gets one unit (entry) in Java's timer log.
+    // TIMER_ROLL_TIMES. Each tuple is (message id, roll count), and gets one unit (entry) in Java's timer log.
     for (id, rolled) in [("a", None), ("b", None), ("a", Some("1")), ("a", Some("2")), ("a", None)] {
         let extra_properties: Vec<_> =
             rolled.map(|times| ("TIMER_ROLL_TIMES", times)).into_iter().chain([("UNIQ_KEY", id)]).collect();
@@ -154,7 +158,8 @@ fn timer_rolled_by_java_has_one_pending_timer_log_unit() {
     slave.advance_millis(1_000);
     drop(slave.machine.store.stopping(slave.now).run(&SystemDisk));
     let units = std::fs::read(slave.machine.core.turn.config.store.root.join("timerlog/00000000000000000000")).unwrap();
-    // A unit has 52 bytes. Byte 15 is the low byte of its `magic` field, where 1 is a timer that Java will deliver.
+    // A unit has 52 bytes. Byte 15 is the low byte of its `magic` field, where 1 marks a timer that Java will deliver.
+    // Only "b" and the last rolled copy of "a" must be pending.
     let is_pending = |unit: usize| units[52 * unit + 15] == 1;
     assert_eq!([0, 1, 2, 3, 4].map(is_pending), [false, true, false, true, false]);
 }
@@ -168,6 +173,7 @@ fn timer_counts_by_topic_are_collected_in_chunks() {
         replicate_timer(&mut slave, topic, 3_600_000, &[]);
     }
     (0..3).for_each(|_| slave.advance_millis(10_000));
+    // Starting a metrics snapshot collects no timer counts. Later steps add them, `CHUNK_SIZE_MAX` topics at a time.
     assert!(slave.machine.core.begin_snapshot(slave.now).0.timers_by_topic.is_empty());
     let reported: Vec<String> = slave.snapshot().timers_by_topic.iter().map(|(topic, _)| topic.to_string()).collect();
     assert_eq!(reported, topics);
