@@ -135,8 +135,8 @@ impl AdminClient {
 fn broker_health(report: &Report, primary: &Report) -> BrokerHealth {
     let runtime = report.runtime.as_ref().ok();
     let log_end = |report: &Report| report.runtime.as_ref().ok()?.commit_log_max_offset();
-    let has_master = primary.broker.is_master() && !report.broker.is_master();
-    let log_ends = log_end(primary).zip(log_end(report)).filter(|_| has_master);
+    let is_slave_with_master = primary.broker.is_master() && !report.broker.is_master();
+    let log_ends = log_end(primary).zip(log_end(report)).filter(|_| is_slave_with_master);
     BrokerHealth {
         broker: report.broker.clone(),
         is_reachable: runtime.is_some(),
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_is_one_problem() {
+    fn each_fault_is_reported_as_exactly_one_problem() {
         let dledger = [("enableDLegerCommitLog", "true"), ("dLegerPeers", "n0-a:1;n1-a:2;n2-a:3")];
         for (reports, problem) in [
             (vec![report(1, "0.5")], "a has no master, so it accepts no messages"),

@@ -15,7 +15,7 @@ pub fn properties_text(values: &BTreeMap<String, String>) -> String {
 }
 
 /// Parses a properties file. Parsing never fails: a line without a separator is a key with an empty value. All values
-/// are trimmed at both ends, whereas Java trims only the values of string keys, not numbers or booleans.
+/// are trimmed at both ends, whereas Java trims string values but not numbers or booleans.
 pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
     let location = |line| SourceLocation { file: file.clone(), line };
     let entries = entries(text).map(|entry| RawEntry {
@@ -90,7 +90,7 @@ fn escape(value: &str) -> String {
     value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r")
 }
 
-/// Writes non-ASCII letters as `\uXXXX`, which means the same to Java and in every encoding.
+/// Writes non-ASCII characters as `\uXXXX`, so that Java reads them correctly whatever the file's encoding.
 fn escape_non_ascii(text: &str) -> String {
     let escape_unit = |unit: u16| match u8::try_from(unit) {
         Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),

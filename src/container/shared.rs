@@ -21,7 +21,7 @@ use crate::cluster::registration::Registrar;
 /// belongs to a single broker.
 pub(crate) struct Shared {
     pub(crate) env: Env,
-    /// The table of the process's ports, through which brokers open theirs.
+    /// The table of the process's listening ports. Each broker opens its ports through it.
     pub(crate) dispatch: Dispatch,
     /// Registers the brokers with the NameServers.
     pub(crate) registrar: Registrar,

@@ -11,7 +11,7 @@ pub enum OpenMode {
     Existing,
     /// Opens or creates the file, and extends it with sparse zeros to at least `len` bytes.
     Create {
-        /// The length in bytes that the file has afterwards, at least.
+        /// The minimum length of the file in bytes.
         len: u64,
     },
 }
@@ -102,13 +102,14 @@ pub trait Disk: Send + Sync {
     fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()>;
 
     /// Replaces a file that holds secrets, like [`Disk::replace`]. The file and its temporary file have mode 0600 from
-    /// their creation. The default fails, so that no implementation exposes a secret by omission.
+    /// their creation. The default fails, so that an implementation that forgets to override it cannot write a secret
+    /// to a file that others can read.
     fn replace_private(&self, path: &Path, _content: &[u8]) -> io::Result<()> {
         Err(io::Error::new(io::ErrorKind::Unsupported, path.display().to_string()))
     }
 
     /// Rewrites an existing file that the operator maintains, such as a configuration file, and keeps its links, owner
-    /// and mode. An in-memory disk has none of these, so the default calls [`Disk::replace`].
+    /// and mode. An in-memory disk has no links, owners or modes, so the default calls [`Disk::replace`].
     fn rewrite_operator_file(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         self.replace(path, content, None)
     }
@@ -172,10 +173,11 @@ pub trait Disk: Send + Sync {
     /// Locks a lock file as a Java broker does, with an exclusive POSIX record lock on byte 0. Fails with `WouldBlock`
     /// if it is held.
     ///
-    /// POSIX locks do not exclude the same process, so the guard also excludes a second lock of this process.
+    /// A POSIX lock alone would let the same process lock the file twice, so this method also fails while this process
+    /// holds a guard for the file. An implementation may lock the file's directory as well.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>>;
 
-    /// Like [`Disk::lock`], which may also lock the file's directory, but leaves that directory free for other locks.
+    /// Like [`Disk::lock`], but never locks the file's directory, so other files in it can still be locked.
     fn lock_file(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
         self.lock(path)
     }

@@ -55,7 +55,7 @@ impl RotatedFile {
             return fs::remove_file(&self.path);
         }
         for number in (1..self.max_files - 1).rev() {
-            // Not all rotated files may exist yet.
+            // Errors are ignored, because some of the rotated files may not exist yet.
             let _missing = fs::rename(self.rotated_path(number), self.rotated_path(number + 1));
         }
         fs::rename(&self.path, self.rotated_path(1))

@@ -6,7 +6,8 @@ use super::Error;
 use crate::config;
 use crate::env::{Disk, Handshakes, TlsFiles, TlsServer};
 
-/// The ports share their certificate files, but may differ in whether they ask for client certificates.
+/// The TLS servers of the two ports. They share their certificate files, but may differ in whether they ask for client
+/// certificates.
 #[derive(Debug)]
 pub(crate) struct ProxyTls {
     pub(crate) grpc: TlsServer,

@@ -140,7 +140,8 @@ pub(super) struct VisibilityChange {
     /// If set, the delivery does not count as an attempt. The name is that of Java's request header field.
     pub(super) suspend: bool,
     /// Whether the Proxy makes the change on its own initiative. An mqcontainer broker rejects such a change if the
-    /// handle is outdated, so that it cannot undo what the consumer has since done through another Proxy.
+    /// handle is outdated, so that this Proxy cannot override a change that the consumer has since made through another
+    /// Proxy.
     pub(super) is_by_proxy: bool,
 }
 
@@ -195,8 +196,8 @@ impl<'a> Delivery<'a> {
     /// Checks that the commit log offset in a client's receipt handle belongs to the delivery's topic. A Java broker
     /// does not check this, so a forged handle could copy a message of any topic to the client's dead-letter queue.
     pub(super) async fn confirm_topic(&self, shared: &Shared) -> Result<(), Error> {
-        // No check is needed unless the Proxy requires credentials (it is then "closed"). A receipt without an offset
-        // is rejected later, by `dead_letter`.
+        // No check is needed unless the Proxy requires credentials. A receipt without an offset is rejected later, by
+        // `dead_letter`.
         if !shared.access.is_closed() || self.receipt.physical_offset.0 < 0 {
             return Ok(());
         }
@@ -236,8 +237,8 @@ impl<'a> Delivery<'a> {
             unit_mode: false,
             max_reconsume_times: Some(0),
         };
-        // Skip the copy if the group is consuming its own dead-letter queue. It would receive the copy next and copy it
-        // again.
+        // Skip the copy if the group is consuming its own dead-letter queue. The group would receive the copy and
+        // dead-letter it again, endlessly.
         if self.topic.strip_prefix(DLQ_PREFIX) != Some(self.group) {
             let stored =
                 self.request_broker(shared, command(request::CONSUMER_SEND_MSG_BACK, |ext| header.encode(ext))).await;
@@ -260,8 +261,8 @@ impl<'a> Delivery<'a> {
     /// Returns whether a missing master may be due to a failover, so that a retry at the new master could succeed. This
     /// requires that the Proxy has called a broker of that name before, and that the message may still be invisible.
     fn may_be_failing_over(&self, shared: &Shared) -> bool {
-        let Receipt { handle, is_auto_renewed: is_renewed, .. } = self.receipt;
-        let renewal_millis = if is_renewed { millis(shared.options.renew_max) } else { 0 };
+        let Receipt { handle, is_auto_renewed, .. } = self.receipt;
+        let renewal_millis = if is_auto_renewed { millis(shared.options.renew_max) } else { 0 };
         shared.brokers.was_contacted(handle.broker_name) && shared.wall_now() < handle.visible_at().plus(renewal_millis)
     }
 
@@ -279,11 +280,11 @@ impl<'a> Delivery<'a> {
         call.await.map_err(|error| self.classify_failure(shared, error, error_prefix))
     }
 
-    /// Converts errors that no retry can fix to `InvalidReceiptHandle`, because clients retry a failed ack forever
-    /// after any other error. `prefix` is put before the message of an error response from the broker.
+    /// Converts errors that no retry can fix to `InvalidReceiptHandle`, because that is the only error after which
+    /// clients stop retrying an ack. `prefix` is put before the message of an error response from the broker.
     fn classify_failure(&self, shared: &Shared, error: Error, prefix: Option<&str>) -> Error {
         use response::{MESSAGE_ILLEGAL, NO_MESSAGE, TOPIC_NOT_EXIST};
-        let is_final = match error {
+        let is_permanent = match error {
             Error::NoMaster(_) => !self.may_be_failing_over(shared),
             _ => matches!(error, Error::Broker { code: NO_MESSAGE | MESSAGE_ILLEGAL | TOPIC_NOT_EXIST, .. }),
         };
@@ -291,6 +292,6 @@ impl<'a> Delivery<'a> {
             (Error::Broker { .. }, Some(text)) => error.with_prefix(text),
             _ => error,
         };
-        if is_final { Error::Refused(Code::InvalidReceiptHandle, error.message()) } else { error }
+        if is_permanent { Error::Refused(Code::InvalidReceiptHandle, error.message()) } else { error }
     }
 }

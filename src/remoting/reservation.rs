@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use super::Connection;
 use super::request::Service;
 
-/// The frame length from which a request waits for a reservation.
+/// A request whose frame has at least this length waits for a reservation.
 pub(crate) const LARGE_REQUEST_BYTES: usize = 64 * 1024;
 
 /// Memory that is set aside for one large request until that request has been passed to its service.
@@ -26,7 +26,8 @@ pub struct Reservation {
 pub type PendingReservation = BoxFuture<'static, Option<Reservation>>;
 
 impl Reservation {
-    /// Reserves `bytes` for the next request of `connection`, and adds them to `service_total` until it is dropped.
+    /// Reserves `bytes` for the next request of `connection`, and adds them to `service_total`, the sum of the
+    /// service's reservations, until the reservation is dropped.
     pub(crate) fn new(connection: &Connection, bytes: usize, service_total: &Arc<AtomicUsize>) -> Reservation {
         service_total.fetch_add(bytes, Ordering::SeqCst);
         connection.transport().reserved_request_bytes.fetch_add(bytes, Ordering::SeqCst);
@@ -78,7 +79,7 @@ impl ReservationState {
     }
 
     /// Advances a waiting reservation. The connection's task must call this whenever it runs, even if it does not read,
-    /// because other connections may be queued behind this one.
+    /// because other connections may be waiting for memory behind this one and would otherwise stall.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) {
         if let ReservationState::Waiting(pending) = self
             && let Poll::Ready(reservation) = pending.as_mut().poll(context)

@@ -45,7 +45,7 @@ pub enum Event {
     SegmentsDeleted {
         /// Number of commit log files deleted.
         segments: usize,
-        /// The oldest byte of the log now.
+        /// The offset at which the log now starts.
         log_start: PhysicalOffset,
     },
     /// The log was truncated to this offset ([`Store::truncate`]).
@@ -96,9 +96,9 @@ pub struct Store {
     first_lost_position: Option<PhysicalOffset>,
     has_lost_messages: bool,
     has_lost_power: bool,
-    /// A replica fetches the max offsets of all queues from another broker, because its own log may lack a queue's
-    /// messages (see `end_offsets.rs`). Once they are saved, this is the log position of that broker at the time of its
-    /// report.
+    /// A replica cannot derive a queue's max offset ("end") from its log if the queue's messages expired before
+    /// replication began, so it fetches all max offsets from another broker (`end_offsets.rs`). This is that broker's
+    /// commit log offset when it reported them, or `None` until the report is saved.
     pub(super) reported_ends_position: Option<PhysicalOffset>,
 }
 
@@ -119,8 +119,8 @@ impl Store {
         shared.newest_time.store(newest_time.0, Ordering::Relaxed);
         shared.deleted_topics.truncate(end);
         shared.tombstones.set_inherited_end(end);
-        // The file `queueEnds` saves the max offsets of queues whose messages have all expired. It may lack some,
-        // because Java does not write the file, and an earlier save may have hit a full disk.
+        // The file `queueEnds` saves the max offsets of queues whose messages have all expired. Schedule a save of any
+        // that it lacks: Java does not write the file, and an earlier save may have hit a full disk.
         shared.queues.ends_file.mark_expired_for_save(&shared.queues.all());
         // A store opens as a leader, so queues without local messages continue at their saved max offsets.
         shared.queues.adopt_reported_ends(true);
@@ -162,8 +162,8 @@ impl Store {
         self.has_lost_messages
     }
 
-    /// Returns whether the previous run ended with a machine crash or power loss, so that the log may have lost its
-    /// tail.
+    /// Returns whether the previous run ended with a machine crash or power loss, in which case the log may have lost
+    /// the data that was not yet fsynced.
     #[must_use]
     pub fn has_lost_power(&self) -> bool {
         self.has_lost_power
@@ -403,8 +403,8 @@ impl Store {
     }
 
     fn job(&self, work: Work) -> Job {
-        // A job that only fsyncs the log names its device, so that one sync of the device can replace such jobs of
-        // several brokers.
+        // A job that only fsyncs the log carries its device id, so that the I/O pool can combine the fsyncs of several
+        // brokers on that device into one `syncfs`.
         let device = matches!(work, Work::SyncLog { saves_durable_offset: false, .. }).then_some(self.device);
         Job { shared: Arc::clone(&self.shared), device, work }
     }
@@ -535,8 +535,8 @@ impl Store {
         self.shared.deleted_topics.add(topic, self.flush.written(), newest);
         let removed = self.shared.queues.remove(topic);
         for queue in &removed {
-            // `delete` returns the number of entries in the queue's tail. That number excludes entries that a job has
-            // already written, which are subtracted when that job completes.
+            // `tail_units` counts the in-memory entries of all queues, and `delete` returns how many this queue still
+            // had. Entries that a running job has already moved to a file are subtracted when that job completes.
             self.maintenance.tail_units -= queue.delete();
         }
         self.maintenance.unsynced_files.retain(|_, file| !file.queue.is_deleted());
@@ -550,7 +550,7 @@ impl Store {
     }
 
     /// Returns whether everything appended is durable, everything confirmed is dispatched and no job is running. A
-    /// failed store only waits for its running jobs.
+    /// failed store counts as drained as soon as no job is running.
     #[must_use]
     pub fn is_drained(&self) -> bool {
         let is_caught_up =
@@ -614,15 +614,15 @@ impl Store {
     }
 
     /// Returns the offset up to which messages may become readable: the flushed offset with `SYNC_FLUSH`, the written
-    /// offset with `ASYNC_FLUSH`. In a replication group it also does not exceed the larger of [`Store::committed`] and
-    /// the offset that was already dispatched when the store was opened.
+    /// offset with `ASYNC_FLUSH`. In a replication group it is also capped at [`Store::committed`], except that records
+    /// which were already dispatched when the store was opened stay confirmed.
     #[must_use]
     pub fn confirmed(&self) -> PhysicalOffset {
         self.flush.confirmed()
     }
 
-    /// Records that the replication group has committed everything below `to`, which may then be dispatched and is
-    /// never truncated. `to` is capped at the local end of the log. Does nothing without a group
+    /// Records that the replication group has committed everything below `to`. Those records may then be dispatched and
+    /// are never truncated. `to` is capped at the local end of the log. Does nothing without a group
     /// ([`super::Options::commits`]).
     pub fn commit(&mut self, to: PhysicalOffset) {
         self.flush.commit(to);

@@ -30,7 +30,7 @@ use crate::protocol::ids::Millis;
 /// How long a broker may hold a pull. A broker that hangs is noticed after this time plus the request timeout.
 const LONG_POLL_TIME: Duration = Duration::from_secs(5);
 
-/// The minimum time between two pulls of a queue that bring no progress.
+/// After a pull that makes no progress, the queue's next pull starts at least this long after that one started.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval at which a reader with `follow` refreshes the route.
@@ -74,11 +74,11 @@ pub enum ReadEvent {
     Interrupted(Error),
 }
 
-/// The order of the backlog: store time, message id and cursor index. A producer's ids ascend, so the id restores its
-/// order among the messages of one millisecond.
+/// The order of the backlog: store time, message id and cursor index. Each producer generates ascending ids, so its
+/// messages of the same millisecond are yielded in the order in which it sent them.
 type MergeKey = Reverse<(i64, String, usize)>;
 
-/// How far a [`Reader`] has come in the messages that the topic held at the start.
+/// A [`Reader`]'s progress through the messages that the topic held when the reader was created.
 #[derive(Clone, Debug)]
 pub struct ReadProgress {
     scanned: Arc<AtomicU64>,
@@ -264,7 +264,8 @@ impl Reader {
         }
     }
 
-    /// Reports a failure of `broker`, unless it is known to be failing. Failures of the route use the empty name.
+    /// Reports a failure of `broker`, unless it is known to be failing. `broker` is empty for a failure to fetch the
+    /// route or open the queues.
     fn report_failure(&mut self, broker: &str, error: Error) {
         // Retrying does not fix denied access, so it is reported even if the broker was already failing.
         let is_denied = error.response_code() == Some(response::NO_PERMISSION);

@@ -82,7 +82,7 @@ fn a_change_is_acknowledged_when_it_is_on_disk() {
     broker.metadata_writes_succeed = true;
     broker.written_files.clear();
     let retried = broker.send(command(UPDATE_AND_CREATE_TOPIC, &topic_fields("t"), ""));
-    assert_eq!(broker.take_response(retried), None, "the retry is not due yet");
+    assert_eq!(broker.take_response(retried), None, "the response must wait until the failed write is retried");
     broker.advance_millis(1_000);
     assert_eq!(broker.take_response(retried).unwrap().code, 0);
     assert_eq!(broker.written_files, [ConfigFile::Topics]);
@@ -92,7 +92,7 @@ fn a_change_is_acknowledged_when_it_is_on_disk() {
 }
 
 #[test]
-fn creations_are_timed_until_they_are_on_disk() {
+fn creation_latency_includes_the_wait_for_the_file_write() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
     broker.create_group("g");
@@ -237,7 +237,7 @@ fn consume_stats_include_store_timestamps() {
 }
 
 #[test]
-fn offsets_are_copied_and_compared() {
+fn group_offsets_can_be_cloned_and_correction_offsets_queried() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
     broker.commit_offset("t", "g", 2);
@@ -284,7 +284,7 @@ fn runtime_info_of_an_empty_slave_has_no_earliest_message() {
 }
 
 #[test]
-fn runtime_info_has_every_key_tools_read() {
+fn runtime_info_has_every_key_that_admin_tools_read() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
     broker.produce("t", 0, "one", "");
@@ -374,8 +374,9 @@ fn broker_config_updates_are_validated_and_applied() {
 }
 
 /// A restarted Java master waits forever for a group member that does not respond to GET_TIMER_CHECK_POINT, and adopts
-/// any checkpoint whose version is not lower than its own. The response therefore has the current time, zero offsets
-/// and the state version -1, which is lower than any real version.
+/// any checkpoint whose version is not lower than its own. The broker must therefore respond with a checkpoint that
+/// Java never adopts. It has the current time, zero offsets and the state version -1, which is lower than any real
+/// version.
 #[test]
 fn the_timer_checkpoint_for_a_java_master_is_empty() {
     let mut broker = TestBroker::new();
@@ -415,17 +416,18 @@ fn admin_requests_are_forwarded_to_clients() {
     broker.heartbeat(1, "g", &["t"]);
     broker.recorded_actions.clear();
     let id = broker.send_from(2, command(GET_CONSUMER_RUNNING_INFO, &fields, ""));
-    let direct = [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", offset_id.as_str()), ("topic", "t")];
-    broker.send_from(2, command(CONSUME_MESSAGE_DIRECTLY, &direct, ""));
+    let consume_directly_fields =
+        [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", offset_id.as_str()), ("topic", "t")];
+    broker.send_from(2, command(CONSUME_MESSAGE_DIRECTLY, &consume_directly_fields, ""));
     let calls = broker.recorded_actions.iter().map(|action| match action {
         Action::CallClient { to, command, then } => (to.0, command.code, *then == id, command.body.len() > 90),
         other => panic!("{other:?}"),
     });
     // Each call is (connection, request code, whether it belongs to the first request, whether it carries a message).
     assert_eq!(calls.collect::<Vec<_>>(), [(1, 307, true, false), (1, 309, false, true)]);
-    let wrong = [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", "xyz")];
+    let invalid_id_fields = [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", "xyz")];
     let remark = r#"msgId "xyz" is not an offset message id, which has 32 or 56 hexadecimal digits"#;
-    check(&mut broker, CONSUME_MESSAGE_DIRECTLY, &wrong, (1, remark));
+    check(&mut broker, CONSUME_MESSAGE_DIRECTLY, &invalid_id_fields, (1, remark));
 }
 
 /// Requests the consumer status for topic `t`. Returns the connections to which the request is forwarded, or the remark

@@ -58,7 +58,8 @@ fn by_topic(listed: Vec<SubscriptionData>) -> Subscriptions {
 /// The state of a connection while one of its heartbeats is being decoded outside the actor.
 #[derive(Debug, Default)]
 pub(super) struct MembershipQueue {
-    /// Its later HEART_BEAT and UNREGISTER_CLIENT requests. Admission control limits their number and size.
+    /// The connection's later HEART_BEAT and UNREGISTER_CLIENT requests, which wait so that they take effect in order.
+    /// Admission control limits their number and size.
     pub(super) waiting: VecDeque<(RequestId, Command)>,
     /// Whether the connection has closed, so that none of its requests may take effect.
     pub(super) is_closed: bool,

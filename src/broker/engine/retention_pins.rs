@@ -16,22 +16,24 @@ use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::topic_name::{TRANSACTION_HALF, WHEEL_TIMER};
 use crate::store::{Backlog, Priority};
 
-/// Returns the queue offsets of the oldest open transaction and of each delay level's oldest undelivered message. Both
-/// masters and slaves know them. They advance once the messages before [`crate::store::View::expiring_before`] have
-/// been copied forward and the copies are durable.
+/// Returns the queue offsets of the oldest open transaction and of each delay level's oldest undelivered message.
+/// Retention keeps these messages on both masters and slaves. The offsets advance past messages in expiring files
+/// ([`crate::store::View::expiring_before`]) once those have been copied forward and the copies are durable.
 pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> Backlog {
     Backlog {
         half_message: Some(consumption.offsets.get(TRANSACTION_HALF, GROUP, QueueId(0)).unwrap_or_default()),
-        // Delayed messages are copied forward as timer messages, so they are reported only if timers are enabled.
+        // Delayed messages are copied forward as timer messages. With timers disabled they cannot be copied, so they
+        // are left out.
         delay_levels: schedule.delays.undelivered().filter(|_| turn.config.timers.enabled).collect(),
     }
 }
 
 impl Leadership {
     /// Returns the offset up to which the commit log is flushed, committed by the group, and replicated to every
-    /// connected slave. Saved consumer and delivery offsets may rely only on records before it. Slaves matter because
-    /// they can receive those offsets before the log data. A disconnected slave is ignored, or it would block
-    /// retention.
+    /// connected slave. A consumer or delivery offset that passes a message because of a new record, such as the
+    /// message's copy, may be saved only once that record is below this offset. Slaves count because they sync saved
+    /// offsets separately from the log, and could otherwise get the offset without the record. A disconnected slave is
+    /// ignored, or it would block retention.
     pub(crate) fn safe_end_offset(&self, turn: &Turn) -> PhysicalOffset {
         let local = turn.view.flushed().min(turn.view.dispatched());
         let slowest = self.log.progress.replica_offsets().pop().filter(|_| self.dledger_member().is_none());
@@ -41,12 +43,12 @@ impl Leadership {
 
 impl AfterAppend {
     /// Returns the priority, which determines how full the disk may be for the append to be accepted. New sends
-    /// (`Send`) are rejected first, and then the completion of accepted work (`Pending`). The disk usage limits never
-    /// reject `Essential` records.
+    /// (`Send`) are rejected first, and then the records that complete work already accepted, such as a transaction's
+    /// commit (`Pending`). The disk usage limits never reject `Essential` records.
     pub(crate) fn priority(&self) -> Priority {
         match self {
-            // These records are exempt, because `Core::on_timers_due` has already checked the space for the whole
-            // batch.
+            // Due timer messages are exempt from the limits, because `Core::on_timers_due` has already checked the
+            // space for the whole batch.
             AfterAppend::Timer { .. } => Priority::Essential,
             // A tombstone marks the deletion of a topic. The lite journal records the lifecycle of lite topics.
             AfterAppend::Tombstone { .. } | AfterAppend::LiteJournal => Priority::Essential,
@@ -55,8 +57,8 @@ impl AfterAppend {
             // This is a delayed message that is copied forward as a timer message.
             AfterAppend::Delayed { topic, .. } if **topic == *WHEEL_TIMER => Priority::Essential,
             AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => Priority::Pending,
-            // These are a DLedger leader's first record of a term and its consumer offsets. The leader must remain able
-            // to write them for as long as it finishes pending work.
+            // These are a DLedger leader's first record of a term and its consumer offsets. The leader needs both in
+            // order to complete accepted work, so they have the same priority as that work.
             AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } => Priority::Pending,
             _ => Priority::Send,
         }

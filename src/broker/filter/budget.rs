@@ -1,7 +1,8 @@
 //! Limits the SQL92 filtering that one read may do.
 //!
-//! The client chooses both the expression and the properties, so a limit on the number of messages does not bound the
-//! work. A read ends when its budget is spent, and the broker continues with a new read after other tasks have run.
+//! Clients control the size of both the filter expression and the message properties, so a limit on the number of
+//! messages does not bound the work. A read ends when its budget is spent, and the broker continues with a new read
+//! after other tasks have run.
 
 use crate::protocol::record::RecordView;
 use crate::protocol::sql92::Filter;

@@ -4,7 +4,7 @@
 //! Only the master looks for expired lite topics, in a periodic *sweep*. It does not delete them directly. It writes
 //! the decision to the journal (an internal topic, see `journal.rs`), and every replica applies it from there
 //! (`store/consume_queue/lite_deletions.rs`). `generation` increases whenever the broker starts or stops serving
-//! consumers, so that it can ignore the result of a sweep that began before that.
+//! consumers, and the result of a sweep from an earlier generation is ignored.
 //!
 //! Each lite topic is stored as one queue. A `Scan` is a store read that runs outside the broker's actor.
 
@@ -32,8 +32,8 @@ pub(super) struct SweepSchedule {
     is_running: bool,
 }
 
-/// A queue that a sweep found to be expired. `serial` changes if the queue is recreated, and `max_offset` is as of the
-/// sweep.
+/// A queue that a sweep found to be expired. `serial` and `max_offset` are the values that the sweep saw. The first
+/// changes if the queue is recreated, and the second if it receives a message.
 #[derive(Debug)]
 pub(super) struct ExpiredQueue {
     queue: Arc<str>,
@@ -47,7 +47,7 @@ struct ExpirySweep {
     topics: TableSnapshot<TopicConfig>,
     now: Millis,
     /// `minLiteTTl`, the minimum time to live of a lite topic.
-    life_millis_min: i64,
+    min_ttl_millis: i64,
 }
 
 impl ExpirySweep {
@@ -56,7 +56,7 @@ impl ExpirySweep {
     fn parents(&self) -> impl Iterator<Item = (&Arc<str>, Millis)> {
         let parents = self.topics.iter().filter(|(_, config)| attributes::is_parent_topic(config));
         let ttls = parents.map(|(name, config)| (name, attributes::expiration_minutes(config).saturating_mul(60_000)));
-        ttls.filter(|(_, ttl)| *ttl > 0).map(|(name, ttl)| (name, self.now.plus(-ttl.max(self.life_millis_min))))
+        ttls.filter(|(_, ttl)| *ttl > 0).map(|(name, ttl)| (name, self.now.plus(-ttl.max(self.min_ttl_millis))))
     }
 }
 
@@ -98,16 +98,18 @@ impl Lite {
         if started_recently || now.steady < self.sweeps.next_due || self.sweeps.is_running || context.turn.is_slave() {
             return;
         }
-        // Wait until the store has dispatched the records of earlier masters and all deletion records. Until then, a
-        // queue name may already refer to a recreated queue.
+        // Wait until the store has dispatched the records of earlier masters and all deletion records. Until then, the
+        // sweep could see an old queue that those records delete and recreate, and would expire the new queue in its
+        // place.
         if !self.journal.has_dispatched_earlier_records(view) || journal::has_undispatched_records(view, LITE_DELETIONS)
         {
             return;
         }
         self.sweeps.next_due = now.steady.plus(options.sweep_millis);
-        let (topics, life_millis_min) = (context.catalogue.topics.snapshot(), options.life_millis_min);
-        let sweep = ExpirySweep { generation: self.generation, topics, now: now.wall, life_millis_min };
-        // Searching a large table for parent topics is left to the sweep.
+        let (topics, min_ttl_millis) = (context.catalogue.topics.snapshot(), options.life_millis_min);
+        let sweep = ExpirySweep { generation: self.generation, topics, now: now.wall, min_ttl_millis };
+        // Skip the sweep if no parent topic has an expiry time. That check would take the actor too long for a large
+        // topic table, so the sweep then always runs.
         if sweep.topics.entry_count() > INLINE_ITEMS_MAX || sweep.parents().next().is_some() {
             self.sweeps.is_running = true;
             context.effects.push(LiteEffect::Scan(Arc::new(sweep)));

@@ -1,8 +1,8 @@
 //! Latency of admin requests that create or update a topic or group (Java: `AdminBrokerProcessor.updateAndCreateTopic`
 //! and similar methods). Does no I/O.
 //!
-//! The time runs from request to response and includes writing the file. As in Java, automatic creation by a producer
-//! or consumer is not counted.
+//! The time runs from request to response and includes saving the topic or group table to disk. As in Java, automatic
+//! creation by a producer or consumer is not counted.
 
 use std::collections::BTreeMap;
 
@@ -73,6 +73,6 @@ impl CreationLatency {
 
     /// Returns each histogram with its kind of request and whether those requests succeeded.
     pub fn histograms(&self) -> impl Iterator<Item = (CreationKind, bool, CreationHistogram)> {
-        self.histograms.iter().map(|((kind, succeeded), times)| (*kind, *succeeded, *times))
+        self.histograms.iter().map(|((kind, succeeded), histogram)| (*kind, *succeeded, *histogram))
     }
 }

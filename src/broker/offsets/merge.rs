@@ -1,8 +1,9 @@
 //! Merging of consumer offsets between the brokers of a group. A slave adopts its master's offsets, and a restarted
 //! master merges those of its slaves.
 //!
-//! A pair is a topic and a consumer group. A rewind moves a consumer offset back. In a DLedger group, offset changes
-//! are also commit log records, and a table's log position is the commit log offset up to which it reflects them.
+//! A pair is a topic and a consumer group. A rewind moves a consumer offset back, and a rewind record notes when a pair
+//! was last rewound or deleted. In a DLedger group, offset changes are also commit log records, and a table's log
+//! position is the commit log offset up to which it reflects them.
 
 use super::pair_table::PairTable;
 use super::{ConsumerOffsets, PAIRS_MAX, TopicGroup};
@@ -20,9 +21,9 @@ impl ConsumerOffsets {
     ///
     /// A member of a DLedger group instead mirrors its leader's table exactly.
     ///
-    /// The master's table takes the place of the local one, and freeing that is left to the returned computation.
-    /// Outside DLedger mode, the first sync visits every local pair to find those to keep. Later syncs visit only the
-    /// rewind records and the pairs that were kept or have been added locally since.
+    /// The returned computation frees the old table, which is slow if the table is large. Outside DLedger mode, the
+    /// first sync visits every local pair to find those to keep. Each later sync visits only the rewind records, the
+    /// pairs that the previous sync kept, and the pairs added locally since then.
     pub fn sync_from_master(&mut self, master: ConsumerOffsets) -> Computation<()> {
         let replaced = (self.committed.clone(), self.on_master.clone());
         match self.log_position {
@@ -39,13 +40,13 @@ impl ConsumerOffsets {
         let deleted = self.apply_deletions(&master.committed, &master.rewinds);
         self.changes.record_change_if(deleted > 0);
         self.rewinds = master.rewinds.clone();
-        // An expired lite topic restarts at offset 0, so a stale consumer offset on this slave would skip its new
-        // messages.
+        // Lite topic offsets that only this slave has are not kept. An expired lite topic restarts at offset 0, so a
+        // stale consumer offset on this slave would skip its new messages.
         let is_lite = |topic: &str| lite::split(topic).is_some() || topic == LITE_JOURNAL;
-        let is_local = |key: &TopicGroup| !master.committed.contains_key(key) && !self.on_master.contains_key(key);
+        let is_slave_only = |key: &TopicGroup| !master.committed.contains_key(key) && !self.on_master.contains_key(key);
         let mut merged = master.committed.clone();
         merged.track_additions();
-        for key in self.committed.added_pairs().into_iter().filter(|key| is_local(key) && !is_lite(&key.topic)) {
+        for key in self.committed.added_pairs().into_iter().filter(|key| is_slave_only(key) && !is_lite(&key.topic)) {
             if let Some(queues) = self.committed.get(&key) {
                 merged.insert(key, queues.clone());
             }
@@ -70,8 +71,8 @@ impl ConsumerOffsets {
     }
 
     /// Replaces the table with the DLedger leader's, unless that one is older. A pair that only this member has was
-    /// deleted while the member was offline. It must be dropped now, because its deletion record precedes the new log
-    /// position and will not be applied.
+    /// deleted while the member was offline. The pair must be dropped now: this table adopts the leader's log position
+    /// and ignores all earlier records, including the record of that deletion.
     fn sync_from_leader(&mut self, leader: &ConsumerOffsets) {
         let position = leader.log_position;
         let is_older = match position {
@@ -120,8 +121,9 @@ impl ConsumerOffsets {
     /// changes. For topics that exist here, the higher offset wins. If only one of the two brokers knows of a rewind or
     /// deletion, that broker's state wins.
     ///
-    /// Java compares the data versions and adopts the whole table or nothing. Because the version also advances every
-    /// 500 commits, Java loses either the last commits of a busy master or all commits made on the slave.
+    /// Java compares the data versions and adopts the whole table or nothing. Each broker advances its own version
+    /// every 500 commits, so either table may win. Java then loses the master's last commits if the slave's table wins,
+    /// and all commits made on the slave otherwise.
     pub fn merge_from_slave(
         &mut self,
         now: Millis,
@@ -133,11 +135,11 @@ impl ConsumerOffsets {
         let lacks_deletions = slave.lite_deletions() < self.lite_deletions();
         let is_current =
             |topic: &str| topic_exists(lite::topic_of(topic)) && !(lacks_deletions && lite::split(topic).is_some());
-        let ConsumerOffsets { committed, version, rewinds, lacks_rewind_records: is_java_format, .. } = slave;
+        let ConsumerOffsets { committed, version, rewinds, lacks_rewind_records, .. } = slave;
         let mut changed_count = self.apply_deletions(&committed, &rewinds);
-        // A Java or older slave records no rewinds. The timestamp of its data version shows when the table that it last
-        // replicated was changed, so it knows of every rewind up to that time.
-        let slave_synced_at = if is_java_format { Millis(version.timestamp) } else { Millis(0) };
+        // A slave that runs Java or an older release has no rewind records. However, it copies the data version along
+        // with the master's table, so its offsets reflect every rewind up to that version's timestamp.
+        let slave_synced_at = if lacks_rewind_records { Millis(version.timestamp) } else { Millis(0) };
         for (key, queues) in committed.iter().filter(|(key, _)| is_current(&key.topic)) {
             if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(key) {
                 continue;

@@ -1,5 +1,5 @@
-//! The consumer offsets that a DLedger leader still has to write to the commit log. An entry is one queue of a topic
-//! and consumer group.
+//! The consumer offsets that a DLedger leader still has to write to the commit log. An entry identifies one such offset
+//! by its topic, consumer group and queue.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,8 @@ use super::TopicGroup;
 use super::pair_table::PairTable;
 use crate::protocol::ids::QueueId;
 
-/// A sorted set of entries. It starts with all entries of a table, without copying them.
+/// A sorted set of entries. It initially contains every entry of a consumer offset table. To avoid copying them all at
+/// once, it keeps a snapshot of the table and takes entries from that on demand.
 #[derive(Debug, PartialEq)]
 pub(super) struct UnloggedEntries {
     entries: BTreeSet<(TopicGroup, QueueId)>,

@@ -1,13 +1,15 @@
 //! Acks and changes of the invisible time: ACK_MESSAGE (200051), BATCH_ACK_MESSAGE (200151),
 //! CHANGE_MESSAGE_INVISIBLETIME (200053).
 //!
-//! A lease (the record of one in-flight message) is looked up by its message, not by its checkpoint as in Java. Every
-//! receipt handle of a delivery therefore stays valid until that delivery ends. The exception is a request with
-//! `exactHandle`, a field that only mqcontainer has: its handle must have the lease's current expiry time.
+//! A lease (the record of one in-flight message) is looked up by its message, not by its checkpoint as in Java. A
+//! receipt handle therefore stays valid until its delivery ends, even after a change of the invisible time has issued a
+//! newer handle. The exception is a request with `exactHandle`, a field that only mqcontainer has: its handle must have
+//! the lease's current expiry time.
 //!
-//! A cursor holds a group's next offset to pop in one queue, and its leases. `cx` holds the parts of the broker that
-//! POP borrows for a call. A Java broker keeps its checkpoints in timer messages, so a handle that it may have issued
-//! is also acknowledged through a timer (`ack_timer_checkpoint`).
+//! A cursor holds a group's leases in one queue and its next offset to pop there. `cx` holds the parts of the broker
+//! that POP borrows for a call. If a Java broker used this store before, its checkpoints may still be waiting in timer
+//! messages. For a handle that such a broker may have issued, the ack is therefore also written as a timer message
+//! (`ack_timer_checkpoint`).
 
 use std::sync::Arc;
 
@@ -119,25 +121,26 @@ impl PopService {
             key_from_handle(header.extra_info, group_queue(header.topic, header.consumer_group, header.queue_id, cx))?;
         let lease_ended =
             || Error::NoMessage { reason: "the message was acknowledged, or its invisible time is over".to_owned() };
-        let is_exact = ExactHandle::decode(&command.ext)?.exact_handle;
+        let is_exact_handle = ExactHandle::decode(&command.ext)?.exact_handle;
         let (previous_key, lease, attempt_id) = match self.leases.find(&handle_key.queue, offset) {
             Some((.., lease)) if handle_key.pop_time < lease.delivered_at => return Err(lease_ended()),
             Some((_, checkpoint, lease)) if self.is_ordered_handle_stale(checkpoint, lease) => {
                 return Err(lease_ended());
             }
-            Some((_, checkpoint, _)) if is_exact && checkpoint.key.visible_at() != handle_key.visible_at() => {
+            Some((_, checkpoint, _)) if is_exact_handle && checkpoint.key.visible_at() != handle_key.visible_at() => {
                 return Err(lease_ended());
             }
-            // The new checkpoint inherits the attempt id only if the pop was ordered. A consumer whose response was
-            // lost repeats its pop with that id to get the same messages. A Proxy extends the invisible time of such
-            // messages too, so the ordered queue would stall if the extension dropped the id.
+            // The new checkpoint inherits the attempt id only if the pop was ordered. A consumer that missed a pop's
+            // response repeats the pop with that id to get the same messages. Meanwhile a Proxy may keep extending
+            // their invisible time. If that dropped the id, the repeated pop would get nothing, and the unacknowledged
+            // messages would keep blocking the ordered queue.
             Some((_, checkpoint, lease)) => {
                 (checkpoint.key.clone(), lease, checkpoint.attempt_id.clone().filter(|_| checkpoint.key.is_ordered))
             }
             // There is no lease, but the handle may come from a Java broker whose checkpoint is still in a timer.
             None => {
                 check_message_exists(&handle_key.queue, offset, cx)?;
-                if is_exact
+                if is_exact_handle
                     || handle_key.visible_at() <= now.wall
                     || !self.ack_timer_checkpoint(&handle_key, offset, cx)
                 {

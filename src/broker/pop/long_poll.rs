@@ -55,10 +55,10 @@ impl Poll {
         (self.kind != PollKind::Notification).then_some(self.connection)
     }
 
-    /// Returns whether the poll reads this queue of its topic or of a retry topic. Ordered pops read retries too,
-    /// because the group may have been unordered before.
+    /// Returns whether the poll reads this queue of its topic or of a retry topic. Ordered pops create no retries but
+    /// still read them, because some may remain from a time when the group consumed unordered.
     pub fn reads_queue(&self, queue: QueueId, is_retry: bool) -> bool {
-        is_retry || self.queue.is_none_or(|own| own == queue)
+        is_retry || self.queue.is_none_or(|requested| requested == queue)
     }
 }
 
@@ -282,7 +282,7 @@ impl Polls {
     }
 
     pub fn wake_overdue(&mut self, now: Moment) {
-        while self.next_deadline().is_some_and(|until| until <= now)
+        while self.next_deadline().is_some_and(|deadline| deadline <= now)
             && let Some((_, topic_group)) = self.deadlines.pop_first()
         {
             if let Some(poll_queue) = self.poll_queues.get_mut(&topic_group) {
@@ -303,12 +303,12 @@ impl Polls {
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        self.deadlines.keys().next().map(|(until, _)| *until)
+        self.deadlines.keys().next().map(|(deadline, _)| *deadline)
     }
 }
 
-/// Maps a group and a physical topic to the group and the topic that its pops name. A retry topic maps to its original
-/// topic.
+/// Replaces a physical topic with the topic that the group subscribes to. A retry topic maps to its original topic, and
+/// any other topic to itself.
 pub(super) fn subscribed_topic_group(physical_topic_group: &TopicGroup) -> TopicGroup {
     match topic_name::is_retry(&physical_topic_group.topic) {
         true => TopicGroup {

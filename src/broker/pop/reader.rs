@@ -46,8 +46,8 @@ pub(super) struct QueueBacklog {
     pub unread: Range<QueueOffset>,
     /// Whether ordered pops must skip this queue.
     pub is_blocked: bool,
-    /// For a retry topic of the group, the filter that rejects the retries that an offset reset or a deletion has
-    /// discarded, and those of other groups whose retry topic has the same name.
+    /// Set only for a retry topic of the group. It rejects retries that were discarded by an offset reset or by the
+    /// deletion of a topic or group. It also rejects the retries of other groups whose retry topic has the same name.
     pub retry_filter: Option<Arc<RetryFilter>>,
 }
 
@@ -335,16 +335,17 @@ pub(super) fn read_in_flight_message(
     read_mode: ReadMode,
 ) -> Result<Option<Bytes>, ReadError> {
     let read = |topic, id, offset| {
-        let run = view.scan_queue(topic, id, offset, ScanLimit { messages: 1, bytes: 1 }, read_mode)?;
-        Ok(run.entries.into_iter().find(|entry| entry.offset == offset).and_then(|entry| entry.record))
+        let scanned = view.scan_queue(topic, id, offset, ScanLimit { messages: 1, bytes: 1 }, read_mode)?;
+        Ok(scanned.entries.into_iter().find(|entry| entry.offset == offset).and_then(|entry| entry.record))
     };
     match (read(&queue.topic_group.topic, queue.id, lease.offset)?, lease.kept_offset) {
-        // The original has expired, and its copy in the internal topic `POP_KEPT` is in the commit log but not yet in
-        // the consume queue. Fail the read instead of returning `None`, which would report the message as lost.
-        (None, Some(copy)) if copy >= view.queue_range(topic_name::POP_KEPT, QueueId(0)).max => {
+        // An in-flight message is copied to the internal topic `POP_KEPT` before retention deletes it. Here the
+        // original is gone, and the copy is in the commit log but not yet in the consume queue. Fail the read instead
+        // of returning `None`, which would report the message as lost.
+        (None, Some(copy_offset)) if copy_offset >= view.queue_range(topic_name::POP_KEPT, QueueId(0)).max => {
             Err(ReadError::WouldBlock)
         }
-        (None, Some(copy)) => read(topic_name::POP_KEPT, QueueId(0), copy),
+        (None, Some(copy_offset)) => read(topic_name::POP_KEPT, QueueId(0), copy_offset),
         (record, _) => Ok(record),
     }
 }

@@ -1,11 +1,11 @@
-//! Reader of the revive topic. It replays all records that are still needed when the POP service starts, and afterwards
-//! the checkpoints and acks that arrive as timer messages, which is how Java writes them (`timer_records.rs`). The
-//! records rebuild the table of *leases*, one per in-flight message.
+//! Reader of the revive topic. When the POP service starts, it replays all records that are still needed (the *initial
+//! replay*). Afterwards it reads the checkpoints and acks that timers deliver to the topic, because Java writes them as
+//! timer messages (`timer_records.rs`). The records rebuild the table of *leases*, one per in-flight message.
 //!
 //! A *run* is the time from one start of the POP service until it stops, and a *cursor* holds a group's next offset to
-//! pop in one queue. A *revive marker* is a record that precedes a message's copy for the retry topic, and counts as
-//! the message's ack if that copy exists. An *early ack* is one that a timer delivered before its checkpoint. `cx`
-//! holds the parts of the broker that POP borrows for a call.
+//! pop in one queue. When an unacknowledged message is copied to the retry topic, a *revive marker* is appended just
+//! before the copy. The marker counts as the original's ack, but only if the copy was stored too. An *early ack* is one
+//! that a timer delivered before its checkpoint. `cx` holds the parts of the broker that POP borrows for a call.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,8 +51,8 @@ pub(super) struct ReviveLog {
     queues: BTreeMap<QueueId, QueueProgress>,
     /// The end of the commit log when the service started. Reading begins once the log is dispatched up to this offset.
     awaited_dispatch: Option<PhysicalOffset>,
-    /// For each topic, the commit log offset of a recently stored message that was popped. It is the maximum, over the
-    /// checkpoints of the initial replay, of the offset of each checkpoint's oldest message.
+    /// For each topic, the highest commit log offset at which the initial replay found a popped message. Only the
+    /// oldest message of each checkpoint counts, because a checkpoint's record stores no other commit log offset.
     newest_popped: BTreeMap<Arc<str>, PhysicalOffset>,
     is_reading: bool,
     next_read_at: Moment,
@@ -111,18 +111,18 @@ impl ReviveLog {
     }
 
     /// Returns the read position in the queue with the most unread records.
-    fn most_unread(&self) -> Option<RevivePosition> {
+    fn next_read_position(&self) -> Option<RevivePosition> {
         let behind = self.queues.iter().filter(|(_, progress)| progress.next < progress.end);
         behind.max_by_key(|(_, progress)| progress.end - progress.next).map(|(queue, progress)| (*queue, progress.next))
     }
 
     /// Returns whether the revive topic has records that the lease table does not reflect yet.
     pub fn is_behind(&self) -> bool {
-        self.most_unread().is_some()
+        self.next_read_position().is_some()
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        (!self.is_reading && self.awaited_dispatch.is_none() && self.most_unread().is_some())
+        (!self.is_reading && self.awaited_dispatch.is_none() && self.next_read_position().is_some())
             .then_some(self.next_read_at)
     }
 
@@ -197,7 +197,7 @@ impl PopService {
         {
             return;
         }
-        if let Some(from) = self.revive_log.most_unread() {
+        if let Some(from) = self.revive_log.next_read_position() {
             self.revive_log.is_reading = true;
             let (topic, broker_name) = (Arc::clone(self.revive_log.topic()), cx.turn.identity.name.clone());
             let scan = ReadReviveBatch { service_id: self.id, topic, from, broker_name, now: cx.turn.time };
@@ -224,14 +224,15 @@ impl PopService {
 
     fn apply(&mut self, record: ReviveRecord, timer_origin: Option<TimerOrigin>, cx: &mut Context<'_>) {
         match record {
-            // Only mqcontainer writes resets and checkpoints with `next`, the offset at which the group resumes. After
-            // the initial replay, this run of the service wrote them itself and has already applied them.
+            // Java writes neither reset records nor a checkpoint's `next` (the offset at which the group resumes). Any
+            // such record that is read after the initial replay was therefore written by this run of the service, which
+            // has already applied it.
             ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. }
                 if self.is_loaded && self.can_write => {}
             // A slave that acts as master cannot write. It too applies resets only during the initial replay.
             ReviveRecord::Reset(_) if self.is_loaded => {}
             ReviveRecord::ReviveMarker(ack) => self.apply(*ack, timer_origin, cx),
-            // A reset cancels the offset at which the queue's earlier checkpoints let the group resume.
+            // After an offset reset, the group must not resume at the `next` of an earlier checkpoint, so clear it.
             ReviveRecord::Reset(queue) => self.leases.cursor_mut(&queue).next = QueueOffset(0),
             ReviveRecord::Checkpoint { mut checkpoint, next } => {
                 if let Some(timer_origin) = timer_origin {
@@ -258,8 +259,8 @@ impl PopService {
     }
 
     /// Adds a replayed checkpoint to the table. If two checkpoints hold the same message, the later pop wins. Of two
-    /// records of the same checkpoint the later one wins, unless it is the duplicate in Java's format that was sent
-    /// through a timer (`next` is `None`).
+    /// records of the same checkpoint the later one wins, unless it has no `next`. Such a record is only a duplicate,
+    /// sent through a timer in case a Java broker later uses the store.
     fn restore(&mut self, mut checkpoint: Checkpoint, next: Option<QueueOffset>, cx: &Context<'_>) {
         let key = &checkpoint.key;
         if self.is_loaded {
@@ -316,9 +317,9 @@ impl ReadReviveBatch {
 
 impl Scan for ReadReviveBatch {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
-        let run = view.scan_queue(&self.topic, self.from.0, self.from.1, BATCH_LIMIT, read_mode)?;
-        let (mut records, mut read_error) = (Vec::with_capacity(run.entries.len()), None);
-        for entry in &run.entries {
+        let scanned = view.scan_queue(&self.topic, self.from.0, self.from.1, BATCH_LIMIT, read_mode)?;
+        let (mut records, mut read_error) = (Vec::with_capacity(scanned.entries.len()), None);
+        for entry in &scanned.entries {
             let stored = entry.record.as_ref().and_then(|record| RecordView::parse(record, BodyCrc::Trust).ok());
             match stored.map(|stored| (ReviveRecord::read(&stored, &self.broker_name, self.now), stored)) {
                 Some((Ok(record), stored)) => records.push((record, stored)),
@@ -338,7 +339,7 @@ impl Scan for ReadReviveBatch {
             };
             valid.extend(is_valid.then(|| (record, timer_origin(&stored))));
         }
-        Ok(self.event(run.next, valid, read_error))
+        Ok(self.event(scanned.next, valid, read_error))
     }
 
     fn failure_event(&self, reason: String) -> Event {

@@ -76,7 +76,7 @@ impl Core {
     }
 
     /// Like `respond`, for a send whose response is not built yet. If there is nothing to wait for, the connection's
-    /// task builds it, which saves the broker's actor time. `end` is the commit log offset at which the messages end.
+    /// task builds it, which takes that work off the actor. `end` is the commit log offset at which the messages end.
     pub(crate) fn respond_to_send(
         &mut self,
         to: RequestId,
@@ -97,8 +97,8 @@ impl Core {
         self.respond_when_stored(to, response.build(), (durability, end), topic_revision, actions);
     }
 
-    /// Responds once the commit log is durable up to `end`, and then the topic table up to `topic_revision` (see
-    /// [`ChangeKind::Message`]).
+    /// Responds once the commit log is durable up to `end` and the topic table is durable up to `topic_revision`, the
+    /// table's change count when the message's topic last changed. With `None`, waits for all topic changes so far.
     pub(crate) fn respond_when_stored(
         &mut self,
         to: RequestId,
@@ -172,7 +172,7 @@ impl Core {
     }
 
     /// Responds to the slaves' metadata watches (long polls for table changes) and to suspended pulls. Responses that
-    /// wait for slaves now wait only for the local file.
+    /// were waiting for slaves to confirm metadata stop doing so, and are sent once the local metadata file is saved.
     pub(crate) fn release_watches_and_pulls(&mut self, actions: &mut Vec<Action>) {
         let (watches, unconfirmed) = self.responses.slave_sync.drain();
         actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));
@@ -303,7 +303,7 @@ impl Core {
 }
 
 /// Responds to a duplicate request, whose record is already in the commit log, without appending again. That record may
-/// not be durable yet, so the response waits until the whole log is.
+/// not be durable yet, so the response waits until the log is durable up to its current end.
 pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Command, actions: &mut Vec<Action>) {
     let (turn, leadership) = (&core.turn, &core.ha);
     let end = turn.view.log_range().1;

@@ -1,11 +1,11 @@
 //! The runtime of a broker: everything that waits for I/O (Java: the thread pools and services of `BrokerController`).
 //!
 //! `startup.rs` opens the store and starts the actor (`actor/`), the task that owns the broker's state. `handle.rs` is
-//! the only way to reach it. `readers.rs` reads the store outside the actor, and `replication_tasks.rs` runs the
+//! the only way to reach the actor. `readers.rs` reads the store outside the actor, and `replication_tasks.rs` runs the
 //! connections to other replicas. `inventory.rs` lists topics and clients for the status page.
 //!
-//! Invariant: the meaning of a request is decided in `broker/engine/`. The runtime only carries out the engine's
-//! actions and reports their results as events.
+//! Invariant: `broker/engine/` decides how each request is handled. The runtime only carries out the engine's actions
+//! and reports their results as events.
 
 pub(crate) mod actor;
 pub mod handle;

@@ -59,7 +59,7 @@ impl Section {
         Section::Tls,
     ];
 
-    /// Returns the table header as it appears in messages.
+    /// Returns the table header as it appears in errors and warnings.
     #[must_use]
     pub fn title(self) -> &'static str {
         match self {
@@ -119,7 +119,8 @@ impl Section {
         java::key_names(self).filter(move |name| self.key(name).is_none())
     }
 
-    /// Returns the keys that are common in published files but that RocketMQ 5 does not read, each with its warning.
+    /// Returns the keys that RocketMQ 5 does not read but that often appear in published example configurations, each
+    /// with the warning to show for it.
     #[must_use]
     pub fn obsolete_keys(self) -> &'static [(&'static str, &'static str)] {
         match self {
@@ -343,7 +344,7 @@ pub enum Kind {
     HoursOfDay,
     /// Delays such as `1s 5m 2h`, separated by spaces.
     Delays,
-    /// A secret, or its source as `file:PATH` or `env:NAME`. No message or response shows it.
+    /// A secret, or its source as `file:PATH` or `env:NAME`. It never appears in a log line, an error or a response.
     Secret,
     /// Several IP addresses and CIDR networks, as a list or as one string separated by `;`.
     Networks,

@@ -66,7 +66,8 @@ pub(super) async fn apply_address_changes(
 }
 
 /// Returns the reason why a master that started with an empty store is not ready yet: other brokers have the same
-/// broker name, and it has not finished checking them.
+/// broker name, and the master has not finished checking whether they hold messages that it lacks. Returns `None`
+/// otherwise.
 pub(super) fn peer_check_reason(
     identity: &BrokerIdentity,
     started: &StartedBroker,

@@ -134,15 +134,15 @@ impl Guard {
         if command.code == own::EXPLAIN_ACCESS {
             return Err(Box::new(explain::explain(broker, &allowed.caller, command, connection.remote().ip())));
         }
-        // The Proxy has already applied the quotas.
+        // If the request comes from the Proxy, the Proxy has already applied the quotas.
         if allowed.caller == Caller::Proxy {
             return Ok(());
         }
         let charge = broker.quotas().admit(allowed.caller.user(), command)?;
         if allowed.kind == RequestKind::Poll {
             let connection = connection.clone();
-            // Check the rights again when the long poll completes. They may have been revoked before the background
-            // task that closes such connections has run.
+            // Check the rights again when the long poll completes. A background task closes connections whose rights
+            // were revoked, but it may not have run yet.
             reply.filter_response(move |response| match session.revalidate(&connection) {
                 true => charge_response(charge, response),
                 false => to_response(*revocation_denial()),
@@ -188,7 +188,7 @@ impl Guard {
                 add_subjects(&mut resources, command);
             }
             let reason = Some(shorten(&denial.reason));
-            let record = self.record(AuditVerdict::Refused, command, connection);
+            let record = self.base_record(AuditVerdict::Refused, command, connection);
             self.sessions.context.audit.record(AuditRecord { authenticated, resources, reason, ..record });
         }
         Box::new(to_response(denial))
@@ -199,7 +199,7 @@ impl Guard {
         let mut resources = rights.iter().map(|right| right.resource.to_string()).collect();
         add_subjects(&mut resources, command);
         let authenticated = allowed.caller.is_authenticated();
-        AuditRecord { authenticated, resources, ..self.record(AuditVerdict::Allowed, command, connection) }
+        AuditRecord { authenticated, resources, ..self.base_record(AuditVerdict::Allowed, command, connection) }
     }
 
     fn knows_user(&self, name: &str) -> bool {
@@ -209,7 +209,7 @@ impl Guard {
         }
     }
 
-    fn record(&self, verdict: AuditVerdict, command: &Command, connection: &Connection) -> AuditRecord {
+    fn base_record(&self, verdict: AuditVerdict, command: &Command, connection: &Connection) -> AuditRecord {
         let name = codes::request_name(command.code).map_or_else(|| command.code.to_string(), str::to_owned);
         AuditRecord {
             // Record the access key only if it names a known user. An unknown one may be the secret key of a client
@@ -259,7 +259,7 @@ fn revocation_denial() -> Box<Denial> {
 }
 
 fn to_response(denial: Denial) -> Command {
-    // A remark may quote a name of any length.
+    // Truncate the remark, because it may quote a client-supplied name of any length.
     let remark = denial.remark.chars().take(REMARK_CHARS_MAX).collect();
     Command { code: denial.code, remark: Some(remark), ..Command::default() }
 }
@@ -275,7 +275,7 @@ fn charge_response(charge: Option<FetchCharge>, response: Command) -> Command {
 /// Puts a guard in front of a service.
 pub(in crate::dispatch) struct GuardedService {
     pub(in crate::dispatch) guard: Arc<Guard>,
-    /// The admission control inside `service`. Its metrics also count the requests that end at the guard.
+    /// The admission control inside `service`. Its metrics also count the requests that the guard answers itself.
     pub(in crate::dispatch) admission: Option<Arc<Admission>>,
     pub(in crate::dispatch) service: Arc<dyn Service>,
 }

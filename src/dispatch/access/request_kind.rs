@@ -10,7 +10,8 @@ use crate::protocol::command::Command;
 use crate::protocol::properties_text;
 use crate::protocol::requests::{Lane, Port};
 
-/// The message property that marks a request in request-reply messaging. The broker sends the reply to its producer.
+/// The message property that marks a request in request-reply messaging. The broker later pushes the reply to the
+/// producer that sent the request.
 const REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";
 
 /// Maximum size of a configuration update whose keys are listed in the audit log.
@@ -91,7 +92,8 @@ const SUBJECT_FIELDS: [(&str, &str); 8] = [
     ("key", "Key:"),
 ];
 
-/// Returns what an admin request concerns, apart from the resources on which it needs rights.
+/// Returns the names that an admin request mentions (users, topics, configuration keys and so on). Its audit record
+/// lists them in addition to the resources on which the request needs rights.
 pub(super) fn subjects(command: &Command) -> Vec<String> {
     let subject = |(field, prefix): &(&str, &str)| {
         command.ext.get(field).filter(|value| !value.is_empty()).map(|value| format!("{prefix}{}", shorten(value)))

@@ -11,8 +11,9 @@
 //!
 //! Invariants:
 //! - A `syncfs` replaces a file's fsync only if it began after that fsync was submitted.
-//! - The kernel reports each failure only once per descriptor. So only one `syncfs` runs at a time, and none runs after
-//!   a failure: every file is then fsynced individually and sees its own errors.
+//! - The kernel reports each failure only once per descriptor, so a concurrent or later `syncfs` could falsely report
+//!   success. Therefore only one `syncfs` runs at a time, and none runs after a failure: every file is then fsynced
+//!   individually and sees its own errors.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,12 +25,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use super::Job;
 use crate::env::{DeviceId, Disk, Volume};
 
-/// Minimum number of waiting fsyncs to combine. Fewer run in parallel, which is as fast and does not wait for other
-/// files' pages.
+/// Minimum number of waiting fsyncs to combine. Below this number, they run individually on parallel threads. That is
+/// as fast as a `syncfs` and does not wait for the dirty pages of unrelated files.
 const GROUP_SYNC_MIN: usize = 3;
 
-/// Called when an fsync request is served. `true` means that a `syncfs` has already made everything written before its
-/// submission durable; with `false`, the callback must fsync itself.
+/// Called when an fsync request is served. `true` means that a `syncfs` has already made everything durable that was
+/// written before the request was submitted. With `false`, the callback must fsync its file.
 pub type SyncCallback = Box<dyn FnOnce(bool) + Send>;
 
 /// The devices in use, and the number of syncs on all of them.

@@ -4,11 +4,12 @@ use super::{Member, Table};
 use crate::protocol::body::route::BrokerData;
 
 impl Table {
-    /// Replaces each address of `broker` with the one that its member advertises for `network`, if it has one.
+    /// Replaces the address of each master and slave in `broker` with the address that this member advertises for
+    /// `network`. A member that advertises none keeps its internal address.
     pub fn translate_addresses(&self, broker: &mut BrokerData, network: Option<&str>) {
         let Some(group) = self.groups.get(broker.broker_name.as_str()) else { return };
         for address in broker.broker_addrs.values_mut() {
-            // Members are matched by address, because an acting master is listed under another id than its own.
+            // Members are matched by address, because a route lists an acting master under id 0 instead of its own id.
             if let Some(member) = group.members.values().find(|member| member.address == *address) {
                 member.address_for(network).clone_into(address);
             }

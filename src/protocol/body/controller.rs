@@ -28,7 +28,7 @@ pub struct ElectMasterBody {
     pub sync_state_set: Vec<i64>,
 }
 
-/// Response to request 1006 CONTROLLER_GET_SYNC_STATE_DATA, whose own body is a list of broker names. Java:
+/// Response to 1006 CONTROLLER_GET_SYNC_STATE_DATA. The request's body lists the broker names to describe. Java:
 /// `BrokerReplicasInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

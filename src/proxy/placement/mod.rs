@@ -34,9 +34,9 @@ use layout::QueueLayout;
 /// How long a send waits for the layout from the NameServers when the Proxy has a cached one to fall back on.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a send with a cached layout waits to learn whether a broker that has left the route has deleted the topic.
-/// Together with [`REFRESH_TIMEOUT`], this stays below the one second after which `Cache` stops waiting for a refresh
-/// and returns the stale layout.
+/// When a broker leaves a topic's route, the Proxy asks it whether it has deleted the topic. This is how long a send
+/// waits for the answer if a cached layout exists. Together with [`REFRESH_TIMEOUT`], this stays below the one second
+/// after which `Cache` stops waiting for a refresh and returns the stale layout.
 const DELETION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// When a send is rejected because its broker is absent, a route of at least this age is refreshed, so that sends
@@ -73,7 +73,7 @@ pub(super) async fn queue_of<'r>(
     if let Some(broker_queues) = route.writable().find(|broker_queues| &*broker_queues.master.name == broker) {
         return Ok(Some((&broker_queues.master, queue)));
     }
-    let _for_the_next_attempt = shared.routes.topic_with_max_age(topic, ROUTE_MAX_AGE_WHILE_ABSENT).await;
+    let _route_cached_for_retry = shared.routes.topic_with_max_age(topic, ROUTE_MAX_AGE_WHILE_ABSENT).await;
     let reason = format!(
         "{key:?} of {topic} belongs to the broker {broker}, which has no writable master, and another queue would \
          break its order: try again later; it moves after topics.broker_absence_timeout"
@@ -106,7 +106,7 @@ async fn update_watched(shared: &Arc<Shared>) {
                 let layout = shared.placements.layouts.peek(&topic).unwrap_or_default();
                 let absent: Vec<&str> = layout.absent_brokers().collect();
                 let deleted = brokers_without_topic(shared, &topic, &masters, &absent).await;
-                let _retried_next_time = cached_layout(shared, &topic, &route, Duration::ZERO, &deleted).await;
+                let _retried_on_error = cached_layout(shared, &topic, &route, Duration::ZERO, &deleted).await;
             }
             Err(error) if error.is_not_found() => _ = locked(&shared.placements.watched).remove(&topic),
             Err(_) => return,
@@ -133,8 +133,9 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
 }
 
 /// Returns the brokers that this Proxy is about to mark as absent but that no longer have the topic. This happens when
-/// the stored layout belongs to a deleted topic of the same name. Such brokers must be removed now: if
-/// [`watch_absent_brokers`] removed them later, the keys would move and lose their ordering.
+/// the stored layout belongs to a deleted topic of the same name. Such brokers must be removed before the layout is
+/// used. If [`watch_absent_brokers`] removed them later, keys that already have messages would hash to other queues and
+/// lose their ordering.
 async fn brokers_that_deleted_topic(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
     let cached = shared.placements.layouts.peek(topic);
     let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };
@@ -239,8 +240,8 @@ async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
     Some(serde_json::from_str(text).unwrap_or_default())
 }
 
-/// Stores the layout at all NameServers. A failure is logged only if the layout has changed, because every later update
-/// retries.
+/// Stores the layout at all NameServers. After a failure, every later update tries again. To avoid repeating the
+/// warning, a failure is logged only if the layout has just changed (`is_change`).
 async fn store_layout(shared: Arc<Shared>, topic: String, layout: QueueLayout, is_change: bool) {
     let value = serde_json::json!(layout).to_string();
     let header = PutKvRequest { namespace: QUEUE_LAYOUTS, key: &topic, value: &value };

@@ -47,7 +47,7 @@ pub(crate) struct CommitLog {
     written: AtomicI64,
     /// Number of truncations so far.
     truncations: AtomicU64,
-    /// Position of the corrupt record that was logged last.
+    /// Position of the last corrupt record for which a warning was logged.
     last_reported_corrupt: AtomicI64,
     /// Base offset of the newest file created. The lock is held while a file is being created.
     newest_created_base: Mutex<Option<i64>>,
@@ -138,8 +138,8 @@ impl CommitLog {
     /// later file without this one.
     ///
     /// Both the writer and the preallocation job may call this, and only the first call fsyncs. The kernel reports a
-    /// writeback error only once, so a later fsync here could hide the error from the flush, which would then
-    /// acknowledge sends whose data was lost.
+    /// writeback error only once, so a second fsync here could consume the error for messages appended in the meantime.
+    /// The regular flush would then succeed and acknowledge sends whose data was lost.
     pub(crate) fn create(&self, base: i64) -> Result<Arc<dyn File>, Error> {
         let mut newest_created_base = self.newest_created_base.lock().unwrap_or_else(PoisonError::into_inner);
         if *newest_created_base >= Some(base) {

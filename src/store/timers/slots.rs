@@ -3,8 +3,8 @@
 //! one timer's entry in the timer log.
 //!
 //! The file is written only for Java brokers and never read here, since the snapshot (`snapshot.rs`) holds more
-//! information. At startup, Java updates it from the last two timer log files, so it is enough to write it when a timer
-//! log file fills up and at shutdown.
+//! information. At startup, Java brings `timerwheel` up to date by replaying the last two timer log files, so it is
+//! enough to write `timerwheel` when a timer log file fills up and at shutdown.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -61,7 +61,8 @@ pub(super) fn next_pending(slots: &Slots, from: Tick, done: &TimerProgress) -> O
     ticks.find(|(tick, slot)| *tick >= from && slot.has_pending(*tick, done))
 }
 
-/// Writes the `timerwheel` file. Entries of past slots are left in place, because Java recognizes them by their time.
+/// Writes the `timerwheel` file. Entries of past slots are left in place, because each entry holds its slot's time,
+/// from which Java sees that it is stale.
 pub(super) fn save(slots: &Slots, disk: &dyn Disk, root: &Path, precision_millis: i64) -> Result<(), Error> {
     let path = root.join(FILE_NAME);
     let write = || {

@@ -55,7 +55,7 @@ pub(super) struct Cluster {
     env: Env,
     /// The name under which the benchmark's tasks and clients appear in logs.
     owner: Arc<str>,
-    /// The client for control requests. The load has connections of its own.
+    /// The client for control requests. The workers that generate the load use their own connections.
     client: Client,
     credentials: Option<Credentials>,
     tls: Option<TlsClient>,
@@ -272,7 +272,8 @@ impl Cluster {
         ensure_success(operation, address, response)
     }
 
-    /// Connects the client with index `client` to the broker at `address`, and registers it there.
+    /// Opens a pipeline (a connection with many requests in flight) from the client with index `client` to the broker
+    /// at `address`, and registers the client with a heartbeat.
     pub(super) async fn open_pipeline<T>(
         &self,
         address: &Arc<str>,

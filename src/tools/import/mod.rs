@@ -16,19 +16,19 @@
 //! submodules. Each `--from` names the directory of one member of the DLedger group. A torn tail is an incomplete last
 //! entry left by a crash, and PHYSICALOFFSET is the field in which a record stores its own commit log offset.
 //!
-//! A DLedger log is a sequence of entries, each with a 48-byte header before the message. The consume queues point to
-//! the message. Removing the headers moves the messages, which changes their PHYSICALOFFSET and any `offsetMsgId` that
-//! a client may have saved. Queue offsets do not change, so consumers resume where they stopped.
+//! A DLedger log is a sequence of entries, each with a 48-byte header before the message. A consume queue entry points
+//! past that header, at the message. Removing the headers moves the messages, which changes their PHYSICALOFFSET and
+//! any `offsetMsgId` that a client may have saved. Queue offsets do not change, so consumers resume where they stopped.
 //!
 //! All complete entries are imported, including those after the committed index in DLedger's checkpoint. That file is
-//! written only every few seconds, so later entries may have been acknowledged and must not be lost. Unacknowledged
-//! messages may therefore appear, as after any failed send. (Java does the same: a member that starts alone commits all
-//! its entries.)
+//! written only every few seconds, so later entries may have been acknowledged and must not be lost. The imported store
+//! may therefore contain messages whose send was never acknowledged, which can happen after any failed send. (Java does
+//! the same: a member that starts alone commits all its entries.)
 //!
 //! Invariants:
 //! - The source is opened read-only, under a shared lock.
 //! - The target gets its final name only when it is complete and durable.
-//! - An apparent end of the log is accepted only if no later entry follows it.
+//! - A position without a valid entry counts as the end of the log only if no valid entry follows it.
 //! - Every record is validated when it is read, when it is relocated, and again when the consume queues are built.
 //!
 //! `protocol::dledger_entry`, `selection`, `relocate`, `stats` and `report` do no I/O. This module must not depend on

@@ -1,8 +1,10 @@
-//! Follows the broker's role: a slave replicates users, and a new master first collects those of its replicas.
+//! Synchronizes ACL users according to the broker's role. A slave replicates its master's users, and a new master first
+//! collects the users of its replicas.
 //!
-//! A Raft election compares commit logs, not users, and a restarted master has missed the changes made on its slaves.
-//! Until enough replicas have sent their users to a new master, it may therefore still allow what was revoked. It
-//! delays its clients' requests during this phase, which is called collecting. Afterwards its users are "current".
+//! A new master's users may be outdated: a Raft election compares only commit logs, and a restarted master has missed
+//! the changes made on its slaves. It could then allow access that was revoked, so it delays its clients' requests
+//! until enough replicas have reported their users. This phase is called collecting. Afterwards the master's users are
+//! "current".
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,7 +31,7 @@ use crate::remoting::Request;
 use crate::replication::progress::Replica;
 
 /// How long a new master waits for its replicas. After that, it assumes that they are down or do not replicate users. A
-/// DLedger leader keeps waiting until a majority has had the time to report.
+/// DLedger leader keeps waiting until a majority of its group has been connected long enough to report their users.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a failed write of the file of users and policies is retried.
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -203,14 +205,15 @@ impl Users {
         view.await.map_err(|_| stopping())
     }
 
-    /// Returns whether the request was authenticated against users that may be outdated. Requests of other brokers must
-    /// pass, because the master needs them to come online.
+    /// Returns whether the request was authenticated against users that may be outdated. Requests from other brokers
+    /// are never delayed, because the master cannot come online without serving them.
     pub(crate) fn must_delay(&self, command: &Command) -> bool {
-        let Some(own) = self.context.credentials.as_ref().filter(|_| self.config.access.authenticates) else {
+        let Some(own_credentials) = self.context.credentials.as_ref().filter(|_| self.config.access.authenticates)
+        else {
             return false;
         };
         let is_broker = |key: &str| {
-            self.context.container_credentials.iter().chain([own]).any(|credentials| credentials.access_key == key)
+            self.context.container_credentials.iter().chain([own_credentials]).any(|known| known.access_key == key)
         };
         self.is_collecting()
             && command.code != own::SYNC_USERS
@@ -221,8 +224,8 @@ impl Users {
         self.leading_term().is_some_and(|term| term != self.current_term.load(Ordering::Acquire))
     }
 
-    /// Holds a request until the users are current. It then proceeds if they have not changed, and is refused as busy
-    /// otherwise, so that the client's retry is checked against the new ones.
+    /// Holds a request until the users are current. If they have not changed meanwhile, the request proceeds. Otherwise
+    /// it is refused as busy, so that the client's retry is checked against the new users.
     pub(crate) fn delay(self: &Arc<Users>, request: Request, proceed: impl FnOnce(Request) + Send + 'static) {
         let (users, revision) = (Arc::clone(self), self.storage.snapshot().revision);
         self.spawn(async move {
@@ -236,8 +239,8 @@ impl Users {
     }
 
     pub(super) async fn wait_until_current(&self) {
-        let is_over = |session: &Session| session.standing == SyncRole::Stopped || !self.is_collecting();
-        drop(self.session.subscribe().wait_for(is_over).await);
+        let is_wait_over = |session: &Session| session.standing == SyncRole::Stopped || !self.is_collecting();
+        drop(self.session.subscribe().wait_for(is_wait_over).await);
     }
 }
 

@@ -131,9 +131,9 @@ impl Core {
                 actions.push(Action::Commit { end });
             }
             self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
-            // Progress that the broker saves outside the commit log must refer only to records that survive both a
-            // power failure and an election. An offset therefore counts as committed only once it is flushed and
-            // confirmed.
+            // Progress that the broker saves outside the commit log, such as delay offsets, must refer only to records
+            // that survive both a power failure and an election. An offset therefore counts as committed only once it
+            // is flushed and confirmed.
             self.on_committed(end.min(ends.flushed), actions);
         }
         let presence = self.ha.presence();
@@ -172,8 +172,8 @@ impl Core {
         }
     }
 
-    /// Stops the replica. Its last heartbeat reports the shutdown, so the Controller need not wait for its lease to
-    /// expire.
+    /// Stops the replica. Its last heartbeat reports the shutdown, so the Controller can elect a new master without
+    /// waiting for this replica's lease to expire.
     pub(in crate::broker) fn stop_replica(&mut self, actions: &mut Vec<Action>) {
         self.with_replica(actions, Replica::finish_shutdown);
         self.tick_replica(actions);
@@ -193,7 +193,8 @@ impl Core {
             self.consumption
                 .offsets
                 .clamp_to_max_offsets(|topic, queue| is_known(topic).then(|| view.next_queue_offset(topic, queue)));
-            // Save the offsets now: a master that restarts may be re-elected, and then uses the offsets in its file.
+            // Save the clamped offsets now. Otherwise this broker could restart, be re-elected and load the unclamped
+            // offsets from its file.
             self.responses.metadata_writes.make_offsets_due(self.turn.time.steady, &self.turn.config);
             self.become_master(self.turn.time.wall, term, actions);
         }
@@ -221,17 +222,19 @@ impl Leadership {
         Term(self.log.epoch_log.epochs().newest().map_or(0, |epoch| epoch.number))
     }
 
-    /// Starts this replica's epoch after its promotion. It writes the log from `end` on.
+    /// Starts this replica's epoch after its promotion. `end` is the current end of the log, where the new master's own
+    /// records begin.
     pub(in crate::broker) fn open_epoch(&mut self, turn: &Turn, end: PhysicalOffset) {
         let Some(replica) = &mut self.replica else { return };
         replica.on_log_promoted(end);
         let (Term(number), epochs) = (replica.term(), &mut self.log.epoch_log);
         match epochs.epochs().newest() {
-            // A log without epochs gets one that covers it from its start. Otherwise an empty slave would not receive
-            // the existing messages.
+            // The first epoch of a log begins at the start of the log. Otherwise the existing messages would belong to
+            // no epoch, and an empty slave would not receive them.
             None => epochs.begin(Epoch { number, start: turn.view.log_range().0 }),
             Some(newest) if newest.number < number => epochs.begin(Epoch { number, start: end }),
-            // The Java Controller numbers epochs from 1, regardless of the epochs that are already in the log.
+            // The log already has this epoch number or a higher one, so continue the log's own numbering. This happens
+            // because the Java Controller numbers epochs from 1, regardless of what is in the log.
             Some(_) => epochs.begin_next_epoch(end),
         }
     }

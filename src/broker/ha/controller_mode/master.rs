@@ -1,7 +1,7 @@
 //! The state of a replica in Controller mode from its election as master until it steps down.
 //!
-//! The master accepts messages only under a lease from the Controller (a period in which it elects no other master), or
-//! while its slaves have promised not to become master (`lease.rs`). In a handover, it stops accepting messages and
+//! The master accepts messages only under a lease from the Controller (a period in which no other master is elected),
+//! or while its slaves have promised not to become master (`lease.rs`). In a handover, it stops accepting messages and
 //! lets its slaves catch up before it resigns.
 //!
 //! A `Term` is a master epoch. An assignment is the Controller's current choice of master and SyncStateSet. Methods
@@ -35,7 +35,7 @@ pub(super) enum Phase {
     /// The store is being switched from replicating to accepting appends. That is complete once the queue offsets of
     /// all records are known and the log is flushed.
     Promoting,
-    /// The new epoch is being saved to disk, since the given time.
+    /// The new epoch is being saved to disk. The value is the time at which the save began.
     SavingEpoch(Moment),
     /// The first record of the epoch is being appended to the log.
     AppendingMarker,
@@ -51,7 +51,7 @@ pub(super) struct Master {
     pub epoch_start: PhysicalOffset,
     pub sync_state: SyncStateTracker,
     lease: MasterLease,
-    /// The request addresses of mqcontainer slaves.
+    /// The remoting addresses of mqcontainer slaves, to which the master sends its requests for promises.
     slave_addresses: BTreeMap<BrokerId, String>,
     /// The deadline of a handover. While it is set, the master accepts no messages.
     resigns_at: Option<Moment>,
@@ -60,16 +60,16 @@ pub(super) struct Master {
 }
 
 impl Master {
-    pub fn new(own_id: BrokerId, term: Term, set: SyncStateTracker) -> Master {
-        let (start, lease, addresses) = Default::default();
+    pub fn new(own_id: BrokerId, term: Term, sync_state: SyncStateTracker) -> Master {
+        let (epoch_start, lease, slave_addresses) = Default::default();
         Master {
             own_id,
             term,
             phase: Phase::Promoting,
-            epoch_start: start,
-            sync_state: set,
+            epoch_start,
+            sync_state,
             lease,
-            slave_addresses: addresses,
+            slave_addresses,
             resigns_at: None,
             has_announced_handover: false,
         }
@@ -157,8 +157,8 @@ impl Master {
                 master_epoch: self.term.0,
             }
             .encode(&mut command.ext);
-            // The `fences` field makes the Controller raise the SyncStateSet's epoch even if the set is unchanged. The
-            // higher epoch voids this master's earlier proposals.
+            // The `fences` field makes the Controller raise the SyncStateSet's epoch even if the set is unchanged. Any
+            // earlier proposal of this master that is still in transit then has a stale epoch and is rejected.
             AlterFence { fences: true }.encode(&mut command.ext);
             effects.push(Effect::Call(leader.to_string(), command, ReplicaCall::AlterSyncStateSet(self.term)));
         }
@@ -187,8 +187,8 @@ impl Master {
                 .encode(&mut command.ext);
                 effects.push(Effect::Call(address.clone(), command, ReplicaCall::Promise(self.term, slave, now)));
             } else if self.sync_state.is_keeping_up(now, slave) {
-                // A Java slave gives no promises. The only evidence that it does not lead is that it is still
-                // replicating.
+                // A Java slave gives no promises. As long as it replicates from this master, it has not become master
+                // itself, so that counts as its promise.
                 self.lease.record_promise(slave, now);
             }
         }

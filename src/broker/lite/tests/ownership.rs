@@ -88,15 +88,15 @@ fn a_handle_has_no_effect_once_its_delivery_is_over() {
             ack_or_change_time_with_handle(broker, "a0", &stale_handle, &[]);
         }
         subscribe(broker, next_client, "COMPLETE_ADD", "a", "");
-        assert_eq!(pop(broker, next_client, &[]).replace('+', ""), "a0", "ending {number}");
+        assert_eq!(pop(broker, next_client, &[]).replace('+', ""), "a0", "case {number}");
         assert_eq!(
             ack_or_change_time_with_handle(broker, "a0", &stale_handle, &[("invisibleTime", "60000")]),
             208,
-            "ending {number}"
+            "case {number}"
         );
         ack_or_change_time_with_handle(broker, "a0", &stale_handle, &[]);
         broker.advance_millis(5_000);
-        assert_eq!(consume(broker, next_client).replace('+', ""), "a0", "ending {number}");
+        assert_eq!(consume(broker, next_client).replace('+', ""), "a0", "case {number}");
     }
 }
 
@@ -118,22 +118,22 @@ fn an_ack_from_before_a_restart_counts_only_for_the_same_delivery() {
     let redelivered = (208, "a0".to_owned());
     assert_eq!(run("", |fixture| restart_cleanly(fixture)), (0, POLLING_TIMEOUT.to_owned()));
     assert_eq!(run(EXCLUSIVE, |fixture| restart_cleanly(fixture)), redelivered);
-    let reset_since = |broker: &mut LiteFixture| {
+    let restart_and_reset = |broker: &mut LiteFixture| {
         restart_cleanly(broker);
         reset(broker, 0, &[]);
     };
-    assert_eq!(run("", reset_since), redelivered);
-    let recreated = |broker: &mut LiteFixture| {
+    assert_eq!(run("", restart_and_reset), redelivered);
+    let expire_recreate_and_restart = |broker: &mut LiteFixture| {
         broker.advance_millis(61_000);
         send(broker, "a");
         assert_eq!(pop(broker, "one", &[]), "a0");
         restart_cleanly(broker);
     };
-    assert_eq!(run("", recreated), redelivered);
+    assert_eq!(run("", expire_recreate_and_restart), redelivered);
 }
 
 #[test]
-fn an_evicted_client_stays_evicted_until_it_subscribes_anew() {
+fn an_evicted_client_stays_evicted_until_it_subscribes_with_partial_add() {
     let broker = &mut lite_fixture("", EXCLUSIVE);
     // Repeats a client's full subscription, sends a message, and returns whether that client receives anything.
     let resubscribe_and_receive = |broker: &mut LiteFixture, client| {
@@ -148,7 +148,7 @@ fn an_evicted_client_stays_evicted_until_it_subscribes_anew() {
     restart_cleanly(broker);
     assert_eq!(["one", "two", "one"].map(|client| resubscribe_and_receive(broker, client)), [false, true, false]);
     broker.advance_millis(200_000);
-    assert!(!resubscribe_and_receive(broker, "one"), "also when the owner has gone");
+    assert!(!resubscribe_and_receive(broker, "one"), "the eviction must outlast the new owner's subscription");
     subscribe(broker, "one", "PARTIAL_ADD", "a", "");
     assert!(!resubscribe_and_receive(broker, "two"), "COMPLETE_ADD does not take over from PARTIAL_ADD");
     restart_cleanly(broker);
@@ -156,7 +156,7 @@ fn an_evicted_client_stays_evicted_until_it_subscribes_anew() {
 }
 
 #[test]
-fn clients_using_only_complete_add_take_over_once() {
+fn complete_add_takes_over_a_lite_topic_only_when_the_client_newly_lists_it() {
     let broker = &mut lite_fixture("", EXCLUSIVE);
     for client in ["one", "two", "one"] {
         subscribe(broker, client, "COMPLETE_ADD", "a", "");

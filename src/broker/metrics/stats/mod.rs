@@ -4,9 +4,9 @@
 //! A key is a topic or a topic-group pair. Every key has windowed counters, but only a limited number of keys get a
 //! "slot", that is, their own series in the exported Prometheus metrics. The other keys share one set of series.
 //!
-//! The windows of a key are dropped after two days without activity, and all its counts when its topic or group is
-//! deleted, so short-lived keys do not leak memory. A total never decreases while its key exists, and neither does the
-//! shared total of the keys that have no series of their own.
+//! Short-lived keys do not leak memory: a key loses its windowed counters after two days without activity, and all its
+//! counts when its topic or group is deleted. A total never decreases while its key exists, and neither does the shared
+//! total of the keys that have no series of their own.
 //!
 //! A "put" is one write of a message or of a batch of messages.
 
@@ -104,8 +104,8 @@ impl PutLatency {
         self.buckets.iter().sum()
     }
 
-    /// Returns an upper bound in milliseconds for the quantile `fraction` (0 to 1). In the last bucket, that is the
-    /// longest put.
+    /// Returns an upper bound in milliseconds for the quantile `fraction` (0 to 1). If the quantile falls in the
+    /// overflow bucket, the result is the latency of the slowest put.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "the value is only displayed")]
     pub fn quantile(&self, fraction: f64) -> f64 {
@@ -421,7 +421,7 @@ impl Stats {
         self.pair_slots_used -= usize::from(self.groups.remove(pair).is_some_and(|stats| stats.has_own_series));
     }
 
-    /// Totals at the last midnights.
+    /// Returns the totals at the last two midnights.
     #[must_use]
     pub fn daily_totals(&self) -> DailyTotals {
         self.daily_totals
@@ -582,13 +582,13 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_newest_minus_oldest() {
+    fn a_window_reports_the_difference_between_its_newest_and_oldest_sample() {
         let mut stats = Stats::default();
         put(&mut stats, 10_000_000, "t", 50);
         run_maintenance(&mut stats, 10_000_000, 1);
-        for second in 1..=7 {
+        for sample in 1..=7 {
             put(&mut stats, 10_000_000, "t", 10);
-            run_maintenance(&mut stats, 10_000_000 + second * 10_000, 1);
+            run_maintenance(&mut stats, 10_000_000 + sample * 10_000, 1);
         }
         let read = stats.find(name::TOPIC_PUT_NUMS, "t").unwrap().read();
         let expect = BrokerStatsItem { sum: 60, tps: 1.0, avgpt: 10.0 };
@@ -604,7 +604,7 @@ mod tests {
         stats.record_put_latency(Duration::from_micros(12_900));
         let counts =
             |stats: &Stats| (stats.put_latency_last_minute().buckets[2], stats.put_latency_last_minute().sum_millis);
-        assert_eq!(counts(&stats), (1, 12), "the first minute is not over");
+        assert_eq!(counts(&stats), (1, 12), "during the first minute, the puts so far are reported");
         run_maintenance(&mut stats, 10_060_000, 1);
         stats.record_put_latency(Duration::from_millis(30));
         assert_eq!(counts(&stats), (1, 12));

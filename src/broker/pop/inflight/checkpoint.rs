@@ -34,12 +34,12 @@ pub struct Lease {
     pub delivered_at: Millis,
     /// The number of times that the message was redelivered from its own queue, rather than through the retry topic.
     pub redeliveries: i32,
-    /// A lower bound of the commit log offset of the message, or of its copy if `kept_offset` is set. It may not be
-    /// exact, because a checkpoint's record stores only the lowest offset of its messages, and a replay gives that
-    /// offset to every lease.
+    /// A lower bound of the commit log offset of the message, or of its copy if `kept_offset` is set. A checkpoint's
+    /// record in the revive topic stores only the lowest offset of its messages, so every lease that is restored from
+    /// the record gets that offset.
     pub physical_offset: PhysicalOffset,
-    /// The position in the revive topic at or after which this lease's checkpoint is recorded, so that recovery must
-    /// replay from there. It is `None` if the checkpoint is not written.
+    /// The position from which recovery must replay the revive topic to restore this lease. The record of the lease's
+    /// checkpoint is at or after this position. It is `None` if the checkpoint is not written.
     pub revive_position: Option<RevivePosition>,
     /// The offset of the message's copy in the internal topic `POP_KEPT`. The copy is made when retention is about to
     /// delete the original's commit log file.
@@ -107,8 +107,8 @@ pub struct Checkpoint {
     /// For a checkpoint replayed from the revive topic, the time by which all acks for it are due. A Java broker sends
     /// acks as timer messages, so they may arrive until then.
     pub acks_due_by: Option<Millis>,
-    /// Whether the committed offset must stay before these messages, because they are ordered or the checkpoint is not
-    /// in the commit log.
+    /// Whether the group's committed offset must not pass these messages. It is set for ordered messages, and for a
+    /// checkpoint that is not in the commit log, whose messages would otherwise be skipped after a crash.
     pub pins_offset: bool,
 }
 
@@ -153,7 +153,7 @@ impl Checkpoint {
         self.leases.iter_mut().for_each(|lease| lease.revive_position = Some((self.key.revive_queue, at)));
     }
 
-    /// Returns the lowest commit log offset that the checkpoint's messages need.
+    /// Returns a lower bound of the commit log offsets of the checkpoint's messages.
     #[must_use]
     pub fn min_physical_offset(&self) -> PhysicalOffset {
         self.leases.iter().map(|lease| lease.physical_offset).min().unwrap_or_default()

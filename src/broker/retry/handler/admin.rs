@@ -12,8 +12,8 @@
 //! (`filter/retry.rs`).
 //!
 //! A *skip* is an offset reset that moves a group forward, past some or all of its backlog; `offsets/reset_plan.rs`
-//! distinguishes it from a backward reset. A retry does not record its original offset, so a backward reset also keeps
-//! the retries of the messages that it replays, as in Java.
+//! distinguishes it from a backward reset. As in Java, a backward reset keeps all retries, even those of the messages
+//! that will be consumed again. A retry does not record its original offset, so those retries cannot be identified.
 //!
 //! A retry topic that another group may also use is never deleted implicitly. The retries of the affected group are
 //! discarded instead. Groups can share a retry topic because its name is ambiguous: `%RETRY%a_b` holds both the pull
@@ -95,10 +95,10 @@ impl<'a> RetryTopics<'a> {
         }
     }
 
-    /// Returns a group's actual position in a queue, which its committed offset may lag behind. It comes from the POP
-    /// cursor (the group's POP position in the queue). If there is no cursor, or something other than POP has since
-    /// changed the committed offset, it comes from the group's pulls. Returns `None` until POP has rebuilt its state
-    /// from the revive topic.
+    /// Returns a group's actual position in a queue, which its committed offset may lag behind. Uses the POP cursor
+    /// (the group's POP position in the queue) if there is one and the committed offset is still the one that POP last
+    /// saw. Otherwise uses the group's pull offset. Returns `None` until POP has rebuilt its state from the revive
+    /// topic.
     fn consumer_offset(&self, topic_group: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
         let cursor = self.pop.leases()?.cursor(&GroupQueue { topic_group: topic_group.clone(), id });
         match cursor.filter(|cursor| cursor.committed == self.offsets.committed(topic_group, id)) {
@@ -109,8 +109,9 @@ impl<'a> RetryTopics<'a> {
 
     /// Discards the POP and pull retries that come from these queues.
     fn discard_skipped(&mut self, topic_group: &TopicGroup, queues: Range<i32>) {
-        // Retries from queues that the topic no longer has must survive, because the reset does not cover them. The
-        // discard therefore omits the queue range only if all queues are skipped and the group has no offset in others.
+        // A discard without a queue range applies to every queue, including any that were removed when the topic's
+        // queue count was lowered. The reset does not cover removed queues, so their retries must survive. The range is
+        // therefore dropped only if all current queues are skipped and the group has no offset in a removed queue.
         let read_queue_count =
             self.catalogue.topics.get(&topic_group.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
         let covers_all_queues = queues == (0..read_queue_count)
@@ -206,7 +207,7 @@ impl<'a> RetryTopics<'a> {
             || possible_owners(retry_topic).map(to_topic_group).filter(|other| other != topic_group).any(may_pop)
     }
 
-    /// Whether a group consumes a topic whose POP retry topic has this name.
+    /// Returns whether `retry_topic` is the POP retry topic of any pair of group and topic that has consumer offsets.
     fn has_pop_consumers(&self, retry_topic: &str) -> bool {
         possible_owners(retry_topic).any(|owner| self.offsets.contains(&to_topic_group(owner)))
     }
@@ -231,7 +232,7 @@ impl<'a> RetryTopics<'a> {
     fn discard_pop_retries(&mut self, retry_topic: &Arc<str>, group: &Arc<str>, queues: Option<Range<i32>>) {
         let retry_topic_group = TopicGroup { topic: Arc::clone(retry_topic), group: Arc::clone(group) };
         // If the retries from all queues are discarded, also move the group's offsets to the end of the retry topic.
-        // The retry filter alone would hide the retries, but they would count as lag until the next pop.
+        // The discard alone would hide the retries from consumers, but they would count as lag until the next pop.
         for id in self.offsets.queues_of(&retry_topic_group).into_iter().filter(|_| queues.is_none()) {
             let end = self.turn.view.queue_range(retry_topic, id).max;
             self.offsets.commit(self.turn.time.wall, retry_topic, group, id, end);
@@ -247,7 +248,8 @@ impl<'a> RetryTopics<'a> {
         let turn = self.turn;
         let (log_start, end) = turn.view.log_range();
         let discard = Discard { owner, queues, log_end: end, discarded_at: turn.time.wall };
-        // In a DLedger group the topic's settings have to fit into one message.
+        // A DLedger group writes each topic change to the commit log, so the topic's settings must fit into one
+        // message.
         let bytes_max = ATTRIBUTE_BYTES_MAX.min(turn.config.store.max_message_bytes / 2);
         self.update_topic(retry_topic, |config| {
             let evicted = discard.add_to(&mut config.attributes, log_start, bytes_max);

@@ -11,9 +11,9 @@
 //! ```
 //!
 //! At most one registration, one heartbeat and one member query are in flight per NameServer and broker (see `state`).
-//! Changes made meanwhile are sent when it completes, so many topic changes are coalesced into few registrations, and a
-//! hanging NameServer delays no other. A pre-online broker is still catching up with its group, and is not registered
-//! yet.
+//! Changes made during a registration are sent when it completes, which coalesces many topic changes into few
+//! registrations. A NameServer that hangs does not delay requests to the others. A pre-online broker is still catching
+//! up with its group, and is not registered yet.
 
 mod members;
 mod state;
@@ -217,8 +217,8 @@ impl RegistrationPlan {
         }
     }
 
-    /// Replaces the list of NameServers. Brokers are not unregistered from a removed NameServer, because the same
-    /// machine may still be listed under another name.
+    /// Replaces the list of NameServers. Brokers are not unregistered from a removed NameServer, because the new list
+    /// may contain the same NameServer under another address.
     pub fn set_name_servers(&mut self, list: &[String], now: Timestamps) {
         self.servers.retain(|address, _| list.contains(address));
         for address in list {
@@ -251,8 +251,8 @@ impl RegistrationPlan {
         }
     }
 
-    /// Records that the connection to a NameServer closed, which makes it drop all brokers registered over that
-    /// connection.
+    /// Records that the connection to a NameServer closed. The NameServer then drops all brokers that were registered
+    /// over that connection.
     pub fn connection_lost(&mut self, server: &str, now: Timestamps) {
         let Some(server) = self.servers.get_mut(server) else { return };
         server.health.reachable = Some(false);
@@ -355,7 +355,8 @@ impl RegistrationPlan {
     }
 
     /// Merges the NameServers' member lists for a broker's group. The first merge happens only after every NameServer
-    /// has responded or failed, because one that has just started knows no members.
+    /// has responded or failed, because the first response alone may come from a NameServer that has just started and
+    /// knows no members yet.
     fn merge_members(&mut self, identity: &BrokerIdentity) {
         if !self.brokers.contains_key(identity) {
             return;

@@ -61,8 +61,8 @@ impl TopicRow {
     }
 }
 
-/// Lists the topics of every broker group. `Work` counts the brokers and entries that were read, which determines how
-/// long the result is cached.
+/// Lists the topics of every broker group. Also returns the number of brokers and entries that were read. This cost
+/// determines how long the result is cached.
 pub(super) async fn collect(components: &Components) -> (Rows<TopicRow>, Work) {
     let (mut topics, mut is_complete, mut work) = (BTreeMap::new(), true, Work::default());
     for broker in one_replica_per_group(components.supervisor.brokers()) {

@@ -1,4 +1,5 @@
-//! Results of the comparison: the samples of each round, their median and range, and whether two results differ.
+//! Results of `bench colocated`, which compares deployments: the samples of each round, their median and range, and
+//! whether two results differ.
 //!
 //! A deployment is a way of distributing brokers over processes. A round measures every deployment once, in several
 //! scenarios (`Step`). A deployment can "host" a number of brokers if they meet the `HOSTED_` limits below without a
@@ -243,7 +244,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn one_failed_round_of_three_is_a_failure() {
+    fn failed_requests_are_reported_even_if_only_one_round_has_them() {
         let report = report(samples(DeploymentKind::OneProcess, Step::Full, BenchMetric::Failed, &[0.0, 7.0, 0.0]));
         assert!((report.failed_requests(DeploymentKind::OneProcess) - 7.0).abs() < 1e-9);
     }
