@@ -23,7 +23,7 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
-    /// The request code is unknown. The leading space in the remark is as in the Java broker's.
+    /// The request code is unknown. The remark starts with a space, as the Java broker's does.
     #[error(" request type {code} not supported")]
     CodeUnknown {
         /// Request code.
@@ -34,7 +34,7 @@ pub enum Error {
     Unsupported {
         /// Request code.
         code: i32,
-        /// Names the feature and its alternative.
+        /// Names the feature and what to use instead.
         why: &'static str,
     },
     /// The limit on lite topics is reached.
@@ -173,7 +173,8 @@ pub enum Error {
         /// What it waits for.
         waits_for: String,
     },
-    /// This broker tried to forward a consumer's send-back to another master (Java: escape), but none stored it.
+    /// This broker tried to forward a consumer's send-back to another master (RocketMQ calls this an escape), but no
+    /// master stored it.
     #[error("no master available along with {broker}: {reason}")]
     NoMasterAvailable {
         /// This broker's address.

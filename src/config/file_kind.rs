@@ -7,8 +7,8 @@ use super::error::Error;
 use super::keys::Section;
 use super::raw::RawTable;
 
-/// Returns whether a file is TOML, judging by its extension or a table header. Every TOML key of mqcontainer is in a
-/// table, and properties files have no tables.
+/// Returns whether a file is TOML, judging by its extension or a table header. A table header is a reliable sign,
+/// because mqcontainer's TOML format has no keys outside tables, and properties files have no tables.
 pub fn is_toml(file: &Path, text: &str) -> bool {
     let is_table_header = |line: &str| line.starts_with('[') && line.contains(']') && !line.contains("]=");
     file.extension().is_some_and(|extension| extension == "toml")

@@ -12,8 +12,8 @@ use super::values::Value;
 use crate::auth::{AddressList, Secret};
 use std::time::Duration;
 
-/// Maximum length of a cluster or broker name. It is Java's limit for topic names, because these names also become
-/// topics.
+/// Maximum length of a cluster or broker name. It is Java's limit for topic names, because a broker creates system
+/// topics named after itself and its cluster.
 const NAME_LENGTH_MAX: usize = 127;
 
 impl Kind {
@@ -31,28 +31,28 @@ impl Kind {
                 let (min, max, number) = self.bounds_and_number(raw)?;
                 (min..=max).contains(&number).then_some(Value::Int(number))
             }
-            Kind::List(separator) => list(raw, separator),
-            // Commas are accepted too: users often write them instead of Java's semicolons, and no address contains
-            // one.
+            Kind::List(separator) => parse_list(raw, separator),
+            // Commas are accepted too: users often write them instead of Java's semicolons, and no address contains a
+            // comma.
             Kind::Addresses => match raw {
                 RawValue::Text(text) => validated_list(&RawValue::Text(text.replace(',', ";")), is_host_and_port),
                 other => validated_list(other, is_host_and_port),
             },
             Kind::Peers => validated_list(raw, |text| Peer::parse(text).is_some()),
-            // `member` parses a member id such as `n0`.
+            // A list of DLedger member ids such as `n0`.
             Kind::Members => validated_list(raw, |text| member(text).is_some()),
             // A range of two durations, written as `shorter;longer` or as a list.
             Kind::Span { min, max } => parse_time_range(min, max, raw),
             Kind::HoursOfDay => match raw {
-                RawValue::Int(hour) => hours(&hour.to_string()),
-                other => hours(text(other)?),
+                RawValue::Int(hour) => parse_hours(&hour.to_string()),
+                other => parse_hours(as_text(other)?),
             },
             Kind::Networks => validated_list(raw, |text| AddressList::parse([text]).is_ok()),
             Kind::Rates => match raw {
                 RawValue::Int(rate) => self.read(&RawValue::Text(rate.to_string())),
                 other => validated_list(other, |text| parse_rate(text).is_some()),
             },
-            _ => self.read_text(text(raw)?),
+            _ => self.read_text(as_text(raw)?),
         }
     }
 
@@ -66,9 +66,9 @@ impl Kind {
     /// Returns the minimum, the maximum and the parsed number, without checking the range.
     fn bounds_and_number(&self, raw: &RawValue) -> Option<(i64, i64, i64)> {
         let (min, max, parsed) = match *self {
-            Kind::Int { min, max } => (min, max, number(raw, |text| text.parse().ok())),
-            Kind::Bytes { min, max } => (min, max, number(raw, parse_bytes)),
-            Kind::Time { unit, min, max } => (min, max, number(raw, |text| parse_time(text, unit))),
+            Kind::Int { min, max } => (min, max, parse_number(raw, |text| text.parse().ok())),
+            Kind::Bytes { min, max } => (min, max, parse_number(raw, parse_bytes)),
+            Kind::Time { unit, min, max } => (min, max, parse_number(raw, |text| parse_time(text, unit))),
             _ => return None,
         };
         Some((min, max, parsed?))
@@ -76,32 +76,32 @@ impl Kind {
 
     fn read_text(&self, text: &str) -> Option<Value> {
         match *self {
-            // The value must be exactly one of the words.
+            // The value must be exactly one of the allowed words.
             Kind::Words(words) => words.contains(&text).then(|| Value::Text(text.to_owned())),
             Kind::Name => is_name(text).then(|| Value::Text(text.to_owned())),
             Kind::Text => Some(Value::Text(text.to_owned())),
             Kind::Path => (!text.is_empty()).then(|| Value::Path(PathBuf::from(text))),
             Kind::Ip => text.parse().ok().map(Value::Ip),
-            Kind::Host => host(text),
+            Kind::Host => parse_host(text),
             // An `Address` is `host:port` and may use a host name. An `Endpoint` must be `ip:port`.
             Kind::Address => (text.is_empty() || is_host_and_port(text)).then(|| Value::Text(text.to_owned())),
             Kind::Member => (text.is_empty() || member(text).is_some()).then(|| Value::Text(text.to_owned())),
             Kind::Endpoint => text.parse().ok().map(Value::Endpoint),
-            Kind::Delays => delays(text),
+            Kind::Delays => parse_delay_levels(text),
             Kind::Secret => Some(Value::Secret(Secret::new(text))),
             _ => None,
         }
     }
 }
 
-fn text(raw: &RawValue) -> Option<&str> {
+fn as_text(raw: &RawValue) -> Option<&str> {
     match raw {
         RawValue::Text(text) => Some(text),
         _ => None,
     }
 }
 
-fn number(raw: &RawValue, parse: impl Fn(&str) -> Option<i64>) -> Option<i64> {
+fn parse_number(raw: &RawValue, parse: impl Fn(&str) -> Option<i64>) -> Option<i64> {
     match raw {
         RawValue::Int(number) => Some(*number),
         RawValue::Text(text) => parse(text),
@@ -109,7 +109,7 @@ fn number(raw: &RawValue, parse: impl Fn(&str) -> Option<i64>) -> Option<i64> {
     }
 }
 
-fn list(raw: &RawValue, separator: char) -> Option<Value> {
+fn parse_list(raw: &RawValue, separator: char) -> Option<Value> {
     let texts: Vec<&str> = match raw {
         RawValue::Text(text) => text.split(separator).collect(),
         RawValue::List(texts) => texts.iter().map(String::as_str).collect(),
@@ -122,14 +122,14 @@ fn list(raw: &RawValue, separator: char) -> Option<Value> {
 
 /// Parses a list separated by `;`. Returns `None` unless every element satisfies `is_valid`.
 fn validated_list(raw: &RawValue, is_valid: impl Fn(&str) -> bool) -> Option<Value> {
-    list(raw, ';').filter(|value| match value {
+    parse_list(raw, ';').filter(|value| match value {
         Value::List(texts, _) => texts.iter().all(|text| is_valid(text)),
         _ => false,
     })
 }
 
 fn parse_time_range(min: i64, max: i64, raw: &RawValue) -> Option<Value> {
-    let Value::List(texts, separator) = list(raw, ';')? else { return None };
+    let Value::List(texts, separator) = parse_list(raw, ';')? else { return None };
     let times: Option<Vec<i64>> = texts.iter().map(|text| parse_time(text, TimeUnit::Millis)).collect();
     match *times? {
         [shorter, longer] if min <= shorter && shorter <= longer && longer <= max => {
@@ -146,7 +146,7 @@ fn is_host_and_port(text: &str) -> bool {
     })
 }
 
-fn host(text: &str) -> Option<Value> {
+fn parse_host(text: &str) -> Option<Value> {
     if let Ok(ip) = text.parse() {
         return Some(Value::Ip(ip));
     }
@@ -166,7 +166,7 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.len() <= NAME_LENGTH_MAX && text.chars().all(allowed)
 }
 
-fn hours(text: &str) -> Option<Value> {
+fn parse_hours(text: &str) -> Option<Value> {
     let hours = text
         .split(';')
         .map(str::trim)
@@ -176,7 +176,7 @@ fn hours(text: &str) -> Option<Value> {
     (!hours.is_empty()).then_some(Value::Hours(hours))
 }
 
-fn delays(text: &str) -> Option<Value> {
+fn parse_delay_levels(text: &str) -> Option<Value> {
     let delays = text
         .split_ascii_whitespace()
         .map(|word| parse_delay(word).map(|millis| Duration::from_millis(millis.unsigned_abs())))

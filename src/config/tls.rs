@@ -1,5 +1,5 @@
-//! Loading of `[tls]`. A process that is started from a Java file also takes `tls.*` keys from that file, from
-//! `-D` options in JAVA_OPT and JAVA_OPT_EXT, and from `tls.properties`.
+//! Loading of `[tls]`. A process that is started with a configuration file in Java's format also takes `tls.*` keys
+//! from that file, from `-D` options in JAVA_OPT and JAVA_OPT_EXT, and from `tls.properties`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -75,7 +75,8 @@ impl Tls {
     }
 }
 
-/// Moves the `tls.*` keys of a Java file, and of the environment that Java's scripts read, into the `[tls]` table.
+/// Moves the `tls.*` keys of a Java configuration file, and the `-Dtls.*` options in JAVA_OPT and JAVA_OPT_EXT, into
+/// the `[tls]` table.
 pub(super) fn gather_java_keys(mut document: Document, file_start: &SourceLocation, host_env: &HostEnv) -> Document {
     let mut entries = system_property_entries(host_env);
     let Document { container, namesrv, controller, standalone_broker, proxy, .. } = &mut document;
@@ -130,7 +131,7 @@ pub(super) fn build(
     // As in Java, `tls.properties` overrides the `-D` options from the environment. The main file overrides both.
     let (from_environment, from_main_file): (Vec<_>, Vec<_>) =
         table.entries.iter().partition(|entry| entry.location.file != table.location.file);
-    let computed = |key: &str, values: &Values| match key {
+    let computed_default = |key: &str, values: &Values| match key {
         "enable" => Some(Value::Bool(uses_tls)),
         TEST_MODE_KEY => Some(Value::Bool(!CERTIFICATE_FILE_KEYS.iter().any(|key| values.is_set(key)))),
         "server.authClient" => Some(Value::Bool(values.is_set("server.trustCertPath"))),
@@ -138,7 +139,7 @@ pub(super) fn build(
         _ => None,
     };
     let entries = from_environment.into_iter().chain(&from_tls_properties).chain(from_main_file);
-    let values = resolve(Section::Tls, &table.location, entries, computed, diagnostics)?;
+    let values = resolve(Section::Tls, &table.location, entries, computed_default, diagnostics)?;
     let values = secrets::load(values, host_env, diagnostics)?;
     let tls = from_values(&values, &mut diagnostics.errors);
     check(&tls, &values, diagnostics);
@@ -190,9 +191,9 @@ fn from_values(values: &Values, errors: &mut Errors) -> Tls {
     client.verifies_host_name = values.bool("client.verify_host_name");
     if !values.bool(TEST_MODE_KEY) {
         server.identity = identity(values, ["server.certPath", "server.keyPath", "server.keyPassword"], errors);
-        server.trusted = trusted(values, ["server.authClient", "server.trustCertPath"], errors);
+        server.trusted = trust_file(values, ["server.authClient", "server.trustCertPath"], errors);
         client.identity = identity(values, ["client.certPath", "client.keyPath", "client.keyPassword"], errors);
-        client.trusted = trusted(values, ["client.authServer", "client.trustCertPath"], errors);
+        client.trusted = trust_file(values, ["client.authServer", "client.trustCertPath"], errors);
     }
     Tls {
         mode: parse_mode(values.text("server.mode")),
@@ -208,8 +209,8 @@ fn from_values(values: &Values, errors: &mut Errors) -> Tls {
     }
 }
 
-/// Returns the certificate, private key and password that the three `keys` set. Reports an error if only one of the
-/// certificate and the private key is set.
+/// Returns the certificate, private key and password from the three configuration keys named in `keys`. Reports an
+/// error if only one of the certificate and the private key is set.
 fn identity(values: &Values, keys: [&str; 3], errors: &mut Errors) -> Option<TlsIdentity> {
     let [certificate_setting, private_key_setting, password_setting] = keys;
     match (values.optional_path(certificate_setting), values.optional_path(private_key_setting)) {
@@ -224,12 +225,13 @@ fn identity(values: &Values, keys: [&str; 3], errors: &mut Errors) -> Option<Tls
     None
 }
 
-/// Returns the file of trusted certificates that the key `file` names, if `verify_key` turns verification on.
-fn trusted(values: &Values, [verify_key, file]: [&str; 2], errors: &mut Errors) -> Option<PathBuf> {
-    if values.bool(verify_key) && !values.is_set(file) {
-        errors.push(missing_key_error(values, verify_key, file));
+/// Returns the file of trusted certificates from the setting `path_key`, if the setting `verify_key` turns verification
+/// on.
+fn trust_file(values: &Values, [verify_key, path_key]: [&str; 2], errors: &mut Errors) -> Option<PathBuf> {
+    if values.bool(verify_key) && !values.is_set(path_key) {
+        errors.push(missing_key_error(values, verify_key, path_key));
     }
-    values.optional_path(file).filter(|_| values.bool(verify_key))
+    values.optional_path(path_key).filter(|_| values.bool(verify_key))
 }
 
 fn missing_key_error(values: &Values, key: &str, other: &str) -> Error {
@@ -243,11 +245,11 @@ fn check(tls: &Tls, values: &Values, Diagnostics { errors, warnings }: &mut Diag
         for key in CERTIFICATE_FILE_KEYS.into_iter().filter(|key| values.is_set(key)) {
             warn(key, "not read unless tls.test.mode.enable is false");
         }
-        for (verify_key, file) in
+        for (verify_key, path_key) in
             [("server.authClient", CERTIFICATE_FILE_KEYS[1]), ("client.authServer", CERTIFICATE_FILE_KEYS[3])]
         {
             if values.bool(verify_key) && !values.is_set(TEST_MODE_KEY) {
-                errors.push(missing_key_error(values, verify_key, file));
+                errors.push(missing_key_error(values, verify_key, path_key));
             }
         }
     }

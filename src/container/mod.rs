@@ -26,8 +26,8 @@
 //! 1. The admin ports close, so no more brokers can be added. The Proxy completes its calls in flight and closes.
 //! 2. All brokers stop concurrently. Each unregisters, stops reading requests, sends its pending responses, flushes its
 //!    store, persists its metadata and releases its lock.
-//! 3. The embedded Controller stops; masters needed it until now to hand over. Then the embedded NameServer closes its
-//!    port and stops.
+//! 3. The embedded Controller stops; it outlives the brokers because a stopping master needs it to hand its role to a
+//!    slave. Then the embedded NameServer closes its port and stops.
 //! 4. The streams between DLedger members, the registrar, the HTTP endpoint and all remaining tasks stop.
 //!
 //! Invariants:
@@ -98,7 +98,7 @@ const OWNER: &str = "container";
 /// Owner name of the embedded NameServer's port, used in logs and metrics.
 const NAMESRV_OWNER: &str = "namesrv";
 
-/// Time that a shutdown waits for each of the Controller, the NameServer and the remaining cancelled tasks to stop.
+/// How long a shutdown waits for each of these to stop: the Controller, the NameServer, and the remaining tasks.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running container.

@@ -1,10 +1,9 @@
 //! Handlers for the requests that only the Controllers' Raft leader serves. Java: `ControllerRequestProcessor`,
 //! `ReplicasInfoManager`.
 //!
-//! A native broker is a mqcontainer broker, as opposed to a Java broker. The heartbeats of a native master renew its
-//! lease: the period during which it may accept writes and no other master is elected. Only native brokers send the
-//! header flag `AlterFence::fences`, so it identifies them. They also add a `ReplicaReport` to their heartbeats, whose
-//! `life` identifies one run of the broker.
+//! A native broker is an mqcontainer broker, as opposed to a Java broker. The heartbeats of a native master renew its
+//! lease: the period during which it may accept writes and no other master is elected. Native brokers also add a
+//! `ReplicaReport` to their heartbeats.
 
 use super::election::{Election, ElectionContext};
 use super::error::Error;
@@ -51,15 +50,17 @@ impl LeaderHandler<'_> {
             }
             request::CONTROLLER_ALTER_SYNC_STATE_SET => {
                 let header = AlterSyncStateSetRequest::decode(ext)?;
-                self.alter_sync_state_set(
-                    &header,
-                    from_request(&command.body.to_bytes())?,
-                    AlterFence::decode(ext)?.fences,
-                )
+                let set = from_request(&command.body.to_bytes())?;
+                // A native master always sets this flag, and a Java master never does.
+                let is_native = AlterFence::decode(ext)?.fences;
+                self.alter_sync_state_set(&header, set, is_native)
             }
             request::CONTROLLER_GET_NEXT_BROKER_ID => Ok(self.next_broker_id_response(&GroupName::decode(ext)?)),
             request::CONTROLLER_APPLY_BROKER_ID => {
-                self.apply_broker_id(&ApplyBrokerIdRequest::decode(ext)?, AlterFence::decode(ext)?.fences)
+                let header = ApplyBrokerIdRequest::decode(ext)?;
+                // In this request, a native broker sets the flag if it applies for the id that it already has.
+                let is_reapplying = AlterFence::decode(ext)?.fences;
+                self.apply_broker_id(&header, is_reapplying)
             }
             request::CONTROLLER_REGISTER_BROKER => self.register(&RegisterReplicaRequest::decode(ext)?),
             request::CONTROLLER_GET_REPLICA_INFO => {
@@ -89,8 +90,9 @@ impl LeaderHandler<'_> {
 
     fn renew_lease(&mut self, header: &BrokerHeartbeatRequest<'_>, report: &ReplicaReport) -> Result<Command, Error> {
         let mut election = self.election(header.broker_name)?;
+        let incarnation = report.life;
         match header.broker_id.filter(|id| election.group.replica(id.0).is_some()) {
-            Some(id) => Ok(election.renew_lease_and_respond(id.0, report.life)),
+            Some(id) => Ok(election.renew_lease_and_respond(id.0, incarnation)),
             None => Err(Error::Unregistered(header.broker_name.to_owned())),
         }
     }
@@ -103,7 +105,7 @@ impl LeaderHandler<'_> {
         response
     }
 
-    fn apply_broker_id(&mut self, request: &ApplyBrokerIdRequest<'_>, is_native: bool) -> Result<Command, Error> {
+    fn apply_broker_id(&mut self, request: &ApplyBrokerIdRequest<'_>, is_reapplying: bool) -> Result<Command, Error> {
         let ApplyBrokerIdRequest { cluster_name, broker_name, broker_id: BrokerId(id), check_code } = *request;
         let mut response = Command::default();
         GroupName { cluster_name, broker_name }.encode(&mut response.ext);
@@ -111,11 +113,11 @@ impl LeaderHandler<'_> {
         if let Some(existing) = group.and_then(|group| group.replica(id)) {
             return if existing.check_code == check_code { Ok(response) } else { Err(Error::IdTaken(id)) };
         }
-        // A new group normally starts with id 1. A native broker, or one that already sends heartbeats with its id, may
-        // create the group with any id. The reason is that native brokers apply again for their existing ids if the
-        // Controllers have lost their files.
+        // A new group normally starts with id 1. But if the Controllers have lost their files, running brokers apply
+        // again for the ids that they already have. A broker that says it is reapplying, or that already sends
+        // heartbeats with its id, may therefore create the group with any id.
         let may_create_group =
-            id == *REPLICA_IDS.start() || is_native || self.liveness.is_alive(broker_name, id, self.context.now);
+            id == *REPLICA_IDS.start() || is_reapplying || self.liveness.is_alive(broker_name, id, self.context.now);
         if !REPLICA_IDS.contains(&id) || group.is_none() && !may_create_group {
             return Err(Error::IdTaken(id));
         }
@@ -147,9 +149,9 @@ impl LeaderHandler<'_> {
         Ok(response)
     }
 
-    /// Changes the SyncStateSet. `is_native` is the request's `fences` flag, which only mqcontainer brokers send. If it
-    /// is set, the new set may keep members that are offline. It may also equal the old set: that still advances the
-    /// set's epoch, and so invalidates (fences) earlier requests.
+    /// Changes the SyncStateSet. A native master may keep offline members in the set. It may also propose the unchanged
+    /// set: that still advances the set's epoch, and so invalidates (fences) the master's earlier requests that are
+    /// still in flight.
     fn alter_sync_state_set(
         &mut self,
         request: &AlterSyncStateSetRequest<'_>,

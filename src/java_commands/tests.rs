@@ -1,4 +1,5 @@
-//! Tests from a command line, an environment and files to the loaded configuration, on a fake host.
+//! Tests of the configuration that Java's start commands load from their arguments, environment variables and files.
+//! The host is simulated.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -72,7 +73,7 @@ fn load(server: JavaServer, line: &str, files: Pairs<'_>, vars: Pairs<'_>) -> Co
 }
 
 #[test]
-fn options_have_the_spellings_of_commons_cli() {
+fn options_accept_the_syntax_of_apache_commons_cli() {
     let parse = |line: &str| Arguments::parse(BROKER_WITH_PROXY, &words(line));
     for line in ["-c f", "-c=f", "-cf", "--configFile f", "--configFile=f", "-configFile f", "--conf f", "-c \"f\""] {
         assert_eq!(parse(line).unwrap().value(CONFIG), Some("f"), "{line}");
@@ -93,7 +94,7 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(43), ..ProptestConfig::default() })]
 
     #[test]
-    fn parsed_values_are_parts_of_the_words(words in prop::collection::vec("-{0,2}[cnpmbé=\"]{0,4}", 0..5)) {
+    fn parsed_values_are_substrings_of_the_arguments(words in prop::collection::vec("-{0,2}[cnpmbé=\"]{0,4}", 0..5)) {
         if let Ok(Arguments { options, loose_words }) = Arguments::parse(BROKER_WITH_PROXY, &words) {
             prop_assert!(options.len() + loose_words.len() <= words.len());
             for value in options.iter().map(|(_, value)| value).chain(&loose_words) {
@@ -143,12 +144,12 @@ fn only_a_proxy_reads_default_files() {
         let config = load(server, line, files, &[NAMESRV_ADDR, var]);
         (config.proxy.unwrap().grpc_port, config.brokers.iter().map(|it| &*it.identity.name).collect::<String>())
     };
-    let none = ("", "");
-    assert_eq!(run(Proxy, "", &files, none), (7001, String::new()));
-    assert_eq!(run(Proxy, "-pm local", &files, none), (7001, "stock".into()));
-    assert_eq!(run(Proxy, "-pm Local -bc /b", &files, none), (7001, "given".into()));
-    assert_eq!(run(Broker, "--enable-proxy", &files, none), (7001, "stock".into()));
-    assert_eq!(run(Broker, "--enable-proxy", &[], none), (8081, "broker-a".into()));
+    let no_var = ("", "");
+    assert_eq!(run(Proxy, "", &files, no_var), (7001, String::new()));
+    assert_eq!(run(Proxy, "-pm local", &files, no_var), (7001, "stock".into()));
+    assert_eq!(run(Proxy, "-pm Local -bc /b", &files, no_var), (7001, "given".into()));
+    assert_eq!(run(Broker, "--enable-proxy", &files, no_var), (7001, "stock".into()));
+    assert_eq!(run(Broker, "--enable-proxy", &[], no_var), (8081, "broker-a".into()));
     assert_eq!(run(Proxy, "", &files, ("RMQ_PROXY_HOME", "/other")), (7002, "stock".into()));
     let property = ("JAVA_OPT", "-Dcom.rocketmq.proxy.configPath=/other/conf/rmq-proxy.json");
     assert_eq!(run(Proxy, "-pm cluster", &files, property), (7002, String::new()));
@@ -165,6 +166,7 @@ fn files_mounted_under_another_version_take_precedence() {
         assert_eq!(name(line, &[stock, mounted]).unwrap(), "mounted", "{line}");
         assert_eq!(name(line, &[stock]).unwrap(), "stock", "{line}");
     }
+    // A directory with its own `bin` is a separate installation, not a mount, so its files are ignored.
     let installation = ("/home/rocketmq-5.3.1/bin/mqbroker", "");
     assert_eq!(name("--enable-proxy", &[stock, mounted, installation]).unwrap(), "stock");
     assert_eq!(name("--enable-proxy", &[stock, ("/home/rocketmq-tools/conf/broker.conf", "")]).unwrap(), "stock");
@@ -202,7 +204,7 @@ fn ignored_input_is_reported_without_its_value() {
 }
 
 #[test]
-fn no_port_beyond_javas_is_opened_unless_metrics_are_turned_on() {
+fn only_the_ports_that_java_opens_are_opened_unless_metrics_are_enabled() {
     for server in [NameServer, Broker, Proxy, Controller, Container] {
         let config = load(server, "", &[], &[NAMESRV_ADDR]);
         assert_eq!((config.http, config.container.ports.are_enabled()), (None, server == Container), "{server:?}");
@@ -226,7 +228,7 @@ fn boot_lines_wait_for_their_broker_and_appear_once() {
         "The broker[broker-a, 10.0.0.7:10911] boot success. serializeType=JSON and name server is a:1;b:2\n\
          Thu Jan 01 00:00:00 UTC 1970 rocketmq-proxy startup successfully\n"
     );
-    assert_eq!(lines.take_due(&[], 1) + &lines.take_due(&running, 2), "", "the broker was restarted");
+    assert_eq!(lines.take_due(&[], 1) + &lines.take_due(&running, 2), "", "a restart must not repeat the lines");
 
     let config = load(NameServer, "-c /f", &[("/f", "enableControllerInNamesrv=true")], &[]);
     assert_eq!(

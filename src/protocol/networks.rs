@@ -1,5 +1,5 @@
-//! The addresses at which clients of other networks reach a broker. This is an extension of mqcontainer: a broker sends
-//! them with its registration, as `name=host:port;name=host:port`, and the NameServer picks one for each client.
+//! The addresses at which clients of other networks reach a broker. Only mqcontainer supports them: a broker sends them
+//! with its registration, as `name=host:port;name=host:port`, and the NameServer picks one for each client.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,7 +19,7 @@ pub struct NetworkAddresses(BTreeMap<String, String>);
 /// The reason why a list of network addresses is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NetworkError {
-    /// An entry is malformed. The value is the start of the entry.
+    /// An entry is malformed. The value holds its first 80 characters.
     #[error("{0:?} is not a network name and an address that clients can connect to, such as outside=mq.example:10911")]
     BadEntry(String),
     /// A network has two addresses.
@@ -115,7 +115,7 @@ fn parse_address(text: &str, default_port: Option<u16>) -> Option<String> {
     match parse_ip(host) {
         _ if port == 0 => None,
         Some(ip) => (!ip.is_unspecified()).then(|| SocketAddr::new(ip, port).to_string()),
-        // A number alone is a port without a host.
+        // Reject a host name that is just a number: it is most likely a port whose host was left out.
         None => (is_host_name && host.parse::<u64>().is_err()).then(|| format!("{host}:{port}")),
     }
 }

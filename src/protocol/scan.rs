@@ -48,9 +48,9 @@ mod tests {
         fn word_scan_matches_bytewise_scan(
             bytes in proptest::collection::vec(prop_oneof![any::<u8>(), 0x1e..=0x23u8, 0x7f..=0x81u8], 0..20),
         ) {
-            let marks = |word| mask_below(word, 0x20) | mask_equal(word, b'"');
+            let mask_of = |word| mask_below(word, 0x20) | mask_equal(word, b'"');
             let expected = bytes.iter().position(|byte| matches!(byte, b'"' | 0..0x20));
-            prop_assert_eq!(position(&bytes, 0, marks), expected);
+            prop_assert_eq!(position(&bytes, 0, mask_of), expected);
         }
     }
 }

@@ -17,7 +17,8 @@ const ENTRIES_MAX: usize = 20_000;
 /// How long a caller waits for a value that is not cached yet.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a caller waits for a refresh before it uses the stale value. Clients give up after three seconds.
+/// How long a caller waits for a refresh before it uses the stale value. It must be well below the clients' request
+/// timeout of three seconds.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A lookup in progress. It is boxed because lookups are rare and would otherwise enlarge the future of every call.

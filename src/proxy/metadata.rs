@@ -161,7 +161,8 @@ async fn load_group(shared: &Shared, grant: &Grant, name: &str, route: Option<&R
     };
     let request = command(request::GET_SUBSCRIPTIONGROUP_CONFIG, |ext| {
         GroupRequest { group: name }.encode(ext);
-        // This query runs with the Proxy's rights, so it must not create the group. Creation needs the client's rights.
+        // A broker normally auto-creates the group that is queried. Prevent that here: this query is sent with the
+        // Proxy's rights, but a group may be created only with the client's.
         GroupLookup { existing_only: true }.encode(ext);
     });
     let is_unknown =
@@ -178,7 +179,7 @@ async fn load_group(shared: &Shared, grant: &Grant, name: &str, route: Option<&R
 }
 
 /// Joins and then leaves a group, which makes a broker with `autoCreateSubscriptionGroup` create it. Java brokers do
-/// not need this, because they create the group whenever its configuration is queried.
+/// not need this, because they ignore `existing_only` and create the group whenever its configuration is queried.
 async fn trigger_group_creation(shared: &Shared, grant: &Grant, masters: &[Master], group: &str) -> Result<(), Error> {
     let member =
         ConsumerData { group_name: group.to_owned(), consume_type: ConsumeType::ConsumePop, ..ConsumerData::default() };

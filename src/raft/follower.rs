@@ -17,8 +17,8 @@ impl Raft {
         (term, sent, committed): (Term, Moment, PhysicalOffset),
         membership: Membership,
     ) {
-        // A member that lost its saved state may have forgotten a vote for a newer leader, so it ignores heartbeats for
-        // a while after its start.
+        // A member that lost its saved state may have forgotten a vote for a newer leader, and its responses could keep
+        // the deposed leader in office. It therefore ignores heartbeats for a while after its start.
         if self.should_ignore_leader(now, term, &membership) {
             return;
         }
@@ -29,8 +29,8 @@ impl Raft {
         if term > self.hard_state.term {
             self.adopt_term(now, term);
         }
-        // A second leader in the same term must belong to another group with the same name. It gets no response, so the
-        // first leader keeps its members.
+        // Raft elects one leader per term, so a second one must belong to another group that has the same name. Ignore
+        // it, so that it cannot take this member away from its own group.
         let is_second_leader =
             matches!(self.state, State::Leader(_)) || self.leader.is_some_and(|leader| leader != from);
         if is_second_leader {
@@ -50,9 +50,9 @@ impl Raft {
             (self.hard_state.term, self.hard_state.membership.id, self.has_disk_space);
         if self.saved.term == term && self.saved != self.hard_state {
             // The term is on disk, but another change is still being saved. Respond at once with the saved membership,
-            // or the leader could step down while it waits for a slow disk. This response reports no disk space
-            // (`has_room: false`), so that leadership is not transferred to this member until the write finishes and
-            // the second response below is sent.
+            // or the leader could step down while it waits for a slow disk. This early response claims that the disk is
+            // full (`has_room: false`), so that the leader does not transfer leadership to this member during the
+            // write. The second response, below, reports the real value once the write has finished.
             self.send(
                 to,
                 Message::HeartbeatAnswer { term, sent, membership: self.saved.membership.id, has_room: false },
@@ -87,8 +87,9 @@ impl Raft {
         let is_from_leader =
             term == self.hard_state.term && self.leader == Some(from) && matches!(self.state, State::Follower);
         if is_from_leader && is_saved && self.is_voter() && self.hard_state.suspected_log_loss.is_none() {
-            // `true` marks the election as a leadership transfer, for which voters disregard the lease.
-            self.start_election(now, true, log);
+            // In a leadership transfer, voters disregard the leader's lease.
+            let is_transfer = true;
+            self.start_election(now, is_transfer, log);
         }
     }
 }

@@ -2,15 +2,19 @@
 //!
 //! Times are in milliseconds. `vote_request(term, last epoch, log end, is_transfer)` builds a vote request,
 //! `heartbeat(term, commit offset)` builds a heartbeat, and `vote_response(term, granted)` is the expected response.
-//! `responses(raft, time, sender, message)` delivers a message. `LOG` is the end of the tested member's log; its epoch
-//! is the term of its last byte.
+//! `responses(raft, time, sender, message)` delivers a message. `LOG` is the end of the tested member's log, and
+//! its epoch is the term in which the last byte was written.
+//!
+//! In the messages, `asked` is the term for which a pre-vote was requested, `takes_over` marks a leadership transfer,
+//! and `has_room` says that the sender has disk space.
 
 use super::*;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 const LOG: LogEnd = LogEnd { epoch: Term(2), end: PhysicalOffset(100) };
 
-/// Returns member 0 of three in term 2. It started long ago, so it is free to vote at time 0.
+/// Returns member 0 of three in term 2. A member refuses to vote just after a restart, so this one started long before
+/// time 0.
 fn member() -> Raft {
     let membership = Membership::initial([MemberId(0), MemberId(1), MemberId(2)]);
     let hard_state = HardState { term: Term(2), membership, ..HardState::default() };
@@ -152,9 +156,10 @@ fn a_sole_voter_leads_at_once() {
     let elected = HardState { term: Term(3), voted_for: Some(MemberId(0)), ..hard_state };
     let follow = Action::Follow { term: Term(3), leader: None };
     assert_eq!(actions, [follow, Action::Save { hard_state: elected.clone() }]);
-    let mut rewritten = elected.clone();
-    rewritten.membership.id.term = Term(3);
-    let lead = [Action::Lead { term: Term(3) }, Action::Save { hard_state: rewritten }];
+    // A new leader saves the membership again, stamped with its own term.
+    let mut restamped = elected.clone();
+    restamped.membership.id.term = Term(3);
+    let lead = [Action::Lead { term: Term(3) }, Action::Save { hard_state: restamped }];
     assert_eq!(handle(&mut raft, 50, Event::Saved { hard_state: elected }), lead);
     assert!(!raft.may_accept_writes(Moment(50)));
     handle(&mut raft, 50, Event::TermOpened { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
@@ -163,7 +168,8 @@ fn a_sole_voter_leads_at_once() {
     assert_eq!(durable, [Action::Commit { end: PhysicalOffset(100) }]);
 }
 
-/// A new member has made no promises, but it cannot know whether another member brings a former master's log.
+/// Any member of a new group may hold the log of a former master, which electing an empty member would discard. A
+/// member with an empty log therefore needs the pre-votes of all voters until the bootstrap timeout (10 s) has passed.
 #[test]
 fn a_new_group_needs_all_voters_until_the_bootstrap_timeout() {
     let check = |at: i64, log: LogEnd, granting: &[u32], expected: Role| {
@@ -231,7 +237,8 @@ fn an_added_voter_gets_an_election_timeout_to_respond() {
     assert_eq!(raft.role(), Role::Follower);
 }
 
-/// Returns member 0 of three, started at time 0. It once had a leader and may have lost data since.
+/// Returns member 0 of three, started at time 0. It has followed a leader before, and may since have lost the end of
+/// its log (`Tail`) or any of its data, including its vote (`Unknown`).
 fn member_with_log_loss(log_loss: SuspectedLogLoss) -> Raft {
     let mut hard_state = HardState {
         term: Term(2),
@@ -243,8 +250,11 @@ fn member_with_log_loss(log_loss: SuspectedLogLoss) -> Raft {
     Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1)
 }
 
-/// A conditional vote is saved and binding, but counts only if all voters agree. It is sent as a `PreVoteAnswer` whose
-/// `asked` term is 0 for a pre-vote, and the message's own term for a vote.
+/// A member that may have lost data casts a conditional vote. It saves the vote and gives no other in that term, but
+/// the candidate counts it only if all voters agree.
+///
+/// A conditional pre-vote is encoded as a `PreVoteAnswer` with `asked` set to 0, and a conditional vote as a
+/// `PreVoteAnswer` with `asked` equal to `term`.
 #[test]
 fn a_member_with_suspected_log_loss_votes_conditionally() {
     let check = |log_loss: SuspectedLogLoss, at: i64, is_trusted: bool| {
@@ -274,15 +284,16 @@ fn a_member_with_suspected_log_loss_votes_conditionally() {
     // The arguments are the suspected loss, the time, and whether the vote is trusted rather than conditional.
     check(SuspectedLogLoss::Tail, 1_000, false);
     check(SuspectedLogLoss::Tail, 39_999, false);
-    // By now a majority is assumed to have lost power, and the other voters may never return.
+    // After 40 s without a leader, the member assumes that a majority has lost power. It then votes normally, because
+    // waiting for all voters would block the group forever if one never returns.
     check(SuspectedLogLoss::Tail, 40_000, true);
     check(SuspectedLogLoss::Unknown, 1_000_000, false);
 }
 
 #[test]
 fn conditional_votes_count_only_when_unanimous() {
-    let check = |own: Option<SuspectedLogLoss>, trusted: &[u32], conditional: &[u32], expected: Role| {
-        let mut hard_state = HardState { term: Term(2), suspected_log_loss: own, ..member().saved().clone() };
+    let check = |own_loss: Option<SuspectedLogLoss>, trusted: &[u32], conditional: &[u32], expected: Role| {
+        let mut hard_state = HardState { term: Term(2), suspected_log_loss: own_loss, ..member().saved().clone() };
         hard_state.membership.id.term = Term(1);
         let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1);
         let mut pending = Vec::new();
@@ -316,9 +327,9 @@ fn conditional_votes_count_only_when_unanimous() {
                 deliver(&mut raft, from, message);
             }
         }
-        assert_eq!(raft.role(), expected, "{own:?} {trusted:?} {conditional:?}");
+        assert_eq!(raft.role(), expected, "{own_loss:?} {trusted:?} {conditional:?}");
         assert_eq!(raft.needs_all_voters(), expected != Role::Leader);
-        assert_eq!(raft.saved().suspected_log_loss.is_none(), expected == Role::Leader || own.is_none());
+        assert_eq!(raft.saved().suspected_log_loss.is_none(), expected == Role::Leader || own_loss.is_none());
     };
     // The arguments are the candidate's own suspected log loss, the members whose votes are trusted, the members whose
     // votes are conditional, and the expected role.
@@ -357,7 +368,7 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
         assert_eq!(
             handle(&mut raft, 0, event),
             [],
-            "the log loss stays until the whole target is replicated and durable"
+            "log loss is suspected until the log is both replicated and durable up to the leader's end offset, 90"
         );
     }
     assert!(
@@ -365,8 +376,9 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
     );
 }
 
-/// The member has a new disk. A leader that depends on the member's earlier responses must step down before the member
-/// follows any leader.
+/// A member with a new disk may have forgotten that it voted for a newer leader, so its responses could keep a deposed
+/// leader in office. It ignores heartbeats for 10 s, by which time such a leader has stepped down for lack of a
+/// majority.
 #[test]
 fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
     let hard_state = HardState {
@@ -378,7 +390,7 @@ fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
     let mut raft = new();
     assert_eq!(responses(&mut raft, 9_999, 1, heartbeat(2, 0)), vec![]);
     assert_eq!(responses(&mut raft, 10_000, 1, heartbeat(2, 0)).len(), 1);
-    // The member has voted in this term with its new disk, so it has lost no state of the term.
+    // The wait does not apply to the leader of a term in which the member has voted since it got its new disk.
     let mut raft = new();
     responses(&mut raft, 10, 1, vote_request(3, 2, 100, false));
     assert_eq!(responses(&mut raft, 20, 1, heartbeat(3, 0)).len(), 1);

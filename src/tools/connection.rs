@@ -23,7 +23,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The NameServer of the built-in configuration, and the default of RocketMQ's own examples.
 pub const LOCAL_NAMESRV: &str = "127.0.0.1:9876";
 
-// A doc comment here would replace the description of each command that includes the options.
+// This struct has no doc comment, because clap would show it as the description of every command that has these
+// options.
 #[expect(missing_docs, reason = "clap would use the comment as help text")]
 #[derive(Args, Clone, Debug, Default)]
 pub struct ConnectionOptions {
@@ -162,8 +163,8 @@ impl AccessOptions {
         let access_key = chosen_user.or(file.access_key);
         let file_secret = file.secret_key.filter(|_| !is_other_user);
         // A variable that Kubernetes fills from a secret file includes the file's final line break.
-        let variable_secret = env_var("MQCONTAINER_SECRET_KEY").map(|key| key.trim_end_matches('\n').to_owned());
-        let secret_key = variable_secret.or(file_secret).map(Secret::new);
+        let env_secret = env_var("MQCONTAINER_SECRET_KEY").map(|key| key.trim_end_matches('\n').to_owned());
+        let secret_key = env_secret.or(file_secret).map(Secret::new);
         let credentials = match (access_key, self.secret_key.clone().or(secret_key)) {
             (Some(access_key), Some(secret_key)) => Some(Credentials { access_key, secret_key }),
             (None, None) => None,

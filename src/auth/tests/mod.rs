@@ -30,7 +30,8 @@ fn command(code: i32, fields: &str, body: &str) -> Command {
     command
 }
 
-/// Builds a request that every handler can decode, and that names `topic` and `group` wherever it can.
+/// Builds a request that every handler can decode, with `topic` and `group` in the header and body fields that name a
+/// topic or a consumer group.
 fn any_request(code: i32, topic: &str, group: &str) -> Command {
     let numbers = "queueId sysFlag bornTimestamp flag defaultTopicQueueNums queueOffset maxMsgNums commitOffset \
         suspendTimeoutMillis subVersion offset delayLevel timestamp tranStateTableOffset commitLogOffset \

@@ -89,7 +89,8 @@ pub(super) fn save(disk: &dyn Disk, dir: &Path, content: &Content) -> io::Result
     FILE_NAMES.iter().try_for_each(|name| disk.replace_private(&dir.join(name), &bytes))
 }
 
-/// Reads the first valid copy, and returns whether the other one equals it. Returns `None` if neither exists.
+/// Reads the first valid copy, and returns its content and whether both copies are valid and equal. Returns `None` if
+/// neither exists.
 pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<(Content, bool)>, LoadError> {
     let [first, second] = FILE_NAMES.map(|name| {
         let path = dir.join(name);
@@ -102,8 +103,8 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<(Content, bool)
     match (first, second) {
         (None, None) => Ok(None),
         (Some(Ok(first)), second) => {
-            let is_intact = matches!(&second, Some(Ok(second)) if *second == first);
-            Ok(Some((first, is_intact)))
+            let copies_match = matches!(&second, Some(Ok(second)) if *second == first);
+            Ok(Some((first, copies_match)))
         }
         (_, Some(Ok(second))) => {
             tracing::warn!(dir = %dir.display(), "users.json is missing or corrupt; restoring it from users.json.bak");

@@ -1,10 +1,11 @@
-//! Adoption of the users of a Java master, as its responses to AUTH_LIST_USER and AUTH_LIST_ACL list them. They are
-//! applied to the ledger, which holds this broker's users with a stamp (time of change) on each value. This module does
-//! no I/O.
+//! Replication of users from a Java master. This broker, its slave, polls it with AUTH_LIST_USER and AUTH_LIST_ACL. The
+//! listed users are applied to the ledger, which holds this broker's users with a stamp (time of change) on each value.
+//! This module does no I/O.
 //!
-//! Java's users have no versions, and a promoted Java slave may never have had this broker's users. Only what has
-//! changed on the Java master since the last poll is therefore adopted: a user that it never listed is kept, and so is
-//! a local change to a user that it still lists as before.
+//! The listing cannot simply replace the local users. It has no versions that would show which side is newer, and the
+//! Java master may be a former slave that never received this broker's users. Only the differences between two
+//! consecutive listings are therefore adopted. A local user that the master has never listed is kept. A local change to
+//! a user is kept as long as the master's entry for that user stays the same.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -29,8 +30,8 @@ impl JavaUsers {
         for info in users {
             let name = &info.username;
             let policies = acls.get(format!("User:{name}").as_str()).copied().unwrap_or_default();
-            let listed = digest(&to_json(&(info, policies)));
-            if previous.remove(name).as_ref() != Some(&listed) {
+            let user_digest = digest(&to_json(&(info, policies)));
+            if previous.remove(name).as_ref() != Some(&user_digest) {
                 let mut table = AccessTable::default();
                 match table.import(info, policies) {
                     Ok(()) => table.users().for_each(|user| ledger.put(stamp, user)),
@@ -40,7 +41,7 @@ impl JavaUsers {
                     }
                 }
             }
-            self.0.insert(name.clone(), listed);
+            self.0.insert(name.clone(), user_digest);
         }
         previous.keys().for_each(|name| ledger.delete(stamp, name));
     }

@@ -5,12 +5,13 @@
 //! if necessary above every stamp in the ledger. It therefore wins against everything that its broker knew, regardless
 //! of clocks. Clocks only decide between changes made on replicas that could not reach each other.
 //!
-//! Fields and policy entries are stamped separately. A grant made on an outdated replica therefore cannot undo a
-//! revocation of something else. A value that a request sets explicitly is stamped even if it does not change, because
-//! another replica may hold a different one that this replica has not seen.
+//! Fields and policy entries are stamped separately. If one replica revokes a right and an outdated replica later
+//! grants the same user another right, the merge therefore keeps both changes. A value that a request sets explicitly
+//! is stamped even if it does not change, because another replica may hold a different one that this replica has not
+//! seen.
 //!
-//! A user from the configuration (a seed) has the negated time as its stamp. It loses against every real change,
-//! including a deletion, and against an earlier seed.
+//! A user from the configuration (a seed) is stamped with the negative of its creation time. It therefore loses against
+//! every real change, including a deletion, and against an earlier seed.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +51,7 @@ impl<T: PartialEq + Serialize> Stamped<T> {
     }
 
     fn merge(&mut self, other: Stamped<T>) {
-        // Any order resolves a tie, as long as all replicas use the same.
+        // Equal stamps are resolved by comparing the JSON. The rule is arbitrary, but the same on all replicas.
         let wins_tie = || other.value != self.value && to_json(&other.value) > to_json(&self.value);
         if other.at > self.at || other.at == self.at && wins_tie() {
             *self = other;
@@ -61,12 +62,14 @@ impl<T: PartialEq + Serialize> Stamped<T> {
 /// The state of one user name: the user, or the record of its deletion.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Record {
-    /// When the user was created, or deleted if `user` is `None`. No value of the user is older.
+    /// When the user was created, or deleted if `user` is `None`. None of the user's fields and entries has a lower
+    /// stamp.
     since: Stamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<Fields>,
-    /// The newest change to the user that this deletion has overridden. A new user of this name must be stamped higher,
-    /// or it would inherit that change from the replica that made it.
+    /// Set on a deletion if another replica, unaware of it, changed the user later: the stamp of the newest such
+    /// change. If the name is created again, its stamp must be higher than this one. Otherwise a merge with that
+    /// replica would apply the change to the new user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     overridden: Option<Stamp>,
 }
@@ -96,7 +99,8 @@ impl Fields {
 pub(super) enum Named {
     /// The fields that are not blank in this `UserInfo`.
     Fields(UserInfo),
-    /// The entries with the policy types and resources that this user has.
+    /// The policy entries that the request names. The `User` only carries them, and only their policy types and
+    /// resources are used.
     Entries(User),
     /// All entries, which the request deletes.
     AllEntries,
@@ -180,8 +184,8 @@ impl Ledger {
         fields.entries.extend(wanted.into_iter().map(|(key, policy)| (key, Stamped { at, value: Some(policy) })));
     }
 
-    /// Gives the values that a request set explicitly a new stamp after [`Ledger::put`], whether or not they have
-    /// changed.
+    /// Stamps the values that a request set explicitly, even if they did not change. It is called after
+    /// [`Ledger::put`], which stamps only changed values.
     pub(super) fn confirm(&mut self, at: Stamp, name: &str, named: &Named) {
         let Some(fields) = self.0.get_mut(name).and_then(|record| record.user.as_mut()) else { return };
         match named {
@@ -321,7 +325,7 @@ mod tests {
         let (mut ab, mut ba) = (a.clone(), b.clone());
         ab.merge(b.clone());
         ba.merge(a.clone());
-        assert!(ab == ba, "the order of a merge matters");
+        assert!(ab == ba, "a merge must give the same result in both directions");
         ab
     }
 
@@ -343,17 +347,17 @@ mod tests {
     fn revocation_on_an_outdated_replica_covers_what_it_has_not_seen() {
         let shared = with_user(&Ledger::default(), 1, &user("u", "p", &[]));
         let ahead = with_user(&shared, 2, &user("u", "unseen", &["a", "b"]));
-        let confirmed = |named: Named| {
+        let merge_edit = |named: Named| {
             let mut outdated = shared.clone();
             outdated.confirm(Stamp(3), "u", &named);
             merged(&ahead, &outdated)
         };
-        assert_eq!(describe(&confirmed(Named::Entries(user("u", "p", &["a"])))), ["u:unseen Topic:b"]);
+        assert_eq!(describe(&merge_edit(Named::Entries(user("u", "p", &["a"])))), ["u:unseen Topic:b"]);
         let password = UserInfo { password: Some("p".to_owned()), ..UserInfo::default() };
-        assert_eq!(describe(&confirmed(Named::Fields(password))), ["u:p Topic:a Topic:b"]);
-        assert_eq!(describe(&confirmed(Named::Fields(UserInfo::default()))), ["u:unseen Topic:a Topic:b"]);
+        assert_eq!(describe(&merge_edit(Named::Fields(password))), ["u:p Topic:a Topic:b"]);
+        assert_eq!(describe(&merge_edit(Named::Fields(UserInfo::default()))), ["u:unseen Topic:a Topic:b"]);
 
-        let cleared = confirmed(Named::AllEntries);
+        let cleared = merge_edit(Named::AllEntries);
         assert_eq!(describe(&cleared), ["u:unseen"]);
         let granted = with_user(&cleared, cleared.next_stamp(Millis(0)).0, &user("u", "unseen", &["a"]));
         assert_eq!(describe(&merged(&granted, &cleared)), ["u:unseen Topic:a"]);
@@ -392,8 +396,11 @@ mod tests {
 
     proptest! {
         /// Three replicas make changes with arbitrary clocks and merge at random. A master then merges all their
-        /// ledgers twice. No replica may add anything after that, and the master's next change must win. Merging once
-        /// is not enough: a deletion drops changes that a later creation, merged afterwards, would have kept.
+        /// ledgers twice. After that, further merges must change nothing, and the master's next change must win.
+        ///
+        /// One pass is not enough. While the master holds a user as deleted, it discards other replicas' changes to
+        /// that user. If it then merges a re-creation of the user, it picks up the newer of those changes only in the
+        /// second pass.
         #[test]
         fn replicas_converge(steps in prop::collection::vec((0..3_usize, 0..3_usize, 0..6_usize, 0..20_i64), 0..40)) {
             let mut replicas = [Ledger::default(), Ledger::default(), Ledger::default()];

@@ -42,8 +42,7 @@ pub enum Event {
     HeartbeatDecoded(Box<DecodedHeartbeat>),
     /// A connection has ended.
     ConnectionClosed(ConnectionId),
-    /// A connection has outbound capacity again, or has closed. An earlier scan was postponed because the connection
-    /// was congested.
+    /// A congested connection, for which a scan was postponed, can take more responses again or has closed.
     CongestionCleared(ConnectionId),
     /// A reader responded to a pull with messages.
     PullCompleted(PullCompleted),
@@ -101,7 +100,8 @@ pub enum Event {
     Flushed(PhysicalOffset),
     /// New messages have become readable.
     MessagesArrived(Vec<Arrival>),
-    /// Topic and group changes of a DLedger group were dispatched. Each record comes with its commit log offset.
+    /// In DLedger mode, the store has dispatched commit log records that change topics or consumer groups. Each record
+    /// comes with its commit log offset.
     MetadataChanged(Vec<(PhysicalOffset, Bytes)>),
     /// The write of a metadata file finished.
     Persisted {
@@ -195,9 +195,9 @@ pub struct DelayedEntry {
     pub record: Option<Bytes>,
     /// Whether the record is missing although it has not expired. Another replica may still have it.
     pub is_corrupt: bool,
-    /// Whether the message has already been copied forward, that is, appended again as a timer message so that it
-    /// survives the expiry of its commit log file, and the copy is on disk. `None` if the file was not about to expire
-    /// when it was read.
+    /// Whether a copy of the message is already on disk. Before retention deletes the commit log file of a waiting
+    /// message, the broker copies the message forward: it appends it again as a timer message. `None` means that the
+    /// reader did not check, because the file was not about to be deleted.
     pub is_copied_forward: Option<bool>,
 }
 

@@ -10,7 +10,8 @@ use crate::protocol::properties::key;
 use crate::protocol::{properties, timer, topic_name};
 use crate::store::NewMessage;
 
-/// Builds an internal message that a broker appends for the other replicas of its group.
+/// Builds a message for queue 0 of a system topic. With such messages, a broker records its own state changes in the
+/// commit log, where recovery and the other replicas read them.
 pub(in crate::broker) fn system_message(
     topic: &'static str,
     now: Millis,

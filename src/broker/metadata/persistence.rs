@@ -61,8 +61,9 @@ impl Persistence {
     /// Holds a response until all changes made to the file so far are on disk, or returns it if they already are.
     /// `dirty` says whether there are changes that no write includes yet.
     ///
-    /// This triggers no extra write, so requests that change nothing cost no I/O. While writes fail, the response is
-    /// returned immediately: the failure is logged, and it must not block messaging.
+    /// This triggers no extra write, so requests that change nothing cost no I/O. If the file's last write failed, the
+    /// response is returned immediately, so that a file that cannot be saved does not block messaging. The failure has
+    /// already been logged.
     pub fn respond_when_saved(
         &mut self,
         file: ConfigFile,
@@ -119,8 +120,9 @@ impl Persistence {
     /// Returns the next time at which a write is due: an offsets flush, a write that a request waits for, or a retry.
     #[must_use]
     pub fn next_deadline(&self, offsets_dirty: bool, delays_dirty: bool, config: &Broker) -> Option<Moment> {
-        // The actor would spin on the deadline of a write that cannot start. No write starts before `retry_at`, or
-        // before the previous write of its file has ended, which wakes the actor.
+        // A write that cannot start must have no deadline, or the actor would busy-loop once that deadline has passed.
+        // No write can start before `retry_at`, or while the same file is being written. In the second case, the end of
+        // the running write wakes the actor.
         if self.retry_at.is_some() {
             return self.retry_at;
         }
@@ -162,9 +164,9 @@ pub enum ConfigFile {
     DelayOffsets,
     /// `lmqConsumerOffset.json`, which replaces `consumerOffset.json` when `enableLmq` is set.
     LmqConsumerOffsets,
-    /// `messageRequestMode.json`, once an operator has set a mode.
+    /// `messageRequestMode.json`, which exists only after an operator has set a group's request mode (pull or POP).
     RequestModes,
-    /// `consumerOrderInfo.json`, once a consumer has used POP.
+    /// `consumerOrderInfo.json`, which exists only after a consumer has used POP.
     OrderInfo,
 }
 

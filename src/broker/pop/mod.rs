@@ -7,8 +7,9 @@
 //! 4. `revive.rs` copies a message whose invisible time has ended to the retry topic.
 //! 5. At startup, `revive_log_reader.rs` rebuilds the leases from the revive topic.
 //!
-//! Requests only change memory. Their consequences are applied with one write per *turn* (one batch of events in the
-//! broker's actor), in the order given by `service.rs`. A *scan* is a store read that runs outside the turn.
+//! Handling a request changes only in-memory state. The resulting records are appended in one write per *turn* (one
+//! batch of events in the broker's actor), in the order given by `service.rs`. A *scan* is a store read that runs
+//! outside the turn.
 //!
 //! `ordered_ack.rs` applies the acks of ordered pops in queue order. `timer_records.rs` matches the checkpoints and
 //! acks that reach the revive topic as timer messages, which is how a Java broker writes them.
@@ -17,7 +18,7 @@
 //! - All state belongs to one *run* of the POP service, which starts by reading the revive topic. A restart, a failover
 //!   and a failed write all start a new run.
 //! - A response waits for its records to be durable, as the response to a send does.
-//! - One read at a time serves all polls of a group and topic.
+//! - At most one store read is in progress for each group and topic, and it serves all their waiting polls.
 //! - An acting master writes nothing, and commits no offset past a delivered message that is not acknowledged. When the
 //!   master returns, the acting master hands its checkpoints and acks over, and the master writes them (`handover.rs`).
 
@@ -81,7 +82,8 @@ pub struct PopState {
     admin_responses: admin_responses::AdminResponses,
     /// The content of `consumerOrderInfo.json`, until the service has imported it.
     order_file: Option<Vec<u8>>,
-    /// Records handed over by slaves, by slave address, until the service has applied them.
+    /// The checkpoints and acks that former acting masters have handed over, keyed by their address. They are kept
+    /// until the service has applied them.
     handovers: BTreeMap<String, Vec<handover::HandoverRecord>>,
 }
 
@@ -172,7 +174,7 @@ struct Context<'a> {
 struct BrokerProgress {
     /// The commit log before this offset survives any crash or failover.
     durable_end: PhysicalOffset,
-    /// Responses whose records end at or before this offset do not have to wait.
+    /// A response whose records end at or before this offset can be sent without waiting for a flush or for replicas.
     respondable_end: PhysicalOffset,
     /// Whether any response is waiting for durability. A response whose wait has timed out does not count.
     has_waiters: bool,
@@ -225,7 +227,8 @@ enum AppendPurpose {
 
 impl PopAppendTag {
     /// Returns whether the append is stored even while the disk is too full for sends, so that consumers can continue.
-    /// A retry copy is not: its message is redelivered from its own queue instead.
+    /// The only exception is a copy to the retry topic: if that is rejected, the message is redelivered from its
+    /// original queue instead.
     #[must_use]
     pub fn is_essential(&self) -> bool {
         !matches!(self.purpose, AppendPurpose::RetryCopy { .. })

@@ -41,12 +41,13 @@ struct TestMember {
     group_member: GroupMember,
     sink: Arc<RecordingSink>,
     tasks: Tasks,
+    /// Receives the connections to the member's port that are not Raft streams, and so are handed off to replication.
     handoff_receiver: Receiver<Stream>,
     transport: DledgerTransport,
 }
 
 /// Binds a free port for each of `count` members and returns the peers and listeners.
-async fn group(count: u32) -> (Vec<Peer>, Vec<TcpListener>) {
+async fn bind_group(count: u32) -> (Vec<Peer>, Vec<TcpListener>) {
     let mut listeners = Vec::new();
     let mut peers = Vec::new();
     for member in 0..count {
@@ -127,7 +128,7 @@ async fn wait_until(mut condition: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), polling).await.expect("in time");
+    tokio::time::timeout(Duration::from_secs(20), polling).await.expect("the condition holds within 20 s");
 }
 
 fn stream_count(container: &Container) -> u64 {
@@ -137,7 +138,7 @@ fn stream_count(container: &Container) -> u64 {
 #[tokio::test]
 async fn members_of_one_process_need_no_stream() {
     let container = Container::new();
-    let (peers, mut listeners) = group(2).await;
+    let (peers, mut listeners) = bind_group(2).await;
     let one = container.join("g", 1, &peers, listeners.remove(1)).await;
     let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
     one.send_until_received(&zero, 7).await;
@@ -156,7 +157,7 @@ async fn one_stream_carries_all_groups_of_two_containers_in_both_directions() {
     let (left, right) = (Container::new(), Container::new());
     let mut pairs = Vec::new();
     for name in ["g", "h", "i"] {
-        let (peers, mut listeners) = group(2).await;
+        let (peers, mut listeners) = bind_group(2).await;
         let one = right.join(name, 1, &peers, listeners.remove(1)).await;
         let zero = left.join(name, 0, &peers, listeners.remove(0)).await;
         pairs.push((zero, one));
@@ -179,7 +180,7 @@ async fn one_stream_carries_all_groups_of_two_containers_in_both_directions() {
 #[tokio::test]
 async fn killed_process_is_reported_as_stopped_and_found_after_restart() {
     let (left, right) = (Container::new(), Container::new());
-    let (peers, mut listeners) = group(2).await;
+    let (peers, mut listeners) = bind_group(2).await;
     let address: SocketAddr = peers[1].address.parse().unwrap();
     let one = right.join("g", 1, &peers, listeners.remove(1)).await;
     let zero = left.join("g", 0, &peers, listeners.remove(0)).await;
@@ -197,7 +198,7 @@ async fn killed_process_is_reported_as_stopped_and_found_after_restart() {
 #[tokio::test]
 async fn replacement_process_reports_its_predecessor_as_stopped() {
     let (left, right) = (Container::new(), Container::new());
-    let (peers, mut listeners) = group(2).await;
+    let (peers, mut listeners) = bind_group(2).await;
     let address: SocketAddr = peers[1].address.parse().unwrap();
     let one = right.join("g", 1, &peers, listeners.remove(1)).await;
     let zero = left.join("g", 0, &peers, listeners.remove(0)).await;
@@ -211,7 +212,7 @@ async fn replacement_process_reports_its_predecessor_as_stopped() {
     right.kill().await;
     next.send_until_received(&zero, 5).await;
     let received = zero.received();
-    let gone = received.iter().position(|line| line == "n1 gone").expect("gone");
+    let gone = received.iter().position(|line| line == "n1 gone").expect("a stop notification");
     let first = received.iter().position(|line| line == "n1 5").expect("a message from the new incarnation");
     assert!(gone < first, "{received:?}");
 }
@@ -219,12 +220,12 @@ async fn replacement_process_reports_its_predecessor_as_stopped() {
 #[tokio::test]
 async fn member_port_also_accepts_replication_connections() {
     let container = Container::new();
-    let (peers, mut listeners) = group(2).await;
+    let (peers, mut listeners) = bind_group(2).await;
     let mut zero = container.join("g", 0, &peers, listeners.remove(0)).await;
     let check = async |zero: &mut TestMember, first: &[u8]| {
         let mut client = TcpStream::connect(&peers[0].address).await.unwrap();
         client.write_all(first).await.unwrap();
-        let mut stream = zero.handoff_receiver.recv().await.expect("handed on");
+        let mut stream = zero.handoff_receiver.recv().await.expect("the connection is handed off to replication");
         let mut read = vec![0; first.len()];
         stream.read_exact(&mut read).await.unwrap();
         assert_eq!(read, first, "the listener consumed no bytes");
@@ -278,7 +279,7 @@ fn envelope(group: &str, from: u32, to: u32, term: i32) -> Vec<u8> {
 #[tokio::test]
 async fn invalid_input_closes_only_its_own_connection() {
     let (left, right) = (Container::new(), Container::new());
-    let (mut peers, mut listeners) = group(2).await;
+    let (mut peers, mut listeners) = bind_group(2).await;
     peers.push(Peer { member: 2, address: "127.0.0.1:1".into() });
     let one = right.join("g", 1, &peers, listeners.remove(1)).await;
     let zero = left.join("g", 0, &peers, listeners.remove(0)).await;
@@ -302,24 +303,24 @@ async fn invalid_input_closes_only_its_own_connection() {
     for (number, bytes) in invalid_inputs.iter().enumerate() {
         let mut stream = connect_raw(&peers[0].address, 1_000 + number as u128).await;
         stream.write_all(bytes).await.unwrap();
-        assert!(is_closed(stream).await, "{number}");
+        assert!(is_closed(stream).await, "invalid input {number} closes its connection");
     }
-    let mut future_greeting = Greeting { container: 7 }.encode();
+    let mut newer_version_greeting = Greeting { container: 7 }.encode();
     // Byte 5 belongs to the protocol version.
-    future_greeting[5] = 9;
-    let mut future_peer = TcpStream::connect(&peers[0].address).await.unwrap();
-    future_peer.write_all(&future_greeting).await.unwrap();
-    assert!(is_closed(future_peer).await, "a later version");
+    newer_version_greeting[5] = 9;
+    let mut newer_peer = TcpStream::connect(&peers[0].address).await.unwrap();
+    newer_peer.write_all(&newer_version_greeting).await.unwrap();
+    assert!(is_closed(newer_peer).await, "a peer with a later protocol version is disconnected");
     // A silent peer times out, even in the middle of a frame.
     let mut silent = connect_raw(&peers[0].address, 2_000).await;
     silent.write_all(&valid_prefix[..valid_prefix.len() - 1]).await.unwrap();
-    assert!(is_closed(silent).await, "silent");
+    assert!(is_closed(silent).await, "a silent peer is disconnected");
     one.send_until_received(&zero, 99).await;
-    assert!(!zero.received().contains(&"n2 66".to_owned()), "an envelope before the roster");
+    assert!(!zero.received().contains(&"n2 66".to_owned()), "an envelope sent before the roster is not delivered");
     assert_eq!(
         GREETING.to_be_bytes()[..2],
         crate::protocol::ha::GREETING.to_be_bytes()[..2],
-        "the greetings share their first two bytes"
+        "the greetings of the Raft transport and of replication share their first two bytes"
     );
 }
 
@@ -332,13 +333,13 @@ fn empty_frame() -> Vec<u8> {
 #[tokio::test]
 async fn envelopes_are_accepted_only_from_known_peers_on_their_own_stream() {
     let container = Container::new();
-    let (mut peers, mut listeners) = group(1).await;
+    let (mut peers, mut listeners) = bind_group(1).await;
     peers.push(Peer { member: 1, address: "127.0.0.1:1".into() });
     let zero = container.join("g", 0, &peers, listeners.remove(0)).await;
     let mut stream = connect_raw(&peers[0].address, 9).await;
     stream.write_all(&roster(&[("g", 1), ("g", 5), ("h", 1)])).await.unwrap();
-    // Only the last envelope is valid. The others come from the recipient itself, from a member that is not a peer and
-    // from one that is not in the roster, or go to an unknown group or member.
+    // Only the last envelope is valid. In the first three, the sender is the recipient itself, is not a configured
+    // peer, or is not in the roster. The next two go to an unknown group and to an unknown member.
     for bytes in [
         envelope("g", 0, 0, 60),
         envelope("g", 5, 0, 61),

@@ -18,14 +18,14 @@ fn commit_log_dir(root: &str, existing: &[&str]) -> Result<String, String> {
 }
 
 #[test]
-fn the_reading_of_java_is_used_only_if_the_store_is_there() {
+fn path_is_decoded_as_in_java_only_if_a_store_exists_at_that_path() {
     assert_eq!(commit_log_dir("/caf\u{e9}", &[]).unwrap(), "/caf\u{e9}/commitlog");
     assert_eq!(commit_log_dir("/caf\u{e9}", &[UTF_8_STORE]).unwrap(), "/caf\u{e9}/commitlog");
     assert_eq!(commit_log_dir("/caf\u{e9}", &[JAVA_STORE]).unwrap(), "/caf\u{c3}\u{a9}/commitlog");
 }
 
 #[test]
-fn two_stores_are_refused_unless_escapes_choose_one() {
+fn stores_at_both_paths_are_an_error_unless_the_path_uses_unicode_escapes() {
     let both = [UTF_8_STORE, JAVA_STORE];
     assert!(commit_log_dir("/caf\u{e9}", &both).unwrap_err().contains("both hold data"));
     assert_eq!(commit_log_dir(r"/caf\u00e9", &both).unwrap(), "/caf\u{e9}/commitlog");

@@ -1,4 +1,5 @@
-//! `mqcontainer health`: checks the status that the servers of this user publish.
+//! `mqcontainer health`: checks the status that each mqcontainer server process of the current operating system user
+//! publishes.
 
 use std::fmt::Write;
 use std::io;
@@ -29,9 +30,9 @@ fn evaluate(servers: &[(i32, io::Result<PublishedStatus>)]) -> (bool, String) {
             Err(error) => (false, format!("its status cannot be read: {error}")),
         };
         are_all_ready &= is_ready;
-        let wrote =
+        let write_result =
             writeln!(report, "process {pid} is {}: {description}", if is_ready { "ready" } else { "not ready" });
-        debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+        debug_assert!(write_result.is_ok(), "writing into a String does not fail");
     }
     (are_all_ready, report)
 }
@@ -45,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn healthy_means_that_every_server_has_recently_been_ready() {
+    fn healthy_only_if_every_server_has_a_recent_ready_status() {
         assert_eq!(evaluate(&[(7, status(true, 10))]), (true, "process 7 is ready: summary\n".to_owned()));
         assert!(!evaluate(&[]).0);
         assert!(!evaluate(&[(7, status(false, 0)), (8, status(true, 0))]).0);

@@ -2,7 +2,7 @@
 //!
 //! The state "joining" is RocketMQ's pre-online phase: the broker has started but waits for the other brokers of its
 //! group. A "turn" is one iteration of a broker's event loop, in which it handles a batch of inputs. In Controller
-//! mode, a "fenced" broker is a master that rejects sends.
+//! mode, a "fenced" broker is a master that currently rejects sends, for example because its lease has expired.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -49,7 +49,7 @@ pub struct BrokerStatus {
     pub group: Option<Arc<str>>,
     /// The broker's member id in its DLedger group.
     pub member: Option<MemberId>,
-    /// The Raft status (role, term and leader) of a DLedger member while it is serving.
+    /// Where a DLedger member stands in its group: its Raft role, term and leader. Set only while it is serving.
     pub standing: Option<RaftStatus>,
 }
 
@@ -94,9 +94,9 @@ pub struct Serving {
     /// Set while the broker is pre-online. The text says what it is waiting for. Until it goes online, it is not
     /// registered and serves no clients.
     pub joining: Option<Arc<str>>,
-    /// Set if the commit log has, or may have, diverged from that of the master or a slave. The text describes the
-    /// divergence and how to resolve it. It is also set while a master that started with an empty store checks the
-    /// other brokers of its group.
+    /// A divergence warning for operators. Set if the commit log has, or may have, diverged ("grown apart") from that
+    /// of the master or a slave. The text describes the divergence and how to resolve it. The field is also set while a
+    /// master that started with an empty store checks whether other brokers of its group have data.
     pub apart: Option<Arc<str>>,
 }
 
@@ -159,8 +159,8 @@ impl BrokerStatus {
     /// Returns whether the broker is ready. In a rolling restart, this means that the next broker may now be stopped or
     /// have its disk replaced.
     ///
-    /// A ready broker serves clients and is not hung. It has caught up with its master or leader, unless that one is
-    /// unreachable. Its commit log has not diverged from that of its master or of a slave.
+    /// A ready broker serves clients and is not hung. It has caught up with its master or leader, or cannot reach it.
+    /// Its commit log has not diverged from that of its master or of a slave.
     #[must_use]
     pub fn is_ready(&self, now: Duration) -> bool {
         let lacks_messages = match (self.replication_progress(), self.replication_source()) {
@@ -191,7 +191,7 @@ impl BrokerStatus {
         if self.replica().is_some() { "CONTROLLED" } else { self.role.as_str() }
     }
 
-    /// Returns the replication progress, or `None` if the broker is not a replica or is not serving.
+    /// Returns the replication progress, or `None` if the broker is not a slave or follower, or is not serving.
     #[must_use]
     pub fn replication_progress(&self) -> Option<CatchUpStatus> {
         match &self.state {
@@ -223,8 +223,9 @@ impl BrokerStatus {
         self.replication_source()
     }
 
-    /// Explains why a replica is ready without a reachable source, or why it is not ready. Empty if it has caught up.
-    /// The text follows the state's name, as in "serving: but lacks ...".
+    /// Describes a replica's replication problem: its master or leader is unknown or unreachable, or the replica has
+    /// not caught up. Returns an empty string if there is none. The text is displayed after the state's name, as in
+    /// "serving: but lacks ...".
     fn replication_detail(&self, progress: &CatchUpStatus) -> String {
         let kind = if self.group.is_some() { "leader" } else { "master" };
         let Some(source) = self.replication_source() else { return format!("no {kind} is known") };

@@ -7,7 +7,7 @@
 //! at most a fifth of a second, no matter how many threads it blocks.
 //!
 //! Two simpler designs were rejected because they cost up to a quarter more CPU: using `block_in_place` whenever half
-//! of the workers are appending, and running a third active worker on two cores.
+//! of the workers are appending, and letting the extra worker run tasks all the time (three workers on two cores).
 //!
 //! [`flush_lifo_slot`] relies on how tokio's LIFO slot works, the place where each worker keeps the task that it woke
 //! last. The tests of this file fail if an upgrade changes that.
@@ -22,7 +22,8 @@ use super::fair_task::{is_lifo_slot_occupied, mark_lifo_slot_empty, monotonic_na
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// An append that takes longer than this is treated as hung.
 const HANG_THRESHOLD_NANOS: u64 = 50_000_000;
-/// Number of checks before a warning is logged. On a busy machine, a slow append may only be waiting for a CPU.
+/// Number of consecutive checks that must find a hung append before a warning is logged. The delay avoids false alarms
+/// on a busy machine, where a slow append may only be waiting for a CPU.
 const WARN_AFTER_CHECKS: usize = 20;
 
 /// Tracks the disk I/O in progress on worker threads, to detect a hung disk.
@@ -48,6 +49,7 @@ impl DiskWatchdog {
             return tokio::task::block_in_place(work);
         }
         if self.has_spare_worker.load(Ordering::Relaxed) {
+            // Tasks that used up tokio's cooperative budget wait for this thread to wake them, and `work` may hang.
             wake_out_of_budget_tasks();
             if always_wake_worker || is_lifo_slot_occupied() {
                 flush_lifo_slot();
@@ -81,7 +83,7 @@ impl DiskWatchdog {
 
     /// Updates `needs_block_in_place` and returns whether an operation is hung. If none is, disk I/O stops using
     /// `block_in_place`. To notice the next hang, the caller must then call this again soon, from a thread that runs no
-    /// other task.
+    /// other task and so cannot be blocked by that hang.
     pub(super) fn refresh_hang_state(&self) -> bool {
         let is_hung = self.is_any_overdue();
         self.needs_block_in_place.store(is_hung, Ordering::Relaxed);
@@ -98,9 +100,9 @@ impl DiskWatchdog {
     }
 }
 
-/// Moves the task in this thread's LIFO slot to the run queue. No other thread can steal from that slot, and the task
-/// may be one that all brokers depend on. Spawning an empty task displaces it and makes the runtime wake a second
-/// thread.
+/// Moves the task in this thread's LIFO slot to the run queue. No other thread can steal from that slot, so a hung
+/// append would block that task too, and all brokers may depend on it. Spawning an empty task pushes it out of the
+/// slot, and makes the runtime wake another worker, which can then steal it.
 #[expect(clippy::disallowed_methods, reason = "the task is empty and has no owner")]
 pub(super) fn flush_lifo_slot() {
     drop(tokio::spawn(async {}));

@@ -84,7 +84,8 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// 10,000 brokers and 4 million pairs: about ten times the largest known cluster, and less than 1 GiB of memory.
+    /// 10,000 brokers and 4 million queue entries: about ten times the largest known cluster, and less than 1 GiB of
+    /// memory.
     fn default() -> Self {
         Limits { members: 10_000, queues: 4_000_000 }
     }
@@ -100,8 +101,8 @@ pub struct Table {
     limits: Limits,
     groups: BTreeMap<Arc<str>, Group>,
     topics: BTreeMap<Arc<str>, Topic>,
-    /// The open connections over which a broker has registered. Closing any other connection, such as a client's, needs
-    /// no search of all members.
+    /// The open connections over which a broker has registered. When a connection closes, the members are searched only
+    /// if it is in this set, which keeps client disconnects cheap.
     broker_connections: BTreeSet<ConnectionId>,
     /// The number of members of all groups.
     member_count: usize,
@@ -188,8 +189,8 @@ impl Table {
         self
     }
 
-    /// Returns a counter that increases whenever a route or another query result may have changed, so that those can be
-    /// cached per revision.
+    /// Returns a counter that increases whenever a route or another query result may have changed, so that a caller can
+    /// cache results until the counter changes.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision

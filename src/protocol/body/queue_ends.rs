@@ -1,5 +1,6 @@
 //! Body of the response to QUEUE_ENDS, a request that only mqcontainer supports. In it, one mqcontainer broker sends
-//! the max offsets (the "ends") of its queues to another.
+//! the max offsets (the "ends") of its queues to another. A large result can be fetched in pages, with one request per
+//! page.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +9,8 @@ use serde::{Deserialize, Serialize};
 /// Request field: the size limit of the response's body. Without it, the response has all queue ends.
 pub const PAGE_BYTES_FIELD: &str = "pageBytes";
 
-/// Response field of every page except the last: the last topic that the page covers. A request with this field gets
-/// the topics that follow it in byte order.
+/// Response field of every page except the last: the last topic that the page covers. To get the next page, a request
+/// repeats this field, and receives the topics that sort after it in byte order.
 pub const AFTER_TOPIC_FIELD: &str = "afterTopic";
 
 /// The largest page, which is well within the maximum frame size.

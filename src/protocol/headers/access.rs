@@ -52,9 +52,9 @@ header! {
 }
 
 header! {
-    /// A field that access control adds to a request that addresses a message by its commit log offset. It binds the
-    /// request to the topic that it names, so that a right on one topic cannot reach the messages of another. Java
-    /// ignores it.
+    /// A field that access control adds to a request that addresses a message by its commit log offset. The broker then
+    /// requires that message to belong to the topic named in the request. Otherwise a user with a right on one topic
+    /// could reach the messages of another by their offsets. Java ignores the field.
     TopicBinding = "TopicBinding" {
         /// Whether the message must belong to the topic that the request names.
         is_bound: bool => "boundToTopic" or false,

@@ -1,9 +1,9 @@
-//! Repair of JSON strings that fastjson accepts and standard JSON forbids. The result is the text that a Java broker
-//! stores and verifies signatures against.
+//! Repair of JSON strings that fastjson accepts and standard JSON forbids. A repaired string has the value that a Java
+//! broker would read, so both brokers store the same text and compute the same request signatures.
 //!
 //! ```text
 //!   given                           read as
-//!   half a surrogate pair, \ud83d   ?
+//!   half a surrogate pair, \ud83d   a question mark
 //!   \', or " within single quotes   that character
 //!   an unescaped control character  that character   only in requests
 //!   bytes that are not UTF-8        U+FFFD           only in requests

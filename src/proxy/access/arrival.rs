@@ -3,8 +3,8 @@
 //! checked again for its destination later (`departure.rs`).
 //!
 //! A `Grant` records a request's sender and the rights that the request needs. A `Right` is an action on a resource. A
-//! remote user is the cached account of a user name on brokers in other processes. The container's credentials are
-//! those with which mqcontainer processes sign their own requests.
+//! `RemoteUser` caches the accounts that brokers in other processes have for one user name. The container's credentials
+//! are those with which mqcontainer processes sign their own requests.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -82,8 +82,8 @@ impl Access {
         self.refuse(client, Denial::Unauthorized { remark: reason.clone(), reason, resource: None })
     }
 
-    /// Decides on a request whose destination is not known yet. It is allowed if the users of any broker allow it. A
-    /// Proxy without `authenticationEnabled` checks only its own ACL 1.0 files, if it has any.
+    /// Decides on a request whose destination is not known yet. It is allowed if the user table of at least one broker
+    /// allows it. A Proxy without `authenticationEnabled` checks only its own ACL 1.0 files, if it has any.
     pub(super) fn decide_by_any_broker(&self, client: &ClientGrant) -> Result<(), Denial> {
         let decide_by = |users: &Users| decide(&self.settings, users, &client.identity, client.request, &client.rights);
         if !self.settings.authenticates {
@@ -119,8 +119,9 @@ impl Access {
         local.chain(remote.into_iter().flat_map(|remote| remote.at_all_brokers(self.clock.monotonic())))
     }
 
-    /// Determines the sender by finding the secret that verifies the signature: that of the container's credentials
-    /// with this name, or else that of any user with this name.
+    /// Determines the sender by finding the secret that verifies the signature. If the request's access key belongs to
+    /// the container's credentials, only their secret is tried. Otherwise the secret of every user with that name is
+    /// tried.
     fn identify(
         &self,
         signature: Result<Signature<'_>, AuthenticationError>,
@@ -132,15 +133,15 @@ impl Access {
             Err(error) => return Identity { source, name: None, secret: Err(error), is_container: false },
         };
         let name = signature.access_key();
-        let container = self.security.accepted_credentials().find(|credentials| credentials.access_key == name);
-        let secret = match container {
+        let own_credentials = self.security.accepted_credentials().find(|credentials| credentials.access_key == name);
+        let secret = match own_credentials {
             Some(credentials) => find_secret(&signature, std::iter::once(credentials.secret_key.clone())),
             None => {
                 let all_users = self.own_users().into_iter().chain(self.users_of_all_brokers(remote));
                 find_secret(&signature, all_users.filter_map(|users| users.secret(name).cloned()))
             }
         };
-        Identity { source, name: Some(name.into()), is_container: container.is_some() && secret.is_ok(), secret }
+        Identity { source, name: Some(name.into()), is_container: own_credentials.is_some() && secret.is_ok(), secret }
     }
 
     /// Looks up a user name on the brokers of other processes. Returns `None` if there are no such brokers.
@@ -149,7 +150,8 @@ impl Access {
         self.remote_users.discover(name, source, &masters).await.map(Some)
     }
 
-    /// Fetches the accounts of `user` that are not cached from the masters in other processes.
+    /// Queries the masters in other processes for their accounts of `user`, except for accounts that are already
+    /// cached.
     async fn load_from_all_brokers(&self, user: &RemoteUser) {
         self.remote_users.load(user, &self.remote_masters().await.unwrap_or_default()).await;
     }

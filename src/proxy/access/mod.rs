@@ -1,10 +1,10 @@
-//! Access control and quotas on both ports of the Proxy.
+//! Access control and quotas on the Proxy's gRPC and remoting ports.
 //!
 //! ```text
 //! request --authenticate--> Grant --authorize--> Grant --prepare--> signed request to one broker
 //!           (arrival)                (arrival)            (departure)
 //!
-//! arrival       admits a request that the users of any broker allow
+//! arrival       admits a request if the user table of at least one broker allows it
 //! departure     checks it against the users of its target broker, applies quotas, and signs it
 //! revocation    ends long polls and streams whose user has lost a right
 //! remote_users  caches the users of brokers in other processes
@@ -17,7 +17,7 @@
 //! whose behalf a request goes to a broker, and which rights the request needs.
 //!
 //! Invariants:
-//! - Every request to a broker names a [`Grant`]. A client's grant is checked against that broker's users.
+//! - Every request to a broker is sent with a [`Grant`]. A client's grant is checked against that broker's users.
 //! - A closed broker in this process applies its settings to the Proxy's clients, even if the Proxy is open.
 //! - An open Proxy signs its clients' requests with its own credentials only if `enableAclRpcHookForClusterMode` is
 //!   set.
@@ -67,7 +67,7 @@ pub(super) struct Access {
     /// The credentials for brokers in other processes. An open Proxy has none unless `enableAclRpcHookForClusterMode`
     /// is set.
     credentials: Option<Credentials>,
-    /// The Proxy's own ACL 1.0 files, with `enableACL`.
+    /// The Proxy's own ACL 1.0 files, if `enableACL` is set.
     acl_files: Option<Arc<AclFiles>>,
     local_brokers: LocalBrokers,
     remote_users: RemoteUsers,

@@ -42,9 +42,9 @@ pub(in crate::proxy) async fn route(
     Ok(api::QueryRouteResponse { status: None, message_queues: queues.collect() })
 }
 
-/// Handles QueryAssignment. Every consumer is assigned everything, because with POP the brokers distribute the
-/// messages. An ordered group gets one assignment per queue, because each poll locks a queue. That does not apply to a
-/// group that consumes lite topics.
+/// Handles QueryAssignment. Every consumer is assigned all queues, because with POP the brokers distribute the
+/// messages. Normally one assignment covers all queues of a broker. An ordered group gets one assignment per queue
+/// instead, because each of its polls locks a queue. A group that consumes lite topics always gets one per broker.
 pub(in crate::proxy) async fn assignment(
     caller: &Caller,
     request: &api::QueryAssignmentRequest,
@@ -93,8 +93,10 @@ fn to_message_queue(
 /// that the client was configured with, and the local address of its connection.
 ///
 /// If the access point has several addresses, all are returned. Clients fail over between them immediately, whereas
-/// they fetch a new route only after 30 s, or never. With `repeats_port` (`useEndpointPortFromRequest`), the ports in
-/// the client's request are kept. Otherwise they are replaced with the Proxy's gRPC port.
+/// they fetch a new route only after 30 s, or never.
+///
+/// With `useEndpointPortFromRequest`, the ports in the client's request are kept. Otherwise they are replaced with the
+/// Proxy's gRPC port.
 fn endpoints(caller: &Caller, client_endpoints: Option<&Endpoints>) -> Result<Endpoints, Error> {
     let shared = caller.shared();
     if let Some(advertised) = parse_endpoints(&shared.options.advertised) {
@@ -108,7 +110,8 @@ fn endpoints(caller: &Caller, client_endpoints: Option<&Endpoints>) -> Result<En
     let fits = endpoints.addresses.len() <= ADDRESSES_MAX
         && endpoints.addresses.iter().all(|address| address.host.len() <= NAME_BYTES_MAX);
     require!(fits, IllegalAccessPoint, "an access point has at most {ADDRESSES_MAX} hosts of {NAME_BYTES_MAX} bytes");
-    if !shared.options.repeats_port {
+    let keeps_requested_ports = shared.options.repeats_port;
+    if !keeps_requested_ports {
         endpoints.addresses.iter_mut().for_each(|address| address.port = shared.grpc_address.port().into());
     }
     Ok(endpoints)

@@ -31,12 +31,13 @@ pub(super) struct Lease {
     group: String,
     topic: String,
     lite_topic: Option<String>,
-    /// The latest receipt handle. The consumer has only the original one.
+    /// The latest receipt handle. Each renewal produces a new one, but the consumer has only the original.
     receipt: String,
     /// The user and access rights of the call that received the message. The lease is renewed only while the user still
     /// has those rights.
     grant: Grant,
-    /// Whether the broker applied the Proxy's short invisible time, which must be renewed. A Java broker does not.
+    /// Whether the broker accepted the short invisible time that the Proxy asked for, which the Proxy must then keep
+    /// renewing. A Java broker ignores that request and applies a long invisible time, which is not renewed.
     needs_renewal: bool,
     /// Whether a renewal or other visibility change is in progress.
     is_changing: bool,
@@ -103,9 +104,10 @@ impl Leases {
 
     /// Stops renewing the messages that may have been in transit when the client's connection broke at `now`.
     ///
-    /// The connection from `peer` is only known to have worked until `last_call`, the start of its last call. Messages
-    /// recently sent over the client's other connections are affected too, because a load balancer may have funnelled
-    /// those connections into the broken one.
+    /// A message counts as received only if its connection still worked `TRANSIT_TIME_MAX` after it was sent. The
+    /// broken connection, from `peer`, is known to have worked until `last_call`, the start of its last call. The
+    /// client's other connections are assumed to have worked until `now` and no longer: a load balancer may spread a
+    /// single connection from the client over several connections to the Proxy.
     pub(super) fn on_connection_lost(&mut self, peer: SocketAddr, last_call: Duration, now: Duration) {
         for lease in self.0.values_mut() {
             let alive_until = if lease.delivered_via == peer { last_call } else { now };
@@ -195,20 +197,20 @@ mod tests {
     #[test]
     fn a_lease_is_renewed_at_half_time_until_its_max_age() {
         let mut leases = Leases::default();
-        // The broker "ours" is an mqcontainer broker, whose messages the Proxy renews. "javas" is a Java broker.
-        leases.add(&delivery("0 0 60000 0 0 ours 0 0 7 r"), peer(1), Duration::ZERO);
-        leases.add(&delivery("0 0 60000 0 0 javas 0 0 7"), peer(1), Duration::ZERO);
+        // The Proxy renews the message from the mqcontainer broker ("native"), but not the one from the Java broker.
+        leases.add(&delivery("0 0 60000 0 0 native 0 0 7 r"), peer(1), Duration::ZERO);
+        leases.add(&delivery("0 0 60000 0 0 java 0 0 7"), peer(1), Duration::ZERO);
         assert!(begin_due_at_second(&mut leases, 29).is_empty());
         let first = begin_due_at_second(&mut leases, 30);
         assert_eq!((first.len(), begin_due_at_second(&mut leases, 31).len()), (1, 0));
         leases.finish_change(
             &first[0],
-            &delivery("0 30000 60000 0 0 ours 0 0 7").receipt,
+            &delivery("0 30000 60000 0 0 native 0 0 7").receipt,
             Some(Duration::from_secs(90)),
         );
         assert!(begin_due_at_second(&mut leases, 59).is_empty());
         let failed = begin_due_at_second(&mut leases, 60).remove(0);
-        assert_eq!(failed.receipt, "0 30000 60000 0 0 ours 0 0 7");
+        assert_eq!(failed.receipt, "0 30000 60000 0 0 native 0 0 7");
         leases.finish_change(&failed, &failed.delivery().unwrap().receipt, None);
         assert_eq!((begin_due_at_second(&mut leases, 70).len(), leases.len()), (0, 1));
         assert_eq!((begin_due_at_second(&mut leases, 90).len(), leases.len()), (0, 0));
@@ -217,10 +219,10 @@ mod tests {
     #[test]
     fn a_broken_connection_ends_the_renewal_of_messages_in_transit_only() {
         let mut leases = Leases::default();
-        // The broker names label the cases. The connection from port 1 has its last call at 10 s and breaks at 20 s.
-        // "arrived" was sent well before that call, and "silent" just before it. The other two were sent over another
-        // connection: "balanced" well before the break, and "recent" just before it.
-        for (broker, port, second) in [("arrived", 1, 0), ("silent", 1, 9), ("balanced", 2, 9), ("recent", 2, 19)] {
+        // The broker names label the cases. Connection "a" (port 1) has its last call at 10 s and breaks at 20 s.
+        // "a-old" was sent well before that call, and "a-new" just before it. On the client's other connection, "b-old"
+        // was sent well before the break, and "b-new" just before it.
+        for (broker, port, second) in [("a-old", 1, 0), ("a-new", 1, 9), ("b-old", 2, 9), ("b-new", 2, 19)] {
             leases.add(&delivery(&format!("0 0 60000 0 0 {broker} 0 0 7 r")), peer(port), Duration::from_secs(second));
         }
         leases.on_connection_lost(peer(1), Duration::from_secs(10), Duration::from_secs(20));
@@ -228,7 +230,7 @@ mod tests {
             .iter()
             .map(|lease| lease_key(&lease.delivery().unwrap().receipt).0)
             .collect();
-        assert_eq!(renewed, ["arrived", "balanced"].map(str::to_owned).into());
+        assert_eq!(renewed, ["a-old", "b-old"].map(str::to_owned).into());
     }
 
     #[test]

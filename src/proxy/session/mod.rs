@@ -8,7 +8,7 @@
 //! outbox       queues those commands for the client's telemetry stream
 //! leases       the unacknowledged messages that a push consumer holds
 //! maintenance  renews leases, repeats heartbeats and ends sessions
-//! liveness     checks whether a consumer that is silent here is calling another Proxy
+//! liveness     checks whether a consumer that has stopped calling this Proxy is calling another one
 //! ```
 //!
 //! Invariants:
@@ -72,8 +72,8 @@ struct State {
     last_stream_seen: Duration,
     /// Whether a telemetry stream or long poll was aborted.
     has_aborted_stream: bool,
-    /// Whether the client was unregistered from its brokers, after an aborted stream or a silence, and has not called
-    /// since.
+    /// Whether the Proxy has unregistered the client from its brokers, because the client aborted a stream or stopped
+    /// calling. The client's next call clears the flag.
     is_unregistered: bool,
     /// The liveness check that runs while the client makes no calls to this Proxy but still holds messages.
     liveness: Option<liveness::LivenessCheck>,
@@ -135,9 +135,9 @@ impl Sessions {
     }
 
     /// Returns the key of a session: the client id, the user name and a hash of the secret, separated by line breaks.
-    /// The secret is included because brokers may have different users with one name. The client id comes from a
-    /// header, which cannot contain a line break, so a client cannot choose an id that equals the key of another user's
-    /// session.
+    /// The secret is included because the same name may belong to different users on different brokers. The client id
+    /// comes from a gRPC header, which cannot contain a line break, so a client cannot choose an id that equals the key
+    /// of another user's session.
     fn key<'i>(&self, id: &'i str, grant: &Grant) -> Cow<'i, str> {
         match grant.user() {
             Some((user, secret)) => format!("{id}\n{user}\n{:x}", self.secret_hasher.hash_one(secret.expose())).into(),
@@ -198,8 +198,8 @@ impl Session {
     }
 
     /// Marks the leased messages that may have been lost in transit when the connection from `peer` broke. `last_call`
-    /// is the start of that connection's last call. The Proxy calls this when a telemetry stream is aborted, which
-    /// shows that the client's own connection broke, even behind a load balancer.
+    /// is the start of that connection's last call. The Proxy calls this when a telemetry stream is aborted. Behind a
+    /// load balancer, that is how the Proxy learns that the client's own connection broke.
     pub(super) fn on_connection_lost(&self, peer: SocketAddr, last_call: Duration, now: Duration) {
         self.state().leases.on_connection_lost(peer, last_call, now);
     }

@@ -4,10 +4,9 @@
 //! frames need translating. Unlike the native protocol, it does not state the master's current term (its master epoch),
 //! so a link belongs to the term in which this side opened it.
 //!
-//! The hello is the slave's handshake, and the welcome is the master's response, whose field `reign` holds the master's
-//! term and address. `GREETING` is the magic number that starts a native handshake, and `FrameError::Greeting` means a
-//! frame of an unexpected kind. `confirms()` returns the confirm offset of a frame that carries nothing else. An epoch
-//! is the range of the log that one master wrote, and it is empty if that master wrote nothing.
+//! In the handshake, the slave sends a *hello*, and the master responds with a *welcome* that lists its epochs. An
+//! epoch is the range of the log that one master wrote, and it is empty if that master wrote nothing.
+//! `FrameError::Greeting` is returned for any frame of an unexpected kind.
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -27,10 +26,12 @@ pub const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Minimum free space in the buffer for each read.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Number of empty epochs that are announced to a Java slave before the log's first epoch.
+/// Maximum number of empty epochs that are announced to a Java slave before the log's first epoch. `epochs_for_java`
+/// explains why.
 const EMPTY_EPOCHS: i32 = 64;
 
-/// Returns whether the slave's first byte differs from that of the native hello. Consumes no input.
+/// Returns whether a connecting slave speaks AutoSwitchHA. It does unless its first byte matches `GREETING`, the magic
+/// number that starts a native handshake. Consumes no input.
 pub async fn is_auto_switch_peer(stream: &mut Stream) -> bool {
     let mut first = [0];
     matches!(stream.peek(&mut first).await, Ok(1)) && first[0] != GREETING.to_be_bytes()[0]
@@ -45,7 +46,8 @@ pub async fn handshake(
     controller_mode: ControllerModeState,
     term: Term,
 ) -> Result<(Welcome, FrameSource, ReportSink), LinkError> {
-    // `requests` (the master's remoting address) is only a placeholder, because the broker gets it from the Controller.
+    // A native welcome has the master's term and remoting address (`reign`), but Java's has neither. The address given
+    // here (`requests`) is only a placeholder, because the broker gets the real one from the Controller.
     let leader_info = Some(LeaderInfo { term, requests: stream.remote() });
     let (reader, writer) = stream.into_split();
     let (mut reader, mut reports) = (Reader::new(reader), ReportSink { writer, bytes: Vec::new() });
@@ -90,7 +92,7 @@ impl Reader {
 pub struct ReportSource(Reader);
 
 impl ReportSource {
-    /// Reads the slave's first frame and returns it with the source.
+    /// Reads the slave's first frame and returns it together with a `ReportSource` for the following frames.
     ///
     /// # Errors
     /// Returns [`LinkError`] if the frame is not valid AutoSwitchHA.
@@ -128,18 +130,20 @@ impl FrameSink {
         FrameSink { sink, epochs: Epochs::clone(&log.epochs), confirm_offset: confirmed, next_frame_offset: None }
     }
 
-    /// Queues a frame. An update of the confirm offset is sent as a heartbeat.
+    /// Queues a frame. A native frame that only updates the confirm offset becomes a heartbeat: a frame without data,
+    /// at the offset where the last frame ended.
     pub(super) fn put(&mut self, Frame { header, body }: Frame) {
-        self.confirm_offset = self.confirm_offset.max(header.confirms().unwrap_or_default());
-        let Some(at) = (if header.confirms().is_some() { self.next_frame_offset } else { Some(header.at) }) else {
+        let confirm_update = header.confirms();
+        self.confirm_offset = self.confirm_offset.max(confirm_update.unwrap_or_default());
+        let Some(at) = (if confirm_update.is_some() { self.next_frame_offset } else { Some(header.at) }) else {
             return;
         };
         let end = end_offset(at, &body);
         self.next_frame_offset = Some(end);
         // Label the frame with the newest epoch that has data before the frame's end, so that a new epoch is announced
-        // only with its first byte. While that epoch is empty, this log may still replace it with another that has the
-        // same start. A Java slave would not follow: it records the epoch of every frame, even a heartbeat, and keeps
-        // the first epoch that it saw for each start.
+        // only with its first byte. An empty epoch must not be announced, because this log may still replace it with
+        // another that starts at the same offset. A Java slave would miss that replacement: it records the epoch of
+        // every frame, even a heartbeat, and keeps the first epoch that it saw for each start offset.
         let first = self.epochs.list().first().copied().filter(|first| first.start <= at);
         let epoch = self.epochs.newest_before(end).or(first).unwrap_or(Epoch { number: 0, start: PhysicalOffset(0) });
         self.sink.put_with(|out| {
@@ -151,7 +155,8 @@ impl FrameSink {
 /// Returns the epochs to announce to a Java slave, preceded by empty epochs at offset 0.
 ///
 /// A Java slave retries forever if it has no epoch in common with its master. A slave that was once master of an empty
-/// log has only an empty epoch, which this log has since replaced. The added epochs give such a slave a match.
+/// log has only an empty epoch, which this log no longer lists because a later epoch with the same start replaced it.
+/// The added epochs give such a slave a match.
 fn epochs_for_java(epochs: &Epochs) -> Vec<Epoch> {
     let first = epochs.list().first().filter(|first| first.start.0 == 0).map_or(0, |first| first.number);
     let empty =
@@ -162,8 +167,9 @@ fn epochs_for_java(epochs: &Epochs) -> Vec<Epoch> {
 /// Receives frames from a Java master.
 pub struct FrameSource {
     reader: Reader,
-    /// The master's confirm offset, limited to the bytes received. `forwarded` is the last value that was passed on.
+    /// The master's confirm offset, limited to the bytes received.
     confirmed: PhysicalOffset,
+    /// The last confirm offset that `next` has returned to its caller.
     forwarded: PhysicalOffset,
 }
 

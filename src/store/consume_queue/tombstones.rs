@@ -7,8 +7,8 @@
 //! deletes a tombstone only after all records before it.
 //!
 //! A replica also deletes the topic's queues when it dispatches the tombstone (processes it to build the consume
-//! queues). It cannot rely on its copy of the topic table, because the topic may have been recreated before the next
-//! metadata sync.
+//! queues). It cannot rely on its copy of the topic table to notice the deletion: a topic that is deleted and recreated
+//! between two metadata syncs never disappears from that table.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -44,8 +44,8 @@ pub(crate) fn apply(
     tombstone: &RecordView<'_>,
     offset_source: OffsetSource,
 ) -> Option<(String, usize)> {
-    // If this store wrote the tombstone, it deleted the queues at that time. Any queues that it has now belong to a
-    // recreated topic.
+    // If this store wrote the tombstone (`OffsetSource::Local`), it deleted the queues at that time. Any queues that it
+    // has now belong to a recreated topic.
     let topic = deleted_topic(tombstone)
         .filter(|topic| offset_source != OffsetSource::Local && shared.queues.has_topic(topic))?;
     Some((topic.to_owned(), shared.queues.remove_during_dispatch(topic, offset_source)))

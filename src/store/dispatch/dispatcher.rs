@@ -70,16 +70,16 @@ pub(crate) enum Dispatched {
 /// The result of adding a record to its queue.
 pub(crate) struct Enqueued {
     pub(crate) arrival: Arrival,
-    /// Change in the number of in-memory entries.
+    /// Change in the size of the queue's tail, the newest entries that it keeps in memory.
     pub(crate) tail_growth: isize,
-    /// Set to the queue if the record's offset made it drop entries, as when its topic was deleted and recreated. Its
-    /// files still hold those entries, and the caller must erase them.
+    /// The queue, if it had to drop its entries to restart at the record's queue offset, as when its topic was deleted
+    /// and recreated. The queue's files still hold the dropped entries, and the caller must erase them.
     pub(crate) restarted: Option<Arc<Queue>>,
 }
 
-/// Returns whether a record has a queue offset. Half and rolled back messages have none. Repair replaces a corrupt
-/// record with a placeholder that is marked as lost. That placeholder is flagged as rolled back too, but keeps its
-/// offset.
+/// Returns whether a record has a queue offset. Half and rolled back messages have none. The exception is the
+/// placeholder with which log repair replaces a corrupt record (`is_lost`): it is flagged as rolled back, but keeps the
+/// queue offset of the record that it replaces.
 pub(crate) fn has_queue_offset(record: &RecordView<'_>) -> bool {
     let transaction = sys_flag::transaction(record.sys_flag);
     let is_half_or_rolled_back =
@@ -95,8 +95,9 @@ pub(crate) fn get_or_create_queue(shared: &Shared, record: &RecordView<'_>) -> O
 /// Returns the light message queues (LMQs) that a record lists, each with the record's offset in it. Missing queues are
 /// created. `is_deleted` says whether a topic or LMQ was deleted after the record was written.
 ///
-/// Only the queues of lite topics are deleted with the record's topic. Other LMQs may hold messages of several topics,
-/// and skipping some would leave gaps in their offsets.
+/// If the record's topic has been deleted, the LMQs of its lite topics are left out, because they were deleted with it.
+/// Other LMQs are still returned: they may hold messages of several topics, and skipping this record would leave a gap
+/// in their offsets.
 pub(crate) fn get_or_create_lmqs(
     shared: &Shared,
     record: &RecordView<'_>,
@@ -109,14 +110,14 @@ pub(crate) fn get_or_create_lmqs(
 }
 
 /// Returns whether a record changes the replicated metadata (such as topics or consumer offsets) of this log's DLedger
-/// group. `options.commits` is set only for a log whose replicas commit records together.
+/// group. A store whose replicas do not agree on a commit offset treats such records as ordinary messages.
 pub(crate) fn is_metadata_change(shared: &Shared, record: &RecordView<'_>) -> bool {
     shared.options.commits.is_some() && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)
 }
 
-/// Removes the queues that a record deletes, either of a topic or of lite topics. Their earlier messages are already
-/// dispatched, and later ones start at offset 0. Returns each removed topic with the number of queue entries that it
-/// held in memory. The caller must schedule the deletion of the files.
+/// If the record marks the deletion of a topic or of lite topics, removes their queues. All messages before the record
+/// are already dispatched, and messages after it start again at queue offset 0. Returns each removed topic with the
+/// number of queue entries that it held in memory. The caller must schedule the deletion of the files.
 pub(crate) fn remove_deleted_queues(
     shared: &Shared,
     record: &RecordView<'_>,
@@ -130,9 +131,9 @@ pub(crate) fn remove_deleted_queues(
     }
     let topic = record.property(key::DELETED_TOPIC).filter(|topic| layout::check_topic(topic).is_ok());
     let remove_queues = |topic: &str| match is_light_queue(topic) {
-        // The leader holds back sends to a topic until the topic's deletion is committed, but not messages that list a
-        // light queue. It may therefore have assigned offsets in that queue after this record, which
-        // `remove_during_dispatch` preserves.
+        // While the deletion of an ordinary topic is uncommitted, the leader holds back sends to that topic. It does
+        // not do so for a light message queue, so messages after this record may already have offsets in the deleted
+        // queue. `remove_during_dispatch` makes the new queue continue with those offsets.
         true => shared.queues.remove_during_dispatch(topic, offset_source),
         false => shared.queues.remove(topic).iter().map(|queue| queue.delete()).sum(),
     };
@@ -227,8 +228,9 @@ pub(crate) fn dispatch_to_lmqs(
     if queues.is_empty() {
         return;
     }
-    // A Java broker may have deleted the queue without a record in the log. Recovery therefore treats the offset as
-    // `Replicated`, for which the queue accepts any jump.
+    // A Java broker deletes an LMQ without writing a record to the log, so the LMQ's offsets may jump even in an intact
+    // log. Recovery therefore treats them as `Replicated`, for which a queue accepts any jump instead of reporting a
+    // gap.
     let offset_source = if offset_source == OffsetSource::Recovered { OffsetSource::Replicated } else { offset_source };
     let props = DispatchProperties::parse(record.properties);
     for (queue, offset) in queues {
@@ -249,7 +251,7 @@ fn enqueue(
     props: &DispatchProperties<'_>,
     offset_source: OffsetSource,
 ) -> Result<Enqueued, QueueGap> {
-    // A record is at most a commit log file long.
+    // The size always fits, because a record is no larger than a commit log file.
     let size = i32::try_from(record.bytes.len()).unwrap_or(i32::MAX);
     let tags_code = tags_code(record, props, &shared.options.delay_levels);
     let unit = Unit { physical: record.physical_offset, size, tags_code };

@@ -1,7 +1,8 @@
 //! Choice of the position from which recovery replays the commit log. This module does no I/O.
 //!
-//! A segment is one log file. The checkpoint's extension is the part of the `checkpoint` file that only mqcontainer
-//! writes, so it is absent after a Java broker has used the store.
+//! A segment is one log file. The checkpoint's position is the log offset below which the consume queues are on disk.
+//! The checkpoint's extension is the part of the `checkpoint` file that only mqcontainer writes, so it is absent after
+//! a Java broker has used the store.
 
 use super::checkpoint::Checkpoint;
 use crate::protocol::ids::{Millis, PhysicalOffset};
@@ -27,8 +28,8 @@ pub(super) struct DiskState {
     pub(super) at_checkpoint: AtCheckpoint,
     /// Start position and first store time of each log file. Collected only when the checkpoint has no usable position.
     pub(super) segment_times: Vec<(i64, Option<Millis>)>,
-    /// The highest log position in any queue. Collected only after a graceful shutdown that left no position in the
-    /// checkpoint, as Java 5.5 does when it ran for less than a minute.
+    /// The highest log position that any consume queue entry points to. Collected only after a graceful shutdown that
+    /// left no position in the checkpoint, as Java 5.5 does when it ran for less than a minute.
     pub(super) max_queued_position: Option<PhysicalOffset>,
     /// Whether the consume queue directory has at least one topic directory.
     pub(super) has_queues: bool,
@@ -59,7 +60,8 @@ pub(super) enum AtCheckpoint {
 pub(super) struct Plan {
     /// The log is replayed from here. Queue entries that point at or after this position are rebuilt from the log.
     pub(super) start: PhysicalOffset,
-    /// The sum of max offsets that the queues must have below `start`. A different sum reveals a lost queue directory.
+    /// What the max offsets of all queues must add up to, counting only the entries for records before `start`. A
+    /// different sum reveals a lost queue directory.
     pub(super) expected_offset_sum: Option<i64>,
     /// Whether there is no commit log, in which case the queues and the index are deleted.
     pub(super) is_log_empty: bool,
@@ -67,8 +69,8 @@ pub(super) struct Plan {
 
 /// Chooses the newest position below which all queues are known to be complete.
 ///
-/// Java goes back to the start of a file to find a record boundary. Starting at a known boundary avoids rereading up to
-/// 1 GiB.
+/// Java always replays from the start of a log file, to be sure of a record boundary. If the checkpoint's position is
+/// known to be a boundary, this plan starts there instead, which avoids rereading up to 1 GiB.
 pub(super) fn plan(disk_state: &DiskState) -> Plan {
     let position = disk_state.checkpoint.queues_position;
     let plan_from = |start: i64| Plan { start: PhysicalOffset(start), expected_offset_sum: None, is_log_empty: false };
@@ -92,9 +94,10 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
     }
 }
 
-/// Chooses how the first attempt to load the queues finds their files. `AssumeSingleFile` is faster, but may overlook
-/// entries of light message queues. That is harmless if the check against `expected_offset_sum` reveals it, or if the
-/// replay restores every entry that was ever written.
+/// Chooses how recovery searches for consume queue files in its first attempt to load them. `AssumeSingleFile` is
+/// faster, but may overlook entries of light message queues. That is harmless if the check against
+/// `expected_offset_sum` reveals the omission, or if the replay starts at offset 0 and so restores every entry that was
+/// ever written.
 pub(super) fn file_search(disk_state: &DiskState, plan: &Plan) -> FileSearch {
     let is_harmless = plan.expected_offset_sum.is_some() || plan.start == PhysicalOffset(0);
     if is_harmless && !disk_state.power_lost { FileSearch::AssumeSingleFile } else { FileSearch::ListAll }
@@ -166,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_at_the_file_start_for_any_other_position() {
+    fn starts_at_a_file_start_if_a_java_checkpoint_is_not_at_a_record() {
         assert_plan(&disk_state(250, None, AtCheckpoint::Unknown), 200, None);
         assert_plan(&disk_state(200, None, AtCheckpoint::Unknown), 100, None);
         assert_plan(&disk_state(400, None, AtCheckpoint::Unknown), 300, None);
@@ -176,9 +179,9 @@ mod tests {
     #[test]
     fn starts_by_store_time_without_a_position() {
         assert_plan(&disk_state(0, None, AtCheckpoint::Outside), 200, None);
-        let mut torn = disk_state(0, None, AtCheckpoint::Outside);
-        torn.segment_times = vec![(100, Some(Millis(60))), (200, None), (300, None)];
-        assert_plan(&torn, 100, None);
+        let mut no_file_old_enough = disk_state(0, None, AtCheckpoint::Outside);
+        no_file_old_enough.segment_times = vec![(100, Some(Millis(60))), (200, None), (300, None)];
+        assert_plan(&no_file_old_enough, 100, None);
     }
 
     #[test]

@@ -5,9 +5,10 @@
 //!        | i32 topic hash | i64 reserved
 //! ```
 //!
-//! A slot of the timer wheel groups the timers that are due in the same interval. Time plus delay is the time of the
-//! timer's slot. The reserved bytes, which Java never reads, hold the queue offset (44 bits), four flags and a
-//! checksum. Each half of a slot is called a tick, and the flag `is_late` says that the timer is due in the second one.
+//! A slot of the timer wheel groups the timers that are due in the same interval. The fields `time` and `delay` add up
+//! to the start time of the timer's slot. The reserved bytes, which Java never reads, hold the queue offset (44 bits),
+//! four flags and a checksum. Each half of a slot is called a tick, and the flag `is_late` says that the timer is due
+//! in the second one.
 
 use bytes::{Buf, BufMut};
 
@@ -17,8 +18,8 @@ use crate::protocol::record::RecordView;
 use crate::protocol::{java_hash, timer};
 
 pub(super) const UNIT_BYTES: usize = 52;
-/// Byte offset of the magic. The checksum excludes it, because it is written only for Java and may be overwritten
-/// later.
+/// Byte offset of the magic. The checksum excludes the magic, which only Java reads and which may later be overwritten
+/// with `MAGIC_DONE`.
 pub(super) const MAGIC_AT: usize = 12;
 /// Java's magic is a set of bits. This one is always set.
 const MAGIC: i32 = 1;
@@ -26,8 +27,8 @@ const MAGIC: i32 = 1;
 const MAGIC_ROLL: i32 = 2;
 /// Marks a recall: a record that cancels another timer.
 const MAGIC_DELETE: i32 = 4;
-/// Magic for a unit that Java must not deliver. Java takes it for a recall, and skips it because its record names no
-/// timer to delete.
+/// Magic for a unit that Java must not deliver. Java treats such a unit as a recall, which has no effect because the
+/// unit's record names no timer to cancel.
 pub(super) const MAGIC_DONE: i32 = MAGIC | MAGIC_DELETE;
 /// Number of slots that the wheel spans: seven days at one slot per second, as in Java.
 pub(super) const SPAN_SLOTS: i64 = 7 * 24 * 3_600;
@@ -54,8 +55,8 @@ pub(super) struct TimerUnit {
     /// Whether the timer is due beyond the wheel's span. At its tick it is appended to the timer topic again instead of
     /// being delivered.
     pub(super) is_beyond_span: bool,
-    /// Whether a Java broker rolled (appended again) this timer. It then replaces the earlier records of the same
-    /// message.
+    /// Whether a Java broker rolled (appended again) this timer. If so, this unit's record supersedes the earlier
+    /// records of the same message.
     pub(super) is_rolled: bool,
 }
 
@@ -74,7 +75,7 @@ impl TimerUnit {
             .is_some_and(|time| time <= Tick::new(slot, false).due_time(precision_millis));
         Some(TimerUnit {
             previous: None,
-            // A recall goes into the slot's second tick, because it is needed until the whole slot is delivered.
+            // A recall goes into the slot's second tick, because the timer that it cancels may be in either tick.
             tick: Tick::new(slot.min(last_slot), is_recall || !is_in_first_tick),
             store_time,
             offset: record.queue_offset,

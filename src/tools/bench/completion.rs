@@ -1,11 +1,11 @@
-//! Completion signal for a load that ends after a number of messages instead of a duration.
+//! Completion signal for a benchmark load that ends after a number of messages instead of a duration.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-/// Signals when the last part of a load is finished. A part is a producer's connection or a consumer's queue. It never
-/// fires for a load that is limited only by time.
+/// Signals when the last part of a load is finished. A part is a producer's connection or a consumer's queue. The
+/// signal never fires for a load that is limited only by time.
 #[derive(Debug)]
 pub(super) struct Completion {
     remaining_parts: AtomicUsize,

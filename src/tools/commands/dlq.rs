@@ -2,7 +2,7 @@
 //!
 //! A dead letter is a message that a consumer group has failed to consume after all retries. It is resent through one
 //! of the group's retry topics, so that no other group receives it. In table titles, a leading `>` aligns the column to
-//! the right. `out.accept` unwraps a result from several brokers and warns about those that failed.
+//! the right.
 
 use std::time::Duration;
 
@@ -162,8 +162,8 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
 
 /// Returns the number of dead letters that were resent, or would be.
 async fn resend_dead_letters(arguments: &Resend, resender: &mut Resender, out: &mut Output) -> Result<u64, Error> {
-    // The timer ticks at most 100 times per second, because its resolution is only one millisecond. A higher rate is
-    // reached by sending several messages per tick.
+    // Tick at most 100 times per second, because tokio's timer has a resolution of one millisecond and shorter
+    // intervals would be inaccurate. A higher rate is reached by sending several messages per tick.
     let per_tick = arguments.rate.div_ceil(100);
     let mut ticks = tokio::time::interval(Duration::from_secs(per_tick.into()) / arguments.rate);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,7 +1,7 @@
 //! `mqcontainer topic`: lists, shows, creates, updates and deletes topics.
 //!
-//! A `Partial` result holds what some brokers returned and the errors of the others. `Output::accept` warns about those
-//! errors and returns the value. A `>` before a column title aligns the column to the right.
+//! A `Partial` result holds what some brokers returned and the errors of the others. `Output::warn_and_unwrap` warns
+//! about those errors and returns the value. A `>` before a column title aligns the column to the right.
 
 use std::collections::BTreeSet;
 
@@ -202,7 +202,8 @@ async fn update(
     print_applied(&format!("topic {topic}"), admin.update_topic(topic, settings, scope).await?, out)
 }
 
-/// Prints on which brokers `subject`, such as "topic orders", was changed. It is an error if it failed on all of them.
+/// Prints on which brokers `subject`, such as "topic orders", was changed. Returns an error if the change failed on
+/// every broker.
 pub(super) fn print_applied(subject: &str, mut result: Partial<Vec<Applied>>, out: &mut Output) -> Result<(), Error> {
     let failure = if result.value.is_empty() { result.errors.pop() } else { None };
     if let Some(last) = failure {

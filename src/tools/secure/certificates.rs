@@ -34,13 +34,14 @@ impl Authority {
         let (_, pem) =
             x509_parser::pem::parse_x509_pem(certificate_pem.as_bytes()).map_err(|_| Error::ForeignAuthority)?;
         let certificate = pem.parse_x509().map_err(|_| Error::ForeignAuthority)?;
-        let has_name = certificate.subject().to_string() == format!("CN={AUTHORITY_NAME}");
-        let has_key = *certificate.public_key().subject_public_key.data == *key.public_key_raw();
-        (has_name && has_key).then(|| Authority(Issuer::new(authority_params(), key))).ok_or(Error::ForeignAuthority)
+        let name_matches = certificate.subject().to_string() == format!("CN={AUTHORITY_NAME}");
+        let key_matches = *certificate.public_key().subject_public_key.data == *key.public_key_raw();
+        let is_ours = name_matches && key_matches;
+        is_ours.then(|| Authority(Issuer::new(authority_params(), key))).ok_or(Error::ForeignAuthority)
     }
 
-    /// Issues a certificate for `hosts`, and returns it and its key as PEM. An mqcontainer process presents it both as
-    /// a server and as a client.
+    /// Issues a certificate for `hosts`, and returns it and its key as PEM. An mqcontainer process uses it as both its
+    /// server certificate and its client certificate.
     pub(super) fn issue(&self, hosts: Vec<String>, now: Duration, days: u32) -> Result<(String, String), Error> {
         let (mut params, key) = (CertificateParams::new(hosts)?, KeyPair::generate()?);
         params.distinguished_name = common_name("mqcontainer");

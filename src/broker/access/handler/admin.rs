@@ -2,11 +2,11 @@
 //!
 //! Every broker responds to queries from its own copy. A slave normally forwards a change to its master, but applies it
 //! itself in two cases: if the master does not replicate users, or if the master is down in a group without elections.
-//! Otherwise nobody could revoke a right on that slave.
+//! In both cases no change reaches the slave from its master, so there is no other way to revoke a right on the slave.
 //!
-//! A `Session` lasts while the broker keeps one role (its `standing`). A slave's `Link` is the state of its replication
-//! of users. A new master is "current" once it has merged the users of enough replicas. `config.is_elected()` means
-//! that the broker runs in DLedger or Controller mode.
+//! A `Session` lasts while the broker keeps one role as master or slave. A slave's `Link` is the state of the
+//! replication of users from its master. A new master is "current" once it has merged the users of enough replicas.
+//! `config.is_elected()` means that the broker runs in DLedger or Controller mode.
 
 use std::time::Duration;
 
@@ -82,11 +82,11 @@ impl Users {
     /// Applies or forwards a request that changes users or policies, and waits until the replicas confirm it.
     async fn handle_change(&self, command: Command) -> Result<Command, Error> {
         let (mut sessions, mut destination) = (self.session.subscribe(), None);
-        let found = sessions.wait_for(|session| {
+        let destination_known = sessions.wait_for(|session| {
             destination = self.destination(session);
             destination.is_some()
         });
-        let _has_timed_out = tokio::time::timeout(LINK_TIMEOUT, found).await.is_err();
+        let _has_timed_out = tokio::time::timeout(LINK_TIMEOUT, destination_known).await.is_err();
         match destination {
             Some(Destination::Local(session)) => {
                 let (container_credentials, now) =

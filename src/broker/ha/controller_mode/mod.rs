@@ -8,21 +8,24 @@
 //! - On a master, `lease.rs` decides whether it may write. `sync_state_set.rs` decides which replicas must have a
 //!   message before it is confirmed, that is, visible to consumers.
 //!
-//! An elected replica waits until its queue offsets are known and its log is flushed. It then saves the new epoch,
-//! appends a marker record, and leads until it hands over. If another replica is elected, this one becomes a slave: it
-//! requests the master's HA address (request code 906), truncates whatever the master lacks, and replicates.
+//! An elected replica waits until its store knows the next offset of every queue and its log is flushed. It then saves
+//! the new epoch, appends a marker record, and leads until it hands over. If another replica is elected, this one
+//! becomes a slave: it requests the master's HA address (request code 906), truncates whatever the master lacks, and
+//! replicates.
 //!
-//! The log is replicated by `replication/` with the master epoch as the term, and metadata as between any master and
-//! slave. The role changes in the same way as that of a DLedger member (`ha/dledger/handler/`).
+//! `replication/` replicates the log, using the master epoch as its term. Metadata is copied as in master and slave
+//! mode. The role changes in the same way as that of a DLedger member (`ha/dledger/handler/`).
 //!
 //! Invariants:
-//! - A master epoch is led once, by one incarnation (one run from start to stop) of one replica. A replica that is
-//!   still named master after a restart requests a new election.
+//! - Each master epoch belongs to one incarnation (one run from start to stop) of one replica. If the Controller still
+//!   names a replica as master after that replica has restarted, the replica requests a new election to get a new
+//!   epoch.
 //! - A master writes only while no other replica can: under a lease from the Controller, or while all electable
 //!   replicas have promised not to lead.
 //! - Every replica that the Controller may consider a member of the SyncStateSet has all confirmed messages, or reports
 //!   suspected log loss.
-//! - A replica leaves the set only after everything that it confirmed is on the master's disk.
+//! - A slave is removed from the set only after the master has flushed all confirmed messages to its own disk, because
+//!   the master may then hold the only copy.
 //!
 //! This module knows nothing about sockets or how the Controllers reach consensus.
 
@@ -79,8 +82,9 @@ impl ReplicaCall {
     }
 
     /// Returns whether a timeout of this request makes the next one use a new connection. After a network partition,
-    /// TCP may take minutes to retransmit on the old one. A connection to a Controller is replaced only after a long
-    /// silence, because the Java Controller treats a closed connection as a dead broker.
+    /// TCP may take minutes to retransmit on the old one. A connection to a Controller is replaced only after that
+    /// Controller has not responded for longer than the heartbeat timeout, because the Java Controller treats a closed
+    /// connection as a dead broker.
     pub(crate) fn reconnects_on_timeout(self) -> bool {
         matches!(self, ReplicaCall::Heartbeat(.., true) | ReplicaCall::MasterHaAddress(_) | ReplicaCall::Promise(..))
     }

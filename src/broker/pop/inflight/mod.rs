@@ -17,7 +17,9 @@
 //!
 //! Invariants:
 //! - A message has at most one lease, and no checkpoint is empty.
-//! - A committed offset passes an in-flight message only once its checkpoint is durable (`offset_commit.rs`).
+//! - The group's committed consumer offset moves past an in-flight message only after the message's checkpoint is
+//!   durable. A crash could otherwise lose the checkpoint, and the message would never be redelivered
+//!   (`offset_commit.rs`).
 
 mod checkpoint;
 pub mod offset_commit;

@@ -78,8 +78,8 @@ impl Core {
                 next_read_at = Some(due);
                 break;
             }
-            // `is_copied_forward` is unknown, because retention chose to delete the message's file only after this read
-            // began. Read again, so that the message is not copied forward twice.
+            // The reader did not check whether this message already has a copy, because retention chose to delete its
+            // file only after the read began. Read again, so that the message is not copied forward twice.
             if matches!(replacement_timer, Some(Ok(_))) && entry.is_copied_forward.is_none() {
                 next_read_at = Some(self.turn.time);
                 break;
@@ -127,8 +127,8 @@ impl Leadership {
     }
 }
 
-/// Returns whether a message is a retry that an offset reset or a deletion discarded while it waited in a delay level
-/// or timer.
+/// Returns whether a message is a consumer's retry that has become obsolete: while it waited in a delay level or timer,
+/// the group's offsets were reset, or the group or the original topic was deleted.
 fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<'_>) -> bool {
     topic_name::is_retry(target)
         && catalogue
@@ -154,7 +154,7 @@ fn to_replacement_timer(
     record: &Bytes,
     due: Due,
 ) -> Option<Result<NewMessage, UndeliveredReason>> {
-    let (now, expiring) =
+    let (now, expiry_end) =
         (turn.time, turn.view.expiring_before().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
     let time = match due {
         // A due message is simply delivered, unless the disk has no space left for deliveries.
@@ -162,12 +162,12 @@ fn to_replacement_timer(
         Due::Now => now.wall,
         Due::At(due) => due.wall.min(now.wall.plus(due.steady.since(now.steady))),
     };
-    let original = RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiring)?;
+    let original = RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiry_end)?;
     let mut timer = due_message(catalogue, turn, record);
     if let Ok(message) = &mut timer {
         schedule_as_timer(turn, message, time);
-        // The copy stores the commit log offset of its original in this otherwise unused field, by which `copies.rs`
-        // recognises it.
+        // A timer does not otherwise use this field. Store the original's commit log offset in it, so that `copies.rs`
+        // can tell which messages have already been copied.
         message.prepared_transaction_offset = timers::timer_backlink(original.physical_offset);
         if message.properties.len() > properties::LENGTH_MAX {
             return None;
@@ -288,7 +288,7 @@ pub(crate) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) ->
         return Err(UndeliveredReason::Cancelled);
     }
     // The revive topic's name contains the cluster name, and a store written by Java may come from a cluster with
-    // another name.
+    // another name. A POP checkpoint or ack is therefore redirected to this cluster's revive topic.
     let is_revive_topic = topic.starts_with(topic_name::REVIVE_LOG_PREFIX);
     Ok(NewMessage {
         topic: if is_revive_topic { topic_name::revive_topic(&turn.identity.cluster).into() } else { topic.into() },
@@ -317,8 +317,9 @@ mod tests {
     use crate::quorum::testing::elected_leader;
     use crate::store::ReadMode;
 
-    /// Corrupts the first of two delayed messages, at a DLedger leader if `is_dledger_leader` is set. Returns the saved
-    /// delay offsets, from which a restarted broker or the next leader resumes. A record's body starts at byte 88.
+    /// Corrupts the first of two delayed messages and lets both become due. The broker is a DLedger leader if
+    /// `is_dledger_leader` is set. Returns the saved delay offsets, from which a restarted broker or the next leader
+    /// resumes.
     fn saved_offsets_after_corruption(is_dledger_leader: bool) -> String {
         let mut broker = TestBroker::new();
         broker.create_topic("t");
@@ -326,6 +327,7 @@ mod tests {
             assert_eq!(broker.produce("t", 0, body, "DELAY\u{1}1\u{2}").code, 0);
         }
         let first = broker.machine.store.view().queue_unit(SCHEDULE, QueueId(0), QueueOffset(0), ReadMode::Blocking);
+        // A record's body starts at byte 88.
         let body = first.unwrap().unwrap().physical + 88;
         let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
         File::options().write(true).open(file).unwrap().write_all_at(b"0", body.0.unsigned_abs()).unwrap();
@@ -345,7 +347,7 @@ mod tests {
             saved_offsets_after_corruption(is_dledger_leader).split_once("offsetTable").unwrap().1.to_owned()
         };
         // Outside a DLedger group no other broker has the corrupt message, so the offset of level 1 moves past both
-        // messages, to 2. The DLedger leader saves no offset, so its table is empty.
+        // messages, to 2. The DLedger leader's offset must not pass the corrupt first message, so its table is empty.
         assert_eq!([true, false].map(table), ["\":{}}", "\":{\"1\":2}}"]);
     }
 }

@@ -57,8 +57,8 @@ impl Replica {
         self.as_master().is_some_and(|master| master.may_write(now))
     }
 
-    /// Returns whether this replica leads and `dispatched` covers everything that earlier masters may have made visible
-    /// to consumers.
+    /// Returns whether this replica leads and the store, which has dispatched its log up to `dispatched`, has
+    /// dispatched everything that earlier masters may have made visible to consumers.
     pub(in crate::broker) fn has_dispatched_earlier_epochs(&self, dispatched: PhysicalOffset) -> bool {
         self.as_master().is_some_and(|master| master.phase == Phase::Leading && dispatched >= master.epoch_start)
     }
@@ -67,7 +67,7 @@ impl Replica {
         self.phase() == Some(Phase::Promoting) && self.now >= self.promised_until
     }
 
-    /// Returns whether this replica is a slave that accepts data from a link of `link_term`.
+    /// Returns whether this replica is a slave that accepts data from a replication link opened in `link_term`.
     pub(in crate::broker) fn is_following_in(&self, link_term: Term) -> bool {
         matches!(self.role_state, RoleState::Slave(_)) && link_term == self.term()
     }

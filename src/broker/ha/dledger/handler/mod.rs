@@ -5,7 +5,8 @@
 //! marker, the first record of its term. The leader's lease is the period in which no other member can be leader.
 //!
 //! `Core` is the state of the whole broker, `Leadership` is its HA state in any role, and `Turn` is the context of the
-//! current batch of events. `ha.replica` is set only in Controller mode, which shares the role changes in this file.
+//! current batch of events. Controller mode reuses the role changes in this file, and `ha.replica` is set only in that
+//! mode.
 
 pub(crate) mod deferred_offset_queries;
 pub(crate) mod metadata;
@@ -69,7 +70,8 @@ impl Core {
     }
 
     /// Runs the member's timers, continues a promotion in progress, and appends changed consumer offsets. A leader also
-    /// adjusts its learners to the configuration and transfers leadership if needed (`reconcile`).
+    /// adds or removes learners to match the configuration, and transfers leadership if another member is the preferred
+    /// leader or the local disk is full.
     pub(in crate::broker) fn tick_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
         if self.ha.log.member.is_none() {
             return;
@@ -87,7 +89,7 @@ impl Core {
     fn apply_quorum_effects(&mut self, now: Millis, effects: Vec<Effect>, actions: &mut Vec<Action>) {
         for effect in effects {
             match effect {
-                Effect::Save { hard_state: hard } => actions.push(Action::SaveRaftState { hard_state: hard }),
+                Effect::Save { hard_state } => actions.push(Action::SaveRaftState { hard_state }),
                 Effect::Send { to, message } => actions.push(Action::SendRaftMessage { to, message }),
                 Effect::Commit { end } => self.on_committed(end, actions),
                 Effect::StepsDown { term, has_led } => self.step_down_as_leader(now, (term, has_led), false, actions),
@@ -172,8 +174,8 @@ impl Core {
         actions.push(Action::RegisterTopics);
     }
 
-    /// Notifies Raft that a follower has opened a new link. The follower may have lost data, so only what it reports on
-    /// this link counts.
+    /// Notifies Raft that a follower has opened a new replication link. The follower may have lost data since its last
+    /// link, so only what it reports on this link counts.
     pub(in crate::broker) fn on_follower_connected(
         &mut self,
         now: Millis,
@@ -186,7 +188,8 @@ impl Core {
         }
     }
 
-    /// Records that the link to the leader is established, and that the leader's log ended at `end` at that time.
+    /// Records that this follower has connected to the leader of `term` and compared logs with it. `end` is where the
+    /// leader's log ended at that time.
     pub(in crate::broker) fn on_log_compared(
         &mut self,
         now: Millis,
@@ -200,7 +203,7 @@ impl Core {
         self.handle_raft_event(now, Event::Following { term, end }, actions);
     }
 
-    /// Passes the offset that a follower has acknowledged to Raft.
+    /// Tells Raft which offset a follower has acknowledged. `session` identifies the follower's replication link.
     pub(in crate::broker) fn on_follower_ack(&mut self, now: Millis, session: SessionId, actions: &mut Vec<Action>) {
         // Only the follower's newest link counts. Reports that still arrive on an older link may be outdated.
         let newest = self.ha.log.progress.newest_session_of_replica(session).filter(|(newest, _)| *newest == session);
@@ -267,8 +270,8 @@ impl Leadership {
         self.log.member.as_ref().map(Member::raft_status)
     }
 
-    /// Returns whether data from a link of `link_term` may be written to the log. In DLedger and Controller mode, the
-    /// link must be of the current term.
+    /// Returns whether data from a replication link that was opened in `link_term` may be written to the log. In
+    /// DLedger and Controller mode, the link must belong to the current term. In the other modes, links have no term.
     #[must_use]
     pub fn is_following_in(&self, link_term: Option<Term>) -> bool {
         if let Some(replica) = self.replica() {

@@ -1,7 +1,8 @@
 //! RECALL_MESSAGE (370): a producer cancels a timer message (Java: `RecallMessageProcessor`).
 //!
-//! The recall is stored as a separate timer in the same timer wheel slot as the message, so it works however old the
-//! message is. A recall takes these steps:
+//! The recall is stored as a separate timer in the same timer wheel slot as the message, and suppresses the message
+//! when that slot is delivered. The message's own record therefore need not be found, however old it is. A recall takes
+//! these steps:
 //!
 //! 1. Validate the request.
 //! 2. Look up in the key index whether the message was already recalled or delivered.
@@ -61,12 +62,13 @@ pub enum TimerStatus {
     Unknown,
     /// It was recalled before.
     Recalled,
-    /// The timer was already delivered. Its handle looks valid only because the clock has since been set back.
+    /// The timer was already delivered. The time in its handle lies in the future only because the clock has since been
+    /// set back.
     Delivered,
 }
 
-/// Returns the recall handle for the producer of a timer in this slot, or `None` for a consumer's retry message. The
-/// handle's time is the slot's start plus 1 ms.
+/// Returns the recall handle for a timer in the timer wheel slot that starts at `slot`. The handle's time is `slot`
+/// plus 1 ms. Returns `None` for a retry topic, whose messages come from consumers and get no handle.
 pub(crate) fn encode_handle(turn: &Turn, topic: &str, slot: Millis, unique_key: &str) -> Option<Box<str>> {
     let (broker, time) = (turn.identity.name.clone(), slot.plus(1));
     let handle = RecallHandle { topic: topic.to_owned(), broker, time, unique_key: unique_key.to_owned() };
@@ -103,7 +105,8 @@ pub(in crate::broker) fn on_lookup_done(
             .and_then(|()| leadership.required_durability(turn, true));
     let rejection = match (durability, recent_recalls.get(&key)) {
         (Err(error), _) => error,
-        // Repeat the lookup, because the append of the first recall may still fail.
+        // An earlier recall of this timer is being appended, and that may still fail. Repeat the lookup until the
+        // outcome is known.
         (Ok(_), Some(RecallState::Unwritten)) => return actions.push(Action::Scan(Arc::<Recall>::from(recall))),
         (Ok(_), Some(RecallState::Written)) => return respond_to_repeated_recall(core, &recall, actions),
         (Ok(_), None) if status == TimerStatus::Recalled => return respond_to_repeated_recall(core, &recall, actions),
@@ -174,14 +177,14 @@ fn validate_request(catalogue: &Catalogue, turn: &Turn, header: &RecallRequest<'
 }
 
 impl Recall {
-    /// Returns the timer's slot as given by the handle, whose time is the slot's start plus 1 ms. It is not recomputed,
-    /// because `timerPrecisionMs` may have changed.
+    /// Returns the timer's slot as given by the handle, whose time is the slot's start plus 1 ms. Rounding that time to
+    /// the current `timerPrecisionMs` could give another slot, because the setting may have changed since the send.
     fn slot(&self) -> Millis {
         self.handle.time.plus(-1)
     }
 
-    /// Returns the recall's index key. The timer itself does not have this key, so the lookup for a first recall reads
-    /// no record.
+    /// Returns the key under which the recall is indexed. It differs from the keys of the timer message, so looking it
+    /// up reads no record unless the timer has been recalled before.
     fn index_key(&self) -> String {
         format!("{}+{}+{}", self.slot(), self.handle.topic, self.handle.unique_key)
     }
@@ -246,7 +249,7 @@ impl Scan for Recall {
         Ok(Event::RecallLookedUp { recall: Box::new(self.clone()), status })
     }
 
-    /// Continues as if the index had no entry, because storing a recall twice is harmless.
+    /// After a failed lookup, continues as if the index had no entry, because storing a recall twice is harmless.
     fn failure_event(&self, _: String) -> Event {
         Event::RecallLookedUp { recall: Box::new(self.clone()), status: TimerStatus::Unknown }
     }
