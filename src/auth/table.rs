@@ -163,7 +163,8 @@ impl AccessTable {
     /// Returns the enabled user who made the signature.
     ///
     /// # Errors
-    /// The user is unknown or disabled, or the signature is wrong. All three take the same time.
+    /// The user is unknown or disabled, or the signature is wrong. All three cases take the same time, so
+    /// timing does not reveal which users exist.
     pub fn authenticate(&self, signature: &Signature<'_>) -> Result<&User, AuthenticationError> {
         let user = self.user(signature.access_key());
         signature.verify(user.map(|user| &user.secret))?;

@@ -1,6 +1,7 @@
 //! Run-time changes of the addresses that a broker advertises and of the NameServers with which it registers.
 //!
-//! As in Java, a new `brokerIP1` or `listenPort` changes only what the broker registers. Its sockets stay open.
+//! As in Java, a new `brokerIP1` or `listenPort` changes only what the broker registers. Its sockets stay open. A
+//! broker is *standalone* if the process was started with that broker's own `.conf` file.
 
 use std::path::Path;
 
@@ -23,8 +24,8 @@ const ADDRESS_KEYS: [&str; 9] = [
     "dLegerPeers",
 ];
 
-/// Returns whether the properties in `text` name a key that holds an address. The values do not matter, because another
-/// request may change the current ones before this request is applied.
+/// Returns whether the properties in `text` name a key that holds an address. A key counts even if it repeats the
+/// current value, because another request may change that value before this request is applied.
 pub(crate) fn names_address_key(text: &str) -> bool {
     let request = read_properties(&Path::new("request").into(), text).entries;
     request.iter().any(|entry| ADDRESS_KEYS.contains(&&*entry.key))
@@ -56,7 +57,7 @@ impl Config {
 }
 
 impl Broker {
-    /// Checks that a standalone broker could listen on its saved ports at the next start. Other brokers save no ports.
+    /// Checks that the ports saved for the next start do not collide. Only a standalone broker saves port changes.
     pub(super) fn check_saved_ports(&self, errors: &mut Errors) {
         if !self.is_standalone {
             return;
@@ -86,9 +87,9 @@ impl Broker {
         if self.values.entries.contains_key("namesrvAddr") { self.values.list("namesrvAddr") } else { Vec::new() }
     }
 
-    /// Makes these updated options keep the ports on which the `running` broker listens, so that a new `listenPort` is
-    /// only advertised. Also reports invalid address changes in `errors`, and clears `file` in the changes that must
-    /// not be saved. A broker is standalone if the process was started with that broker's own `.conf` file.
+    /// Copies the ports on which the `running` broker listens into `self`, the updated options, so that a new
+    /// `listenPort` is only advertised. Also reports invalid address changes in `errors`. For a change that must not be
+    /// saved, it clears `Change::file`, the file to which the change would be written.
     pub(super) fn keep_sockets_of(&mut self, running: &Broker, changes: &mut [Change], errors: &mut Errors) {
         let listen_port: u16 = self.values.number("listenPort");
         self.advertised_port = (listen_port != running.ports.main).then_some(listen_port);

@@ -84,7 +84,7 @@ pub fn build(
         PathBuf::from(["RMQ_PROXY_HOME", "ROCKETMQ_HOME"].into_iter().find_map(&*host_env.var).unwrap_or_default());
     // Without a certificate of its own, the Proxy inherits the certificate and key (the identity) of `[tls]`.
     let inherited_identity = |values: &Values| tls.server.identity.as_ref().filter(|_| !values.is_set("tlsCertPath"));
-    let computed = |key: &str, values: &Values| match key {
+    let computed_default = |key: &str, values: &Values| match key {
         "tls.mode" => Some(Value::Text(mode_name(tls.mode).to_owned())),
         "tlsTestModeEnable" => Some(Value::Bool(tls.server.identity.is_none())),
         "tlsCertPath" if inherited_identity(values).is_some() => {
@@ -104,22 +104,27 @@ pub fn build(
         _ => access::computed_default(key, host_env),
     };
     let entries = included.iter().chain(&table.entries);
-    let values = resolve(Section::Proxy, &table.location, entries, computed, diagnostics)?;
+    let values = resolve(Section::Proxy, &table.location, entries, computed_default, diagnostics)?;
     let mut values = secrets::load(values, host_env, diagnostics)?;
     super::memory_limit::scale_default_budgets(&mut values, host_env);
     access::read_tools_credentials(&mut values, host_env, diagnostics);
     access::check(&values, diagnostics);
     let mut proxy = Proxy::from_values(values, tls);
-    // The TLS handshake ends before the protocol is known, so the remoting port cannot apply the gRPC port's rule.
-    let [grpc, remoting] = [&proxy.grpc_tls, &proxy.remoting_tls].map(|port| port.client_auth == ClientAuth::Require);
-    if grpc && !remoting && proxy.remoting_port != 0 {
+    // The remoting port can also serve gRPC, but it learns a client's protocol only after the TLS handshake, too late
+    // to demand a certificate. If only the gRPC port requires one, gRPC clients could avoid it by using the remoting
+    // port, so gRPC is disabled there.
+    let [grpc_requires_cert, remoting_requires_cert] =
+        [&proxy.grpc_tls, &proxy.remoting_tls].map(|port| port.client_auth == ClientAuth::Require);
+    if grpc_requires_cert && !remoting_requires_cert && proxy.remoting_port != 0 {
         const WARNING: &str = "this port requires no client certificate, so it serves no gRPC clients; to require one \
                                here too, set tls.server.need.client.auth";
         proxy.grpc_on_remoting_port = false;
         diagnostics.warnings.push(&proxy.values.location("remotingListenPort"), "remotingListenPort", WARNING);
     }
-    // If the mode of `[tls]` is not enforcing either, that table already has this warning.
-    if (grpc || remoting) && proxy.tls_mode != TlsMode::Enforcing && tls.mode == TlsMode::Enforcing {
+    // Unless TLS is enforced, a plaintext client avoids the certificate check. If `[tls]` does not enforce it either,
+    // that table already has this warning.
+    let requires_cert = grpc_requires_cert || remoting_requires_cert;
+    if requires_cert && proxy.tls_mode != TlsMode::Enforcing && tls.mode == TlsMode::Enforcing {
         diagnostics.warnings.push(&proxy.values.location("tls.mode"), "tls.mode", PLAINTEXT_WARNING);
     }
     if proxy.namesrv_addrs.is_empty() && container.namesrv_addrs.is_empty() {
@@ -139,7 +144,6 @@ pub fn build(
 fn read_include(location: &SourceLocation, path: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<RawTable> {
     let path = resolve_relative_to(location, path);
     match (host_env.read)(&path) {
-        // Despite its name, `properties` only decodes the bytes into text.
         Ok(content) => read_json(&path.into(), &properties(&content), errors),
         Err(error) => {
             errors.push(Error::Unreadable { place: Some(location.clone()), path, reason: error.to_string() });
@@ -167,7 +171,8 @@ pub fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<Ra
             Json::String(text) if text.is_empty() => return None,
             Json::String(text) => RawValue::Text(text),
             Json::Bool(value) => RawValue::Bool(value),
-            // Java expects credentials as JSON within a string, but an object is the obvious way to write them.
+            // Java expects credentials as JSON within a string. A plain object is accepted too, because that is the
+            // obvious way to write them.
             Json::Object(_) if is_secret(&key) => RawValue::Text(value.to_string()),
             other => other.as_i64().map_or_else(|| RawValue::Other(other.to_string()), RawValue::Int),
         };

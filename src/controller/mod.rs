@@ -17,7 +17,7 @@
 //!
 //! Invariants:
 //! - A change becomes visible only after a majority has it on disk.
-//! - Only a leader that is certain to be the only leader makes decisions.
+//! - A Controller makes decisions only while it is certain that it is the only Raft leader.
 //! - A master epoch has one master.
 //! - A master with a lease is replaced only when the lease has expired, the master has reported that it will never
 //!   write in its epoch again, or its process has certainly ended.

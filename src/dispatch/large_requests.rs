@@ -1,11 +1,12 @@
-//! The queue in which connections wait before they receive a large request, so that producers of large messages are
-//! slowed down instead of rejected.
+//! The queue in which connections wait to reserve memory before they read a large request, so that producers of large
+//! messages are slowed down instead of rejected.
 //!
-//! Connections are served in order of arrival. If they wait too long and no large request is admitted, the broker
-//! is stalled rather than busy. Requests then stop waiting and take their chance with admission control, whose
-//! rejection makes their producers try another broker.
+//! Connections are served in order of arrival. If they wait too long and no large request is admitted, the broker is
+//! stalled rather than busy. Connections then stop waiting and read their requests without a reservation. If admission
+//! control rejects such a request, its producer tries another broker.
 //!
-//! A reservation alone does not count as progress, because any peer can get one by sending the length of a frame.
+//! Only the admission of a request counts as progress. A reservation does not, because any peer can get one by sending
+//! just the length of a frame.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,8 +22,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) struct LargeRequestQueue {
     /// How long connections wait without progress before the broker counts as stalled.
     stall_timeout: Duration,
-    /// Runs from the first wait after the last progress. The first connection holds this lock, which is granted in
-    /// order of arrival.
+    /// The timer for `stall_timeout`. It starts when a connection has to wait, and progress resets it. The mutex is
+    /// also the queue: it is granted in order of arrival, and its holder is the first connection.
     stall_timer: Mutex<Option<Pin<Box<Sleep>>>>,
     /// Whether a request with a reservation has been admitted since `stall_timer` was last cleared.
     has_progressed: AtomicBool,
@@ -62,8 +63,8 @@ impl LargeRequestQueue {
         self.has_progressed.store(true, Ordering::Relaxed);
     }
 
-    /// Wakes the first connection after a request has released its memory. A wakeup that is missed only delays it until
-    /// its next check.
+    /// Wakes the first connection after a request has released its memory. A wakeup that is missed only delays that
+    /// connection until its next check.
     pub(super) fn notify_released(&self) {
         if self.has_waiter.load(Ordering::Relaxed) && self.has_waiter.swap(false, Ordering::Relaxed) {
             self.released.notify_one();

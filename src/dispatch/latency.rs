@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_sends_are_counted_by_reason_and_begin_at_0() {
+    fn refused_sends_are_counted_by_reason_and_every_reason_starts_at_0() {
         let latencies = Latencies::default();
         let by_reason = |counts: [u64; 6]| {
             let reasons = ["busy", "failed", "illegal", "no_topic", "not_available", "not_permitted"];

@@ -175,8 +175,8 @@ impl<T: Write> Writer<T> {
         }
     }
 
-    /// Waits for text and moves all of it into `text`. Returns the number of lines dropped after it, or `None` once the
-    /// output is closed.
+    /// Waits for text and moves all of it into `text`. Returns the number of lines dropped since the previous call, or
+    /// `None` once the output is closed.
     fn wait_for_text(&self, text: &mut Vec<u8>) -> Option<u64> {
         let mut pending = self.queue.pending();
         while !pending.has_output() {

@@ -91,7 +91,8 @@ fn evaluate(history: SweepHistory, sample: ActivitySample, rules: SweepRules) ->
 impl SweepRules {
     fn new(limits: &Limits, transport: &Transport) -> SweepRules {
         let interval = limits.sweep_interval();
-        // A frame holds its reservation as soon as its length has arrived, before it counts as partially received.
+        // Memory for a large frame is reserved as soon as its length has arrived, so the reserved bytes may exceed the
+        // bytes received so far. The larger of the two counts.
         let partial_bytes = transport.partial_bytes().max(transport.reserved_request_bytes.load(Ordering::SeqCst));
         SweepRules {
             idle_sweeps: sweep_count(limits.idle, interval),
@@ -124,8 +125,8 @@ impl OpenConnections {
         }
     }
 
-    /// Creates the sweep timer. Missed sweeps are not caught up, so peers do not time out because the whole process was
-    /// paused.
+    /// Creates the sweep timer. Missed sweeps are not made up for. Timeouts are counted in sweeps, so a burst of sweeps
+    /// after a pause of the whole process would close healthy connections.
     pub(super) fn sweep_timer(limits: &Limits) -> Interval {
         let mut interval = tokio::time::interval(limits.sweep_interval());
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -223,8 +224,7 @@ mod tests {
     };
 
     /// Evaluates one sample per sweep. `expected` is the number of the sweep (starting at 1) that closes the connection
-    /// and the reason, or `None` if it stays open. The arguments of `sample` are the count of reads and writes, the
-    /// count of frames, whether a frame is partly received, and whether writes are blocked.
+    /// and the reason, or `None` if it stays open.
     fn check(
         rules: SweepRules,
         samples: impl IntoIterator<Item = ActivitySample>,

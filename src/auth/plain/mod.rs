@@ -56,7 +56,8 @@ impl Grants {
 pub enum PlainAdmission<'a> {
     /// The client's address is in `globalWhiteRemoteAddresses`. No signature was verified.
     GlobalAddress,
-    /// The client's address is the `whiteRemoteAddress` of the account that it names. No signature was verified.
+    /// The client's address matches the `whiteRemoteAddress` of the account that the request names. No signature was
+    /// verified.
     AccountAddress(&'a str),
     /// The signature is valid, and the account has the permissions.
     Signed {
@@ -86,7 +87,8 @@ pub enum PlainRefusal {
 }
 
 impl Account {
-    /// Returns whether the account is an administrator without `topicPerms` or `groupPerms`, which may do everything.
+    /// Returns whether the account is an administrator without `topicPerms` or `groupPerms`. Such an account may do
+    /// everything.
     fn is_unrestricted(&self) -> bool {
         self.is_admin && self.topics.by_name.is_empty() && self.groups.by_name.is_empty()
     }
@@ -112,11 +114,11 @@ impl Account {
 
     fn authorize_request(&self, command: &Command) -> Result<(), PlainRefusal> {
         let code = command.code;
-        let needs_admin = || if self.is_admin { Ok(()) } else { Err(PlainRefusal::NeedsAdmin(code)) };
+        let require_admin = || if self.is_admin { Ok(()) } else { Err(PlainRefusal::NeedsAdmin(code)) };
         match Port::Broker.policy(code).unwrap_or_default().permission {
             Permission::Refused => Err(RightsError::NoRule(code).into()),
-            Permission::Create | Permission::Delete | Permission::ClusterUpdate => needs_admin(),
-            _ if (request::AUTH_CREATE_USER..=request::AUTH_LIST_ACL).contains(&code) => needs_admin(),
+            Permission::Create | Permission::Delete | Permission::ClusterUpdate => require_admin(),
+            _ if (request::AUTH_CREATE_USER..=request::AUTH_LIST_ACL).contains(&code) => require_admin(),
             Permission::SubOrGet if !matches!(code, request::QUERY_MESSAGE | request::GET_CONSUMER_LIST_BY_GROUP) => {
                 Ok(())
             }
@@ -182,16 +184,16 @@ impl PlainAcl {
         Ok(PlainAdmission::Signed { access_key, is_admin: account.is_admin })
     }
 
-    /// Returns whether requests from `source` need no signature, because of the global list or of the address of the
-    /// account that they name.
+    /// Returns whether requests from `source` need no signature, because `source` matches `globalWhiteRemoteAddresses`
+    /// or the `whiteRemoteAddress` of the account `access_key`.
     #[must_use]
     pub fn lists_address(&self, access_key: Option<&str>, source: IpAddr) -> bool {
         let account_addresses = access_key.and_then(|access_key| self.accounts.get(access_key)?.addresses.as_ref());
         self.global_addresses.iter().chain(account_addresses).any(|pattern| pattern.matches(source))
     }
 
-    /// Returns whether an account exists and has a right. Besides Pub and Sub, ACL 1.0 restricts only creating,
-    /// deleting, and changing the cluster, which are for administrators.
+    /// Returns whether an account exists and has a right. Apart from Pub and Sub, ACL 1.0 restricts only three things,
+    /// all to administrators: creating a resource, deleting a resource, and updating the cluster.
     #[must_use]
     pub fn permits(&self, access_key: &str, right: &Right<'_>) -> bool {
         let is_cluster = right.resource.kind == ResourceKind::Cluster;

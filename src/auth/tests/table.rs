@@ -53,7 +53,7 @@ fn custom_precedes_default_and_the_most_specific_entry_decides() {
 }
 
 #[test]
-fn a_request_that_may_reach_any_topic_is_refused_if_one_is_denied() {
+fn access_to_all_topics_is_refused_if_one_topic_is_denied() {
     let table = table(&["Custom Allow All *", "Custom Deny All Topic:secret"]);
     assert!(!allows(&table, Action::Get, "Topic:*"));
     assert!(allows(&table, Action::List, "Topic:*") && allows(&table, Action::Get, "Group:*"));
@@ -74,7 +74,7 @@ fn a_later_entry_replaces_all_entries_for_its_resource() {
 }
 
 #[test]
-fn a_misspelled_change_is_rejected_whole() {
+fn a_change_with_an_invalid_part_is_rejected_entirely() {
     let mut table = table(&["Custom Allow Pub Topic:t"]);
     let before = table.clone();
     for entry in [
@@ -108,7 +108,7 @@ fn only_super_users_manage_super_users() {
 }
 
 #[test]
-fn a_full_table_rejects_growth_and_still_revokes() {
+fn a_full_table_rejects_additions_but_can_still_disable_a_user() {
     let entries: Vec<_> = (0..ENTRIES_PER_USER_MAX).map(|n| format!("Custom Allow Pub Topic:{n:0400}")).collect();
     let entries: Vec<_> = entries.iter().map(String::as_str).collect();
     let mut table = table(&entries);
@@ -120,7 +120,7 @@ fn a_full_table_rejects_growth_and_still_revokes() {
 }
 
 #[test]
-fn a_table_of_another_version_or_with_errors_is_rejected_without_quoting_it() {
+fn unknown_versions_and_invalid_json_give_errors_that_reveal_no_content() {
     assert_eq!(AccessTable::from_json(br#"{"version":2,"users":7}"#), Err(TableError::Version(2)));
     let error = AccessTable::from_json(br#"{"version":1,"users":["hunter2"]}"#).unwrap_err();
     assert!(matches!(error, TableError::Json { line: 1, .. }));
@@ -128,7 +128,7 @@ fn a_table_of_another_version_or_with_errors_is_rejected_without_quoting_it() {
 }
 
 #[test]
-fn addresses_match_by_value() {
+fn addresses_match_regardless_of_their_notation() {
     let list: AddressList = "10.0.0.0/8, 192.168.0.1;FD00:0::1 ::ffff:172.16.0.0/112".parse().unwrap();
     for address in ["10.9.9.9", "::ffff:10.0.0.1", "192.168.0.1", "fd00::1", "172.16.3.4"] {
         assert!(list.contains(ip(address)), "{address}");
@@ -141,7 +141,7 @@ proptest! {
     #![proptest_config(seeded())]
 
     #[test]
-    fn a_table_survives_its_json(
+    fn a_table_round_trips_through_json(
         entries in prop::collection::vec(
             "(Custom|Default) (Allow|Deny) (Pub|all|Sub,Get) (\\*|(Topic|Group):[a\"é:][a*]{0,3})( 10\\.0\\.0\\.1(/8)?| ::1)?",
             0..8,
@@ -152,7 +152,7 @@ proptest! {
     }
 
     #[test]
-    fn what_parses_is_written_back_with_the_same_meaning(
+    fn resource_patterns_and_address_lists_round_trip_through_text(
         resource in "(topic|Group|:|\\*|a){0,5}",
         addresses in "(10\\.0\\.0\\.1|::|ffff:|/|8|99|,){0,6}",
     ) {

@@ -138,8 +138,8 @@ fn broker_properties(config: &Broker) -> String {
 #[must_use]
 pub fn initial_role(config: &Broker) -> (Role, BrokerId) {
     match &config.dledger {
-        // A negative configured id is replaced with 0. It only distinguishes Controller-mode replicas within a
-        // container, and is never sent to peers.
+        // In Controller mode, a negative id may be configured to distinguish the replicas within a container. Such an
+        // id must never reach peers, so it is replaced with 0.
         None => (config.role, config.identity.id.max(BrokerId::MASTER)),
         Some(dledger) => (Role::Slave, follower_id(MemberId(dledger.me))),
     }

@@ -44,8 +44,8 @@ pub struct Discard {
     pub queues: Option<Range<i32>>,
     /// Only retries stored before this commit log offset are discarded.
     pub log_end: PhysicalOffset,
-    /// Only retries stored no later than this time are discarded. After a failover has truncated the log, newer records
-    /// may be stored before `log_end`.
+    /// Only retries stored no later than this time are discarded. The offset alone is not enough: after a failover has
+    /// truncated the log, new retries may be stored at offsets below `log_end`.
     pub discarded_at: Millis,
 }
 
@@ -168,7 +168,8 @@ impl RetryFilter {
         let is_own = match (self.pop_group_of(record), &self.pop_group) {
             (Some(owner), reader) => reader.as_deref() == Some(owner),
             // The record names no POP group, so it is either a pull retry or a POP retry from an older Java broker. A
-            // POP group receives it unless it may be a retry of the pull group, which always has `RETRY_TOPIC`.
+            // POP group receives it only if it cannot be a pull retry: there is no pull group, or the record lacks the
+            // `RETRY_TOPIC` property that every pull retry has.
             (None, Some(_)) => !self.has_pull_group || record.property(key::RETRY_TOPIC).is_none(),
             (None, None) => true,
         };
@@ -194,19 +195,20 @@ impl RetryFilter {
         ReadBatch { read: ReadResult { status, bytes: records.len(), ..batch.read }, records: records.into(), lengths }
     }
 
-    /// Returns the owning group if the record is a POP retry. A pull retry may have inherited the group property, and
-    /// is recognized by having this topic as its `REAL_TOPIC`.
+    /// Returns the owning group if the record is a POP retry. `ORIGIN_GROUP` alone does not prove that, because a pull
+    /// retry may have inherited the property. A pull retry is recognized by having this topic as its `REAL_TOPIC`.
     fn pop_group_of<'a>(&self, record: &RecordView<'a>) -> Option<&'a str> {
         let group = record.property(key::ORIGIN_GROUP)?;
+        // `popped_topic` returns the name unchanged unless it is that of a POP retry topic of `group`.
         let is_pop_retry = Source::popped_topic(&self.topic, group) != &*self.topic
             && record.property(key::REAL_TOPIC) != Some(&*self.topic);
         is_pop_retry.then_some(group)
     }
 }
 
-/// Attribute that marks a retry topic whose pull group was deleted while POP groups still share the topic. After
-/// deleting a group, `mqadmin deleteSubGroup` deletes `%RETRY%group`, and that must remove only this group's retries.
-/// The attribute tells the broker that the topic still holds them.
+/// Attribute that marks a retry topic whose pull group was deleted while POP groups still share the topic. `mqadmin
+/// deleteSubGroup` deletes the group and then the topic `%RETRY%group`. With the group gone, the attribute tells the
+/// broker that the topic is shared, so that it keeps the topic and discards only the pull retries.
 pub(crate) const PULL_GROUP_DELETED: &str = "pull.group.deleted";
 
 /// Returns the group's filter for `pair.topic`, or `None` if that is not one of the group's retry topics.
@@ -222,7 +224,8 @@ pub(crate) fn retry_filter_for(
     if *pull_group == **group {
         return Some(Arc::new(RetryFilter::for_pull_group(topic, attributes)));
     }
-    (Source::popped_topic(topic, group) != &**topic).then(|| {
+    let is_pop_retry_topic = Source::popped_topic(topic, group) != &**topic;
+    is_pop_retry_topic.then(|| {
         Arc::new(RetryFilter::for_pop_group(topic, attributes, group, has_pull_group(catalogue, offsets, topic)))
     })
 }

@@ -35,7 +35,8 @@ impl RecentOffsetChanges {
         self.push(OffsetChange { request, group: Some(group), topic: Some(topic), queues: Some(queues) });
     }
 
-    /// Remembers that `request` has replaced or deleted the offsets of `group` in `topic`. `None` stands for all.
+    /// Remembers that `request` has replaced or deleted the offsets of `group` in `topic`. `None` stands for all groups
+    /// or all topics.
     pub fn record_clone_or_deletion(&mut self, request: RequestId, group: Option<&str>, topic: Option<&str>) {
         self.push(OffsetChange { request, group: group.map(Arc::from), topic: topic.map(Arc::from), queues: None });
     }

@@ -2,7 +2,8 @@
 //! I/O.
 //!
 //! A skip discards the queue's in-flight messages and retries. A rewind keeps every unacknowledged message. A queue
-//! whose offset does not change counts as a skip only if the request as a whole is one. For example, a rewind to a past
+//! whose offset does not change counts as skipped only if the whole request is a skip: no queue moves backwards, and
+//! either some queue moves forwards or the target is the current end of all queues. For example, a rewind to a past
 //! time leaves an idle queue at its end, but must not discard that queue's retries. The store lookup that precedes a
 //! reset to a time, `OffsetSearch`, is also defined here.
 
@@ -47,8 +48,8 @@ pub fn skipped_queues(target: ResetTarget, resets: &[QueueReset], now: Millis) -
     let is_to_end = !is_past && resets.iter().all(|reset| reset.to >= reset.max_offset);
     let (any_back, any_forward) =
         (resets.iter().any(|reset| reset.to < reset.from), resets.iter().any(|reset| reset.to > reset.from));
-    // A reset to the end always skips, even if consumers have moved past the looked-up max offset by the time it is
-    // applied.
+    // A reset to the end always skips, even if it appears to move backwards because consumers have advanced since the
+    // max offset was looked up.
     let skips_all = target == ResetTarget::End || !any_back && (any_forward || is_to_end);
     let mut ranges: Vec<Range<i32>> = Vec::new();
     for id in resets.iter().filter(|reset| skips_all || reset.to > reset.from).map(|reset| reset.queue.0) {
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_skips_in_queues_that_move_forwards_and_the_others_follow_the_request() {
+    fn a_queue_is_skipped_if_it_moves_forwards_or_the_whole_request_is_a_skip() {
         let (past, now) = (ResetTarget::Time(Millis(0)), ResetTarget::Time(Millis(59_000)));
         assert_eq!(skipped(past, &[(9, 5), (9, 9)]), "[]");
         assert_eq!(skipped(now, &[(5, 5), (9, 9)]), "[]", "a repeated rewind");

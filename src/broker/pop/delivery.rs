@@ -38,12 +38,12 @@ impl PopService {
     pub fn deliver(&mut self, ReadResult { topic_group, initial_offsets, batches }: ReadResult, cx: &mut Context<'_>) {
         self.polls.reads_in_progress -= 1;
         self.polls.wake(&topic_group);
-        let reading = self
+        let read_state = self
             .polls
             .get_mut(&topic_group)
             .map(|poll_queue| std::mem::replace(&mut poll_queue.read_state, ReadState::Idle));
         match batches {
-            _ if reading != Some(ReadState::InProgress) => {}
+            _ if read_state != Some(ReadState::InProgress) => {}
             Ok(batches) => {
                 initial_offsets.iter().for_each(|(queue, start)| self.start_new_group_at(queue, *start, cx));
                 batches.into_iter().for_each(|batch| self.deliver_batch(&topic_group, batch, cx));
@@ -58,10 +58,10 @@ impl PopService {
     }
 
     fn deliver_batch(&mut self, topic_group: &TopicGroup, mut batch: PollBatch, cx: &mut Context<'_>) {
-        let (to, kind) = (batch.poll.request_id, batch.poll.kind);
+        let (request_id, kind) = (batch.poll.request_id, batch.poll.kind);
         let is_current = kind != PollKind::Pop
             || batch.queue_batches.iter().all(|queue_batch| self.is_unchanged_since_read(queue_batch, &batch));
-        if !is_current || !self.polls.iter_for(topic_group).any(|poll| poll.request_id == to) {
+        if !is_current || !self.polls.iter_for(topic_group).any(|poll| poll.request_id == request_id) {
             return;
         }
         // If the read made no progress in a queue, the poll ends instead of repeating that read forever.
@@ -81,13 +81,13 @@ impl PopService {
                 PollKind::Notification => notification_response(true, false),
                 PollKind::Pop | PollKind::Peek => messages_response(topic_group, &batch, pop_time, cx.turn),
             };
-            self.journal.responses.push((to, response));
+            self.journal.responses.push((request_id, response));
         } else if is_stuck || cx.turn.time.steady.since(batch.poll.deadline) >= SCAN_PAST_DEADLINE_MILLIS {
             cx.effects.push(empty_response(&batch.poll, cx.turn));
         } else {
             return;
         }
-        self.polls.remove_served(topic_group, to);
+        self.polls.remove_served(topic_group, request_id);
     }
 
     /// Returns whether the group's cursor and leases in the queue are unchanged since the read began.
@@ -102,14 +102,14 @@ impl PopService {
             })
     }
 
-    /// Returns the pop time for a batch: the current time, but later than that of any checkpoint that the batch
-    /// replaces, because the pop time distinguishes the checkpoints of one message.
+    /// Returns the pop time for a batch. This is the current time, raised if necessary to exceed the pop time of every
+    /// checkpoint that the batch replaces, because the pop time distinguishes the checkpoints of one message.
     fn pop_time(&self, batch: &PollBatch, turn: &Turn) -> Millis {
         let replaced = batch.queue_batches.iter().flat_map(|QueueBatch { queue, messages, .. }| {
             messages.iter().filter_map(|message| self.leases.find(queue, message.lease.offset))
         });
         replaced
-            .map(|(_, before, _)| before.key.pop_time.plus(1))
+            .map(|(_, checkpoint, _)| checkpoint.key.pop_time.plus(1))
             .fold(turn.time.wall.max(self.earliest_pop_time), Millis::max)
     }
 
@@ -128,8 +128,8 @@ impl PopService {
         for QueueBatch { queue, messages, scanned, .. } in &mut batch.queue_batches {
             self.leases.cursor_mut(queue).next = scanned.end;
             for PoppedMessage { lease, previous_checkpoint: previous, .. } in messages.iter_mut() {
-                // Look the lease up again: during the read, the message may have been copied to the internal topic
-                // `POP_KEPT` to protect it from retention.
+                // Look the lease up again, because it may have changed during the read: the message may have been
+                // copied to the internal topic `POP_KEPT` to protect it from retention.
                 let previous = previous.and_then(|_| self.leases.find(queue, lease.offset));
                 *lease = previous.map_or(*lease, |(.., lease)| lease);
                 if !batch.is_duplicate {
@@ -187,10 +187,11 @@ fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Mill
         let offsets: Vec<_> = messages.iter().map(|message| message.lease.offset).collect();
         let (source, start) =
             (Source::from_topic(&queue.topic_group.topic), offsets.first().copied().unwrap_or_default());
-        // The header field `orderCountInfo` carries the redelivery counts of an ordered pop. It does not work for
-        // messages of a retry topic: clients replace a message's reconsume count with it, which would lose the earlier
-        // attempts, and they ignore it for a message that carries its own receipt handle. The redeliveries of such a
-        // message are therefore added to the reconsume count in the message itself.
+        // The header field `orderCountInfo` carries the redelivery counts of an ordered pop. It cannot be used for
+        // messages of a retry topic, for two reasons. Clients overwrite a message's reconsume count with the header's
+        // count, which would lose the earlier attempts. They also ignore the field if a message carries its own receipt
+        // handle. The redeliveries of a retried message are therefore added to the reconsume count in the message
+        // itself.
         let has_counts_in_header = batch.poll.is_ordered && queue.topic_group.topic == topic_group.topic;
         infos.add(source, queue.id, start, &offsets);
         if has_counts_in_header {
@@ -198,10 +199,11 @@ fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Mill
                 messages.iter().map(|message| (message.lease.offset, message.lease.redeliveries)).collect();
             infos.add_order_counts(source, queue.id, &counts);
         }
+        let returns_actual_retry_topic = turn.config.pop.names_retry_topic;
         // A retried message is shown under its original topic, unless `popResponseReturnActualRetryTopic` is set.
         let shows_original_topic = queue.topic_group.topic != topic_group.topic
             && batch.poll.kind == PollKind::Pop
-            && !turn.config.pop.names_retry_topic;
+            && !returns_actual_retry_topic;
         for message in messages {
             let handle = Handle {
                 start,
@@ -246,7 +248,8 @@ fn can_client_find_offset(message: &PoppedMessage, queue: &GroupQueue) -> bool {
 
 /// Encodes a message with the topic and id of `queue`, adding `redeliveries` to its reconsume count. For a retried
 /// message, `original_topic_and_handle` holds the original topic to show instead, and the receipt handle to embed,
-/// because the consumer can then no longer derive it. Returns `None` if the handle does not fit into the properties.
+/// because the consumer cannot derive the handle without the name of the retry topic. Returns `None` if the handle does
+/// not fit into the properties.
 fn encode_rewritten(
     message: &PoppedMessage,
     queue: &GroupQueue,

@@ -114,12 +114,12 @@ mod tests {
             master.set(mode(&format!("t{number}")));
         }
         let mut slave = RequestModes::load(Some(master.to_json().run().as_slice())).unwrap();
-        assert!(!slave.adopt(fetch(&master)).is_short());
+        assert!(!slave.adopt(fetch(&master)).is_short(), "a large table is not freed within the turn");
         slave.adopt(fetch(&RequestModes::default())).run();
         assert!(!slave.is_dirty(), "equal and empty tables change nothing");
 
         master.set(mode("new"));
-        assert!(!slave.adopt(fetch(&master)).is_short());
+        assert!(!slave.adopt(fetch(&master)).is_short(), "a large table is not freed within the turn");
         assert!(slave.is_dirty() && slave.table() == master.table());
 
         slave.set(mode("local"));

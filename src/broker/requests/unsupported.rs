@@ -213,7 +213,7 @@ mod tests {
         assert_eq!(
             unsupported_data_warnings(&SystemDisk, &core.metadata.topics, &core.turn),
             [""; 0],
-            "what every Java store has"
+            "files that every Java store has cause no warning"
         );
         write_file("kvStore/IDENTITY", "");
         write_file(

@@ -1,6 +1,6 @@
 //! Responses that wait until their messages are flushed (SYNC_FLUSH), replicated (SYNC_MASTER), both, or committed by a
-//! DLedger group. There is one queue, called a lane, for each durability requirement. Each waiter has the commit log
-//! offset at which its message ends.
+//! DLedger group. There is one queue, called a lane (unrelated to the lanes of admission control), for each durability
+//! requirement. Each waiter has the commit log offset at which its message ends.
 //!
 //! ```text
 //! lane {flush, 0 replicas}   waiters end at 10, 20, 30     flushed to 25: 10 and 20 are released

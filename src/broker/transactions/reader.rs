@@ -56,7 +56,7 @@ pub(super) enum ReadPayload {
     Due(Result<DueHalves, String>),
 }
 
-/// A half message, or one that was given up.
+/// A message from the half topic, or from the topic of given-up transactions.
 #[derive(Debug)]
 pub(super) struct StoredHalf {
     pub(super) offset: QueueOffset,
@@ -65,13 +65,13 @@ pub(super) struct StoredHalf {
     pub(super) outcome: TransactionOutcome,
 }
 
-/// The outcome of a transaction. If several apply, the greatest wins, because a given-up transaction can still be
-/// decided later.
+/// The outcome of a transaction. If several apply, the variant declared last wins, because a given-up transaction can
+/// still be committed or rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TransactionOutcome {
-    /// No outcome was found: the transaction is open, was handed to another master, or was rolled back while its half
-    /// message was still cached in memory. Such a rollback is written without an index key. `Unknown` is also used if
-    /// the index was not queried or is disabled.
+    /// The key index has no outcome: the transaction is open, was handed to another master, or was rolled back while
+    /// its half message was still cached in memory. Such a rollback cannot be found because its op record has no index
+    /// key. `Unknown` is also used if the index was not queried or is disabled.
     Unknown,
     GivenUp,
     RolledBack,

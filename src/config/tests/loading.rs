@@ -85,7 +85,7 @@ fn a_stock_java_file_loads_unchanged() {
 }
 
 #[test]
-fn later_layers_override_earlier_ones() {
+fn inline_keys_override_the_included_file_which_overrides_defaults() {
     let values = |text: &str, names: [&str; 2]| {
         let effective = config(text).brokers.remove(0).effective();
         names.map(|name| effective[name].clone())
@@ -125,7 +125,7 @@ fn computed_defaults_derive_from_other_keys() {
     let broker = broker("brokerIP1 = \"10.1.1.1\"\nmappedFileSizeConsumeQueue = 21");
     assert_eq!(broker.addresses.ha.to_string(), "10.1.1.1");
     assert_eq!(broker.store.root, PathBuf::from("/home/mq/store"));
-    assert_eq!(broker.store.consume_queue_file_bytes, 40, "a whole number of entries");
+    assert_eq!(broker.store.consume_queue_file_bytes, 40, "rounded up to whole entries of 20 bytes");
     let config = config("[[broker]]\nbrokerName = \"a\"");
     assert_eq!(config.container.worker_threads, 2);
     assert_eq!(config.brokers[0].addresses.client.to_string(), "10.0.0.7");
@@ -160,11 +160,11 @@ fn a_java_container_file_is_a_configuration_too() {
     let result = Config::load(Path::new("/etc/mq/container.conf"), text.as_bytes(), &host_env);
     let expected = ["/etc/mq/c.conf:1: /work/store is storePathRootDir of c-0 and the same as /work/store, which is \
          storePathRootDir of b-0 at /etc/mq/b.conf:1"];
-    assert_eq!(diagnostic_lines(result), expected, "Java starts both on one directory");
+    assert_eq!(diagnostic_lines(result), expected, "a shared store directory is an error, although Java allows it");
 }
 
 #[test]
-fn unknown_names_are_errors_with_the_nearest_name() {
+fn unknown_keys_are_errors_that_suggest_the_most_similar_key() {
     check(
         "[container]\nlistenport = 1\n[brokers]\n[http]\n[[broker]]\nbrokerName = \"a\"\nbrokerIp1 = \"::1\"\n\
          limits.inflight_byte = 1\nkvConfigPath = 1\nwhatever = 1\nmaxMessagesSize = 1\n",
@@ -353,7 +353,7 @@ fn unreachable_addresses_are_reported() {
 }
 
 #[test]
-fn an_unknown_key_does_not_hide_a_collision() {
+fn an_unknown_key_does_not_hide_a_port_collision() {
     check(
         "[container]\nlistenPort = 7000\n[[broker]]\nbrokerName = \"a\"\nbrokerID = 1\nlistenPort = 7000",
         &[
@@ -373,7 +373,7 @@ fn invalid_utf_8_is_an_error() {
 }
 
 #[test]
-fn one_key_is_warned_about_once() {
+fn a_key_set_in_several_tables_gets_one_warning() {
     check(
         "[defaults]\ntimerStopEnqueue = false\nstorePathRootDir = \"/d/${brokerName}\"\n\
          [[broker]]\nbrokerName = \"a\"\n[[broker]]\nbrokerName = \"b\"\nlistenPort = 7000\ntimerStopEnqueue = true",
@@ -390,7 +390,7 @@ fn a_broker_is_added_from_a_file_and_checked_against_the_running_ones() {
     let (new, warnings) =
         config.broker_from_conf(Path::new("broker-b.conf"), &host_env).expect("a valid configuration");
     assert_eq!((new.requests.region_id.as_str(), warnings.0.len()), ("r", 4));
-    assert_eq!(warnings.0[3].key, "authenticationEnabled", "the broker listens on all interfaces");
+    assert_eq!(warnings.0[3].key, "authenticationEnabled", "an exposed broker without authentication gets a warning");
     let clashes = config.check_neighbours(&config.brokers, &new).expect_err("clashes");
     assert_eq!(
         clashes.to_string().lines().collect::<Vec<_>>(),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 /// Runs `future` to completion and meanwhile calls `beat`: once at the start, and then after each `interval`.
 ///
-/// The calls stop while every worker thread is blocked, even if this future runs on another thread, because only worker
-/// threads advance the timers of a multi-threaded runtime.
+/// The calls stop while every worker thread is blocked, even if the caller is not on a worker thread, because only
+/// worker threads advance the timers of a multi-threaded runtime.
 pub(super) async fn with_heartbeat<T>(
     interval: Duration,
     mut beat: impl FnMut(),

@@ -33,7 +33,8 @@ impl Notifier {
 
     /// Returns the notifications for the current state. `progress` is a counter that changes while recovery advances.
     ///
-    /// `Ready` does not wait for replicas or a quorum, because `systemctl start` would then block on other machines.
+    /// `Ready` is sent without waiting for replicas or a quorum. Otherwise `systemctl start` would block until brokers
+    /// on other machines are up.
     pub(super) fn update(&mut self, phase: Phase, summary: &str, progress: u64) -> Vec<Notification> {
         let mut notifications = Vec::new();
         if summary != self.summary {

@@ -10,10 +10,9 @@
 //!                                        unregistered -> no more requests -> stopped -> Stopped
 //! ```
 //!
-//! The startup gate responds to clients with `SYSTEM_BUSY` until it is opened. A broker's "upstream" is the known
-//! addresses of its master. Its `owner` is its name in logs and metrics. Its `presence` says whether it is pre-online
-//! or online, or whether its commit log has diverged from another broker's. The status field `Serving::apart` holds the
-//! description of such a divergence for operators.
+//! The startup gate responds to clients with `SYSTEM_BUSY` until it is opened. A broker's `upstream` holds the known
+//! addresses of its master. Its `presence` says whether it is pre-online or online, or whether its commit log has
+//! diverged from another broker's.
 //!
 //! A pre-online (or "joining") broker has started but waits for the other brokers of its group. The broker reports the
 //! end of this phase through its `presence` or, in a DLedger group, through its Raft status. Until then it is not
@@ -100,7 +99,7 @@ impl LifecycleHandle {
             shared: Arc::clone(shared),
             config: Arc::clone(config),
             other_roots: other_roots.into(),
-            owner: display_name::display_name(config).into(),
+            label: display_name::display_name(config).into(),
             tasks: tasks.clone(),
             state,
             restarts,
@@ -109,8 +108,8 @@ impl LifecycleHandle {
             reported_master: None,
             duplicate_refusals: 0,
         };
-        let owner = Arc::clone(&task.owner);
-        drop(tasks.spawn(TaskKind::Supervisor, &owner, task.run(policy)));
+        let label = Arc::clone(&task.label);
+        drop(tasks.spawn(TaskKind::Supervisor, &label, task.run(policy)));
         LifecycleHandle {
             state: state_receiver,
             restarts: restarts_receiver,
@@ -197,7 +196,8 @@ struct LifecycleTask {
     config: Arc<config::Broker>,
     /// Store directories of the container's other brokers.
     other_roots: Arc<[PathBuf]>,
-    owner: Arc<str>,
+    /// The broker's name in logs and metrics.
+    label: Arc<str>,
     tasks: Tasks,
     state: watch::Sender<State>,
     restarts: watch::Sender<u64>,
@@ -248,7 +248,7 @@ impl LifecycleTask {
             return false;
         }
         let restart_in = restart_at.map(|at| at.saturating_sub(now));
-        tracing::error!(broker = %self.owner, reason, restart_in_s = restart_in.map(|pause| pause.as_secs()), "broker failed");
+        tracing::error!(broker = %self.label, reason, restart_in_s = restart_in.map(|pause| pause.as_secs()), "broker failed");
         tokio::select! {
             () = self.tasks.cancelled() => {
                 self.state.send_replace(State::Stopped);
@@ -282,7 +282,7 @@ impl LifecycleTask {
         let (members, members_receiver) = watch::channel(None);
         // With this channel, an acting master forwards (escapes) messages to another master.
         let escapes =
-            escape::start(|| self.shared.escape_context(&self.config), &self.config, &self.tasks, &self.owner);
+            escape::start(|| self.shared.escape_context(&self.config), &self.config, &self.tasks, &self.label);
         let (listener, local_links, mut dledger_member) =
             DledgerMember::prepare(&self.shared.dledger_transport, &self.config, ha_listener);
         let peer_channels = PeerChannels {
@@ -299,7 +299,7 @@ impl LifecycleTask {
             access: self.shared.access_context(&self.config, &users),
         };
         let mut started =
-            match start_broker(&env, &self.owner, (&self.config, &self.other_roots), &progress, peer_channels).await {
+            match start_broker(&env, &self.label, (&self.config, &self.other_roots), &progress, peer_channels).await {
                 Ok(started) => started,
                 Err(reason) => {
                     ports.close().await;
@@ -315,7 +315,7 @@ impl LifecycleTask {
             return Err(StopReason::Requested);
         }
         if let Some(dledger_member) = &mut dledger_member {
-            dledger_member.register(&self.owner, &started).await;
+            dledger_member.register(&self.label, &started).await;
         }
         let waiting_for = pre_online_reason(&started);
         if let Err(reason) = self.open_to_clients(&started, &gate, waiting_for.is_none()).await {
@@ -332,13 +332,14 @@ impl LifecycleTask {
             recovered: progress.records(),
             messages: started.retained_messages,
             joining: waiting_for,
+            // `apart` tells operators why the commit log has, or may have, diverged from another broker's.
             apart: peer_check_reason(&self.config.identity, &started, &self.shared.registrar),
         };
         let Serving { messages, recovered, .. } = serving;
         let (took_ms, is_pre_online) = (serving.took.as_millis(), serving.joining.is_some());
-        tracing::info!(broker = %self.owner, messages, recovered, took_ms, joins = is_pre_online, "broker started");
-        // Look up the master before publishing the state: a slave with a known master is ready only after it has caught
-        // up.
+        tracing::info!(broker = %self.label, messages, recovered, took_ms, joins = is_pre_online, "broker started");
+        // Look up the master before publishing the state. A slave with a known master is ready only after it has caught
+        // up, so in the opposite order it could briefly be reported as ready.
         self.update_upstream();
         self.state.send_replace(State::Serving(serving));
         // Decide whether slaves in this process may find this broker while it is pre-online. Without
@@ -350,12 +351,12 @@ impl LifecycleTask {
     }
 
     /// Binds the client ports, behind a guard if the broker has access control or quotas. `users` is the table in which
-    /// the broker publishes its ACL users. The container's Proxy is given access to them too.
+    /// the broker publishes its ACL users. The container's Proxy is given access to these users too.
     async fn open_ports(&self, gate: &Arc<StartupGate>, users: &SharedTable, env: &Env) -> Result<BrokerPorts, String> {
-        let guard = self.shared.access.guard_broker(&self.owner, &self.config, users, env).await?;
+        let guard = self.shared.access.guard_broker(&self.label, &self.config, users, env).await?;
         let registration = self.shared.access.register_broker(&self.config, users, guard.as_ref());
         let dispatch = self.shared.dispatch.with_tasks(&env.tasks).with_guard(guard);
-        BrokerPorts::open(&dispatch, self.shared.bind, &self.owner, &self.config, gate, &env.clock, registration)
+        BrokerPorts::open(&dispatch, self.shared.bind, &self.label, &self.config, gate, &env.clock, registration)
             .await
             .map_err(|error| error.reason())
     }
@@ -418,7 +419,8 @@ impl LifecycleTask {
                     }
                     // A pre-online broker, such as a DLedger member that has no role yet, is not registered (Java:
                     // `DLedgerRoleChangeHandler`). With `enableSlaveActingMaster`, the registrar still gets the update,
-                    // marked as pre-online, because it queries the members of the group for the broker.
+                    // marked as pre-online, because it must still ask the NameServers for the members of this broker's
+                    // group.
                     if online || self.config.group.acting_master {
                         self.shared.registrar.update(registration(&self.shared, &self.config, &started, online)).await;
                     }
@@ -480,11 +482,11 @@ impl LifecycleTask {
     fn log_stopped(&self, failure_reason: Option<String>) -> StopReason {
         match failure_reason {
             None => {
-                tracing::info!(broker = %self.owner, "broker stopped");
+                tracing::info!(broker = %self.label, "broker stopped");
                 StopReason::Requested
             }
             Some(reason) => {
-                tracing::error!(broker = %self.owner, reason, "broker stopped, and not everything of it was saved");
+                tracing::error!(broker = %self.label, reason, "broker stopped, and not everything of it was saved");
                 StopReason::Unsaved(reason)
             }
         }
@@ -535,7 +537,7 @@ impl LifecycleTask {
         let waiting_for = pre_online_reason(started);
         let online = waiting_for.is_none();
         if online {
-            tracing::info!(broker = %self.owner, "joined its group");
+            tracing::info!(broker = %self.label, "joined its group");
             self.shared.registrar.update(registration(&self.shared, &self.config, started, online)).await;
             self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, online);
         }
@@ -543,7 +545,8 @@ impl LifecycleTask {
         online
     }
 
-    /// Publishes whether the broker's commit log has diverged from that of its master or a slave.
+    /// Publishes whether the broker's commit log has diverged from that of its master or a slave. The status field
+    /// `apart` holds the description of the divergence.
     fn publish_divergence(&self, started: &StartedBroker) {
         let divergence = match &*started.presence.borrow() {
             Presence::Diverged { reason } => Some(Arc::from(reason.as_str())),
@@ -577,8 +580,8 @@ impl LifecycleTask {
     fn update_upstream(&mut self) {
         let local_master = self.shared.masters.master_of(&self.config);
         let reported_master = self.shared.registrar.masters().borrow().get(&self.config.identity).cloned();
-        // With `enableSlaveActingMaster`, the master contacts its slaves directly. An unchanged NameServer report is
-        // older than that contact and must not override it.
+        // With `enableSlaveActingMaster`, the master sends its address to its slaves directly. A NameServer report that
+        // has not changed may be older than that address, so only a changed report is applied.
         let is_new = reported_master != self.reported_master || !self.config.group.acting_master;
         self.reported_master.clone_from(&reported_master);
         let new_report = reported_master.filter(|_| is_new);
@@ -595,7 +598,7 @@ impl LifecycleTask {
         let address = SocketAddr::new(self.shared.bind, self.config.ports.ha);
         match remoting::bind(address, BACKLOG) {
             Ok(listener) => Ok(listener.into_socket()),
-            Err(source) => Err(dispatch::Error::Bind { owner: Arc::clone(&self.owner), address, source }),
+            Err(source) => Err(dispatch::Error::Bind { owner: Arc::clone(&self.label), address, source }),
         }
     }
 

@@ -24,11 +24,7 @@ fn fastjson_extensions_are_rewritten_as_standard_json() {
         r#"{"{\"brokerName\":\"}\",\"queueId\":0}":{"a":1},"{}":2}"#,
     );
     check(r#"{"a":null,"b":1,"c":null,"d":[null],"e": null }"#, r#"{"b":1,"d":[null]}"#);
-    check(
-        // The `replace` puts `1.5e3` in place of `nullx`, so the parser never sees that word.
-        r#" { "a\"" : "\\" , "nullable" : nullx } "#.replace("nullx", "1.5e3").as_str(),
-        r#"{"a\"":"\\","nullable":1.5e3}"#,
-    );
+    check(r#" { "a\"" : "\\" , "nullable" : 1.5e3 } "#, r#"{"a\"":"\\","nullable":1.5e3}"#);
     check("[]", "[]");
 }
 

@@ -7,8 +7,8 @@ use super::decision::{Identity, RequestName};
 use super::remote_users::RemoteUser;
 use crate::auth::{Right, Secret};
 
-/// The party on whose behalf a request goes to a broker. Despite its name, a grant is not a permission: each time it is
-/// used, it is checked against the current users and policies.
+/// The party on whose behalf a request goes to a broker. It holds no access decision: each use is checked against the
+/// current users and policies.
 #[derive(Clone, Default)]
 pub(in crate::proxy) enum Grant {
     /// A client's request that arrived while neither the Proxy nor a broker in this process required credentials, or

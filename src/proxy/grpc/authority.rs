@@ -2,8 +2,8 @@
 //! as in `10.0.0.1:8081,10.0.0.2:8081`. That is not a valid URI authority, so `h2` would reset every call. The Proxy
 //! does not need the header, so it overwrites the value before `h2` reads it.
 //!
-//! Masking changes no length on the wire. The masked value is at most as long as the decoded original, so it evicts no
-//! additional entries from the HPACK dynamic table, which still holds every entry that the client expects.
+//! Masking changes no length on the wire. The masked value is at most as long as the decoded original, so it needs no
+//! more space in the HPACK dynamic table. `h2` therefore never evicts an entry to which the client can still refer.
 
 use super::header_filter::{self, FRAME_HEADER_BYTES, HEADERS, PADDED, PRIORITY, PRIORITY_BYTES};
 use super::metadata::PendingMetadata;
@@ -44,9 +44,9 @@ enum HpackState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LiteralKind {
     /// A header name that matches [`AUTHORITY_NAME`] so far.
-    Name,
+    AuthorityName,
     OtherName,
-    Authority,
+    AuthorityValue,
     OtherValue,
 }
 
@@ -140,8 +140,8 @@ impl HpackState {
                 // The first byte gives the field's encoding and the table index of its name. Index 0 means that a
                 // literal name follows, and index 1 is `:authority`. An index with all bits set continues in the next
                 // byte.
-                0x00 | 0x10 | 0x40 => HpackState::Length(LiteralKind::Name),
-                0x01 | 0x11 | 0x41 => HpackState::Length(LiteralKind::Authority),
+                0x00 | 0x10 | 0x40 => HpackState::Length(LiteralKind::AuthorityName),
+                0x01 | 0x11 | 0x41 => HpackState::Length(LiteralKind::AuthorityValue),
                 0x0f | 0x1f | 0x7f => HpackState::RestOfIndex { has_value: true },
                 0x3f | 0xff => HpackState::RestOfIndex { has_value: false },
                 0x20..0x3f | 0x80..0xff => HpackState::FieldStart,
@@ -152,9 +152,11 @@ impl HpackState {
             HpackState::RestOfIndex { has_value: false } => HpackState::FieldStart,
             HpackState::Length(mut kind) => {
                 match kind {
-                    LiteralKind::Name if usize::from(*byte) != AUTHORITY_NAME.len() => kind = LiteralKind::OtherName,
+                    LiteralKind::AuthorityName if usize::from(*byte) != AUTHORITY_NAME.len() => {
+                        kind = LiteralKind::OtherName
+                    }
                     // Clear the Huffman flag, because the replacement value is plain text.
-                    LiteralKind::Authority => *byte &= 0x7f,
+                    LiteralKind::AuthorityValue => *byte &= 0x7f,
                     _ => {}
                 }
                 if number < 0x7f {
@@ -174,10 +176,12 @@ impl HpackState {
             }
             HpackState::Bytes { mut kind, remaining } => {
                 match kind {
-                    LiteralKind::Name if *byte != AUTHORITY_NAME[AUTHORITY_NAME.len() - remaining as usize] => {
+                    LiteralKind::AuthorityName
+                        if *byte != AUTHORITY_NAME[AUTHORITY_NAME.len() - remaining as usize] =>
+                    {
                         kind = LiteralKind::OtherName
                     }
-                    LiteralKind::Authority => *byte = b'x',
+                    LiteralKind::AuthorityValue => *byte = b'x',
                     _ => {}
                 }
                 kind.state_with_remaining(remaining - 1)
@@ -191,9 +195,9 @@ impl LiteralKind {
     fn state_with_remaining(self, remaining: u32) -> HpackState {
         match self {
             kind if remaining > 0 => HpackState::Bytes { kind, remaining },
-            LiteralKind::Name => HpackState::Length(LiteralKind::Authority),
+            LiteralKind::AuthorityName => HpackState::Length(LiteralKind::AuthorityValue),
             LiteralKind::OtherName => HpackState::Length(LiteralKind::OtherValue),
-            LiteralKind::Authority => HpackState::Ignored,
+            LiteralKind::AuthorityValue => HpackState::Ignored,
             LiteralKind::OtherValue => HpackState::FieldStart,
         }
     }

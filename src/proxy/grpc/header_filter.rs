@@ -74,7 +74,7 @@ fn take_field<'b>(rest: &mut &'b [u8]) -> Option<FieldAction<'b>> {
             .map_or(FieldAction::Keep, |value| FieldAction::Extract { name, value }),
         (_, Some(name)) if !name.starts_with(b":") => FieldAction::Discard,
         (AUTHORIZATION_INDEX, _) => FieldAction::Keep,
-        // These indices of the HPACK static table are `:authority` and the ordinary HTTP header names.
+        // In the HPACK static table, index 1 is `:authority`, and 15 to 61 are the ordinary HTTP header names.
         (1 | 15..=61, _) => FieldAction::Discard,
         _ => FieldAction::Keep,
     })

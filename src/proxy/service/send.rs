@@ -113,7 +113,7 @@ async fn send_to_broker(
     let is_transaction = message.kind == MessageType::Transaction;
     if is_transaction {
         // Record the topic in the client's session (with no consumer group, and not as a lite consumer). The Proxy then
-        // registers the producer with the topic's brokers, so that it receives transaction check-backs.
+        // registers the producer with the topic's brokers, so that the producer receives transaction check-backs.
         caller.session()?.observe_topic(
             None,
             false,
@@ -123,7 +123,8 @@ async fn send_to_broker(
     let header = SendRequest {
         producer_group: topic,
         topic,
-        // The topic is its own default topic, so that a stale route cannot recreate a deleted topic.
+        // A broker auto-creates a missing topic from the default topic, normally `TBW102`. Naming the topic itself
+        // leaves the broker no template, so a send over a stale route cannot recreate a deleted topic.
         default_topic: topic,
         default_topic_queue_nums: metadata::NEW_TOPIC_QUEUES,
         queue_id,
@@ -162,8 +163,8 @@ pub(in crate::proxy) async fn end_transaction(
     let commit_or_rollback = match request.resolution() {
         TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
         TransactionResolution::Rollback => sys_flag::TRANSACTION_ROLLBACK,
-        // Nothing is forwarded for an unknown outcome. The broker will check back again, and a Java broker would not
-        // respond.
+        // An unknown outcome is not forwarded. The broker checks back again in any case, and a Java broker would send
+        // no response to such a request.
         TransactionResolution::Unspecified => return Ok(api::EndTransactionResponse::default()),
     };
     let header = EndTransaction {

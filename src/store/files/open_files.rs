@@ -93,8 +93,9 @@ impl OpenFiles {
         Ok(file)
     }
 
-    /// Closes the selected files, which were just deleted or will never be recreated. Readers keep the handles that
-    /// they already hold.
+    /// Closes the selected files, which must either be deleted already or have ids that are never used again. Otherwise
+    /// a reader could cache a handle that later hides a new file with the same id. Readers keep the handles that they
+    /// already hold.
     pub(crate) fn close(&self, should_close: impl Fn(FileId) -> bool) {
         let mut table = self.lock();
         table.close_count += 1;

@@ -9,8 +9,8 @@ use crate::protocol::dledger_entry::EntryCorruption;
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::Error;
 
-/// An import failure, whose message says what to do. The source is unchanged, and at most the staging directory of the
-/// target remains.
+/// An import failure, whose message says what to do. A failed import leaves the source unchanged, and leaves nothing
+/// behind except possibly the staging directory.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// A `--from` value is invalid.

@@ -91,8 +91,8 @@ impl LogFiles {
     }
 
     fn file_index(&self, position: PhysicalOffset) -> Option<usize> {
-        let file_offset = position - self.start();
-        usize::try_from(file_offset.checked_div(self.file_bytes)?).ok()
+        let bytes_from_start = position - self.start();
+        usize::try_from(bytes_from_start.checked_div(self.file_bytes)?).ok()
     }
 
     /// Returns a reader that starts at `position`.

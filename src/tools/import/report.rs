@@ -1,7 +1,8 @@
 //! Formatting of the import's output for the operator. This module does no I/O.
 //!
 //! A member is one broker of the DLedger group. Its `Candidate` holds what decides which member is imported: its last
-//! log entry and its votes. `ScanEnd` is the position at which reading a log stopped.
+//! log entry, and the Raft votes that it received, which suggest whether it was the last leader. `ScanEnd` is the
+//! position at which reading a log stopped.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -92,7 +93,7 @@ pub(super) struct ImportSummary<'a> {
     pub(super) truncated: bool,
     /// The `[[broker]]` table that the operator must add to container.toml.
     pub(super) broker_toml: &'a str,
-    /// Whether `broker_toml` includes the broker's `.conf` file.
+    /// Whether `broker_toml` has an `include` key for the broker's `.conf` file.
     pub(super) has_conf: bool,
 }
 
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_members_are_a_table_and_the_choice_has_a_reason() {
+    fn the_members_table_explains_which_member_is_imported() {
         let lines = [line("/n0", Some((2, 12)), false), line("/n1", None, true)];
         let expected = "STORE  LAST TERM  LAST INDEX  COMMITTED  CURRENT TERM  ENDED BY\n/n0            2          12         \
              10             3  a graceful shutdown\n/n1            -           -         -1             -  a crash \

@@ -73,7 +73,8 @@ pub enum Error {
         /// The name of the other file.
         missing: &'static str,
     },
-    /// The directory holds a certificate authority that cannot sign a new certificate.
+    /// The CA certificate and key in the directory were not created together by this command, so it cannot issue a
+    /// certificate with them.
     #[error("{CA_CERTIFICATE} and {CA_KEY} were not created together by this command: issue the certificate yourself")]
     ForeignAuthority,
     /// A value of `--host` is neither a host name nor an IP address.

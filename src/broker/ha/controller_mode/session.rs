@@ -48,6 +48,7 @@ pub(super) struct Assignment {
     pub sync_state_set: SyncStateSet,
     /// When the request was sent, and for how many milliseconds from then no other replica will be elected.
     pub lease: (Moment, i64),
+    /// Whether the Controller asks the master to hand its role over to another replica.
     pub requests_handover: bool,
     pub elects_unclean: bool,
     /// The replicas whose heartbeats reach the Controller. The Java Controller does not report them.
@@ -67,7 +68,7 @@ pub(super) struct Heartbeat {
     pub report: ReplicaReport,
     pub log_end: LogEnd,
     pub confirm_offset: PhysicalOffset,
-    /// Whether the Controller names this replica as master although it has given up or declined the role.
+    /// Whether this replica has given up or declined the master role that the Controller still assigns to it.
     pub has_resigned: bool,
     /// Whether the Controller's last assignment names no master.
     pub lacks_master: bool,
@@ -96,11 +97,13 @@ pub(super) struct ControllerSession {
     /// The addresses in `controllerAddr`, followed by the leader's address if that is not one of them.
     controllers: Vec<Arc<str>>,
     configured_controller_count: usize,
-    /// When each Controller last responded to a heartbeat, or when its connection was last given up.
+    /// When each Controller last responded to a heartbeat. After a whole heartbeat timeout of silence, this time is
+    /// reset, and the next heartbeat is marked so that the connection is reopened if that heartbeat times out too.
     last_response_at: Vec<Moment>,
     /// For each Controller, whether the last heartbeat still awaits a response. If so, the next heartbeat to it is
-    /// skipped, unless the report has changed. Without this rule, the heartbeats of a master that can send but not
-    /// receive would keep the Controller from replacing it.
+    /// skipped, unless the report has changed. This matters for a master that can send but not receive. It gets no
+    /// lease and cannot write, but a steady stream of heartbeats would make the Controller consider it alive and never
+    /// elect another master.
     heartbeat_pending: Vec<bool>,
     /// The index of the Controller leader in `controllers`, if it is known.
     leader: Option<usize>,
@@ -211,9 +214,9 @@ impl ControllerSession {
     }
 
     fn send_heartbeats(&mut self, now: Moment, heartbeat: Heartbeat, effects: &mut Vec<Effect>) {
-        let Heartbeat { report, log_end: log, confirm_offset: confirmed, has_resigned, lacks_master } = heartbeat;
-        // The Java Controller replaces a master only if it considers it dead, so a heartbeat timeout of 0 is sent to
-        // force that.
+        let Heartbeat { report, log_end, confirm_offset, has_resigned, lacks_master } = heartbeat;
+        // The Java Controller replaces only a master that it considers dead. A broker that has resigned or is stopping
+        // therefore sends a heartbeat timeout of 0, which expires at once.
         let forces_expiry = self.is_java && (has_resigned || report.stopping);
         let mut command = request(code::BROKER_HEARTBEAT);
         BrokerHeartbeatRequest {
@@ -221,9 +224,9 @@ impl ControllerSession {
             broker_address: &self.own_address,
             broker_name: &self.broker_identity.name,
             broker_id: self.id,
-            epoch: Some(log.epoch.0),
-            max_offset: Some(log.end),
-            confirm_offset: Some(confirmed),
+            epoch: Some(log_end.epoch.0),
+            max_offset: Some(log_end.end),
+            confirm_offset: Some(confirm_offset),
             heartbeat_timeout_millis: Some(if forces_expiry { 0 } else { self.heartbeat_timeout_millis }),
             election_priority: Some(self.election_priority),
         }
@@ -350,6 +353,7 @@ impl ControllerSession {
         Some(SessionUpdate::Assigned(Assignment {
             epoch: Term(header.master_epoch),
             master: header.master_id.zip(header.master_address.map(Arc::from)),
+            // The header calls an incarnation a "life".
             master_incarnation: header.master_life,
             sync_state_set: json::from_java(&response.body.to_bytes()).ok()?,
             lease: (sent_at, header.lease_millis.clamp(0, self.heartbeat_timeout_millis)),
@@ -453,16 +457,16 @@ impl ControllerSession {
             .leader_address
             .filter(|address| !address.is_empty())
             .ok_or("this Controller does not know a leader")?;
-        let known = if header.is_leader {
+        let leader_index = if header.is_leader {
             Some(controller_index)
         } else {
             self.controllers.iter().position(|known| &**known == address)
         };
-        if known.is_none() {
+        if leader_index.is_none() {
             self.controllers.truncate(self.configured_controller_count);
             self.controllers.push(address.into());
         }
-        self.leader = self.leader.or(known).or(Some(self.configured_controller_count));
+        self.leader = self.leader.or(leader_index).or(Some(self.configured_controller_count));
         self.elects_unclean = None;
         self.next_heartbeat_at = self.next_heartbeat_at.min(now.plus(RETRY_MILLIS));
         Ok(())

@@ -20,25 +20,24 @@ struct OrderFile {
     table: BTreeMap<String, BTreeMap<String, OrderInfo>>,
 }
 
-/// The last ordered pop of a queue. `last_use` is Java's `lastConsumeTimestamp`, `attempt` is the pop's attempt id, and
-/// bit N of `acked_bits` is set if its Nth message is acknowledged. The maps are keyed by queue offset: `repeats` holds
-/// the redelivery counts, and `visible_at` the ends of the invisible times.
+/// The last ordered pop of a queue. Bit N of `acked_bits` is set if the pop's Nth message is acknowledged. The maps are
+/// keyed by queue offset, and `visible_at` holds the end of each message's invisible time.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct OrderInfo {
     #[serde(rename = "a", skip_serializing_if = "Option::is_none")]
-    attempt: Option<String>,
+    attempt_id: Option<String>,
     #[serde(rename = "cm")]
     acked_bits: i64,
     #[serde(rename = "i")]
     invisible_time: i64,
     #[serde(rename = "l")]
-    last_use: i64,
+    last_consume_timestamp: i64,
     /// The first offset, then the distance of each other one from it.
     #[serde(rename = "o")]
     offsets: Vec<i64>,
     #[serde(rename = "oc")]
-    repeats: BTreeMap<String, i32>,
+    redeliveries: BTreeMap<String, i32>,
     #[serde(rename = "ot")]
     visible_at: BTreeMap<String, i64>,
     #[serde(rename = "popTime")]
@@ -83,12 +82,12 @@ fn checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: No
     let lease = Lease {
         offset,
         delivered_at: pop_time,
-        redeliveries: info.repeats.get(&offset_text).copied().unwrap_or(0),
+        redeliveries: info.redeliveries.get(&offset_text).copied().unwrap_or(0),
         ..Lease::default()
     };
     Checkpoint {
         phase: Phase::Invisible(now.steady.plus(key.remaining_millis(now.wall).max(0))),
-        attempt_id: info.attempt.as_deref().map(Into::into),
+        attempt_id: info.attempt_id.as_deref().map(Into::into),
         ..Checkpoint::new(key, smallvec![lease], now.steady)
     }
 }
@@ -98,14 +97,15 @@ fn checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: No
 pub fn write(leases: &LeaseTable, now: Millis) -> Vec<u8> {
     let mut file = OrderFile::default();
     for (queue, cursor) in leases.cursors() {
-        // Pinned messages are those that the committed offset must not pass. They include all ordered ones.
+        // `pinned` lists the in-flight messages beyond which the consumer offset must not be committed. Every ordered
+        // in-flight message is among them.
         let pinned = cursor.pinned().filter_map(|offset| leases.find(queue, offset));
         let mut ordered = pinned.filter(|(_, checkpoint, _)| checkpoint.key.is_ordered).peekable();
         let Some(&(_, Checkpoint { key, attempt_id, .. }, first)) = ordered.peek() else { continue };
         let mut info = OrderInfo {
-            attempt: attempt_id.as_deref().map(str::to_owned),
+            attempt_id: attempt_id.as_deref().map(str::to_owned),
             invisible_time: key.invisible_time,
-            last_use: now.0,
+            last_consume_timestamp: now.0,
             pop_time: first.delivered_at.0,
             ..OrderInfo::default()
         };
@@ -114,7 +114,7 @@ pub fn write(leases: &LeaseTable, now: Millis) -> Vec<u8> {
         {
             info.acked_bits |= i64::from(checkpoint.is_ack_deferred) << info.offsets.len();
             info.offsets.push(if lease == first { first.offset.0 } else { lease.offset - first.offset });
-            info.repeats.insert(lease.offset.to_string(), lease.redeliveries);
+            info.redeliveries.insert(lease.offset.to_string(), lease.redeliveries);
             info.visible_at.insert(lease.offset.to_string(), checkpoint.key.visible_at().0);
         }
         file.table.entry(queue.topic_group.to_string()).or_default().insert(queue.id.to_string(), info);

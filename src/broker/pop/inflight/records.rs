@@ -1,12 +1,13 @@
 //! Checkpoints and acks as records of the revive topic (Java: `PopMessageProcessor.buildCkMsg`, `PopReviveService`). A
-//! *lease* is the record of one in-flight message of a checkpoint.
+//! *lease* is the state of one in-flight message of a checkpoint.
 //!
 //! Java sends each record through a timer, so that it arrives when the invisible time ends. mqcontainer appends it to
 //! the topic at once. That halves the writes, and a broker that takes over knows which messages are in flight.
 //!
-//! Java can read these records too, but it revives in topic order and would be blocked by a checkpoint that is
-//! invisible for hours. Such a checkpoint therefore has a tag that Java ignores, and a *twin*: a copy in Java's format
-//! that is sent through a timer. Its acks have twins as well.
+//! A Java broker that takes over the store can read these records too. However, it revives checkpoints in the order in
+//! which they are stored, so one that is invisible for hours would block all later ones. Such a checkpoint therefore
+//! has a tag that Java ignores, and a *twin*: a copy in Java's format that is sent through a timer. Its acks have twins
+//! as well.
 //!
 //! `CheckpointExtras` holds the fields that only mqcontainer writes. Three of them have one value per lease: `repeats`
 //! (the redelivery count), `since` (the delivery time) and `copies` (the offset of the message's copy in the internal
@@ -103,8 +104,8 @@ impl RecordBuilder<'_> {
     }
 
     /// Builds the revive marker. Reviving a message appends three records: this marker, the message's copy for the
-    /// retry topic, and the ack. If a crash loses only the ack, the marker replaces it, so that the message is not
-    /// revived twice.
+    /// retry topic, and the ack. If a crash loses only the ack, the marker counts as the ack, so that the message is
+    /// not revived twice.
     #[must_use]
     pub fn revive_marker(&self, key: &CheckpointKey, offset: QueueOffset) -> NewMessage {
         let body = ReviveBody { acked: Some(offset.0), ..self.key_body(key) };
@@ -118,8 +119,8 @@ impl RecordBuilder<'_> {
         self.ack_at(key, offsets, key.visible_at().max(self.now.plus(ACK_DELAY_MILLIS)))
     }
 
-    /// Builds the record of an offset reset. Each checkpoint records the offset at which its group resumes, and this
-    /// record cancels that offset in all earlier checkpoints of the queue.
+    /// Builds the record of an offset reset. Each checkpoint records the offset at which its group resumes. This record
+    /// invalidates that offset in the queue's earlier checkpoints, so that loading them does not undo the reset.
     #[must_use]
     pub fn reset(&self, revive_queue: QueueId, queue: &GroupQueue) -> NewMessage {
         self.message(revive_queue, tag::RESET, &self.queue_body(queue), self.now)
@@ -287,9 +288,10 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
     leases.sort_by_key(|lease| lease.offset);
     leases.dedup_by_key(|lease| lease.offset);
     let visible_at = now.wall.plus(key.remaining_millis(now.wall));
-    // If the checkpoint's timer fired late, the timers of its acks fire later still.
-    let last_ack = visible_at.max(record.store_timestamp.min(now.wall).plus(ACK_DELAY_MILLIS));
-    let acks_due_by = (!key.is_ordered).then_some(last_ack);
+    // Acks may still be waiting in timers. They are due when the invisible time ends or, if the checkpoint's own timer
+    // fired late, `ACK_DELAY_MILLIS` after the checkpoint was stored. The checkpoint stays invisible until then.
+    let last_ack_due = visible_at.max(record.store_timestamp.min(now.wall).plus(ACK_DELAY_MILLIS));
+    let acks_due_by = (!key.is_ordered).then_some(last_ack_due);
     let checkpoint = Checkpoint {
         phase: Phase::Invisible(now.steady.plus(acks_due_by.unwrap_or(visible_at).since(now.wall).max(0))),
         is_suspended: body.suspended.unwrap_or(false),

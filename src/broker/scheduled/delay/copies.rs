@@ -39,16 +39,16 @@ pub fn find_copied_originals(
         let Some(bytes) = view.record_at(entry.physical, read_mode)? else { continue };
         bytes_read += bytes.len();
         let Ok(timer) = RecordView::parse(&bytes, BodyCrc::Trust) else { continue };
-        // A copy stores the commit log offset of its original, encoded, in this field. Other timers decode to a
-        // negative offset.
+        // A copy stores the commit log offset of its original in `prepared_transaction_offset`, and `timer_backlink`
+        // decodes it. For a timer that is not a copy, the result is negative.
         let original = timers::timer_backlink(timer.prepared_transaction_offset);
         let timer_level = timer.property(key::DELAY_TIME_LEVEL).and_then(|text| text.parse::<usize>().ok());
         if original.0 < 0 || timer_level != Some(level) {
             continue;
         }
-        // The messages of a level are copied in order, so all older timers are copies of even earlier messages and the
-        // search can stop. The exception is a timer whose original is itself a timer, because timers are not copied in
-        // that order.
+        // The messages of a level are copied in log order. Once an original lies before `first`, so do the originals of
+        // all older copies, and the search can stop. A copy of another timer does not end the search, because timers
+        // are not copied in log order.
         if original < first && !is_timer(view, original, read_mode)? {
             break;
         }

@@ -7,7 +7,7 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::properties::{self, key};
 
-/// Sets the memory that the process uses, of a limit of 1 GiB.
+/// Sets the memory that the process uses, out of a limit of 1 GiB. More than 512 MiB counts as a shortage.
 fn set_used_mib(broker: &mut TestBroker, used: u64) {
     broker.machine.core.turn.memory_shortage = MemoryShortage::detect(used << 20, 1 << 30);
 }
@@ -59,7 +59,7 @@ fn consumers_create_no_groups() {
 }
 
 #[test]
-fn retries_and_dead_letters_get_their_groups_and_topics() {
+fn groups_and_topics_for_retries_and_dead_letters_are_still_created() {
     let mut broker = broker_with_topic("");
     send(&mut broker, "t", "a", &[]);
     set_used_mib(&mut broker, 513);

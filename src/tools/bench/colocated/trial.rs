@@ -34,14 +34,14 @@ const BODY_SIZE: SizeRange = SizeRange { min: 1024, max: 1024 };
 const LIGHT_RATE: u32 = 200;
 /// The warm-up before each measurement, as (normal value, value with `--quick`).
 const WARMUP: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(50));
-/// How much longer the saturating load runs than the light load, which may start later and must not outlast it. The
-/// pair is (normal value, value with `--quick`).
+/// How much longer the saturating load runs than the light load. The light load may start later, and must still end
+/// first. The pair is (normal value, value with `--quick`).
 const NEIGHBOUR_OVERRUN: (Duration, Duration) = (Duration::from_secs(2), Duration::from_millis(300));
 /// Delay between attempts to send to a broker whose process was killed.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
-/// The maximum number of rounds in which the Java container is killed. It takes ten seconds or more to recover, and
-/// that time varies little.
+/// The maximum number of rounds in which the Java container is killed. Each recovery takes ten seconds or more and
+/// varies little, so more rounds would only cost time.
 const JAVA_CRASHES_MAX: u32 = 3;
 
 /// Runs the rounds, and holds the settings and resources that they share.
@@ -161,8 +161,8 @@ impl Trial<'_> {
     }
 
     /// Measures, in this order: increasing loads on all brokers, a light load on the first broker alone, full load, and
-    /// the light load beside a saturated second broker. The steps without a full load come first, because the data of a
-    /// full load is still being written to disk for some seconds afterwards and would disturb them.
+    /// the light load beside a saturated second broker. The lighter steps come first, because the data of a full load
+    /// is still being written to disk for some seconds afterwards and would disturb them.
     async fn measure_loads(&self, brokers: &Brokers, record: &mut impl FnMut(Step, MetricValues)) -> Result<(), Error> {
         for rate in &self.arguments.rates {
             let load = Load { rate: Some(*rate), ..self.full_load() };
@@ -294,7 +294,7 @@ mod tests {
     use crate::env::{IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks};
 
     #[tokio::test]
-    async fn brokers_that_do_not_start_are_not_hosted() {
+    async fn brokers_that_do_not_start_fail_the_capacity_step() {
         let arguments = Arguments {
             output: None,
             rounds: 1,
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_of_the_neighbour_count() {
+    fn failed_requests_of_the_neighbour_are_added_to_the_metrics() {
         let metrics = |failed| MetricValues::from([(BenchMetric::Failed, failed), (BenchMetric::P99Ms, 2.0)]);
         assert_eq!(with_failures_of(metrics(1.0), &metrics(4.0)), metrics(5.0));
     }

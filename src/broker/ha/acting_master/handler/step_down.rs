@@ -25,8 +25,8 @@ const STEP_DOWN_TIMEOUT_MILLIS: i64 = 10_000;
 const DRAIN_TIMEOUT_MILLIS: i64 = 5_000;
 
 impl Core {
-    /// Handles the STEP_DOWN request. A slave that is not the acting master obeys it too, because it might become the
-    /// acting master before its master has registered. The request has no effect in DLedger or Controller mode, where
+    /// Handles the STEP_DOWN request. A slave that is not the acting master steps down too, because it could otherwise
+    /// start acting before its master has registered. The request has no effect in DLedger or Controller mode, where
     /// roles come from elections.
     pub(in crate::broker) fn handle_step_down_request(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
         if !self.turn.is_slave() || !self.turn.config.group.acting_master || self.turn.config.is_elected() {
@@ -57,7 +57,7 @@ impl Core {
 
 impl Leadership {
     /// Returns whether this broker may start to deliver further due messages: it is the master or acting master that is
-    /// responsible for them (`is_delivering`), and it has not stepped down.
+    /// responsible for them, and it has not stepped down.
     pub(in crate::broker) fn may_start_deliveries(&self, turn: &Turn) -> bool {
         self.is_delivering(turn) && self.group.stepped_down.is_none()
     }

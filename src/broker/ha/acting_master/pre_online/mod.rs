@@ -2,11 +2,12 @@
 //! state machine does no I/O.
 //!
 //! A master takes these steps:
-//! 1. It queries the log of each other member, in id order (request code 1007), and fetches whatever it lacks.
+//! 1. It queries the log of each other member, in id order (request code 1007), and fetches any part that its own log
+//!    lacks.
 //! 2. It begins to lead: a new epoch starts at the end of the log, and slaves may connect.
 //! 3. It sends its HA address to each other member (906) and waits for that member to connect. It fetches the member's
-//!    topics and groups if they are newer, makes it step down and return its in-flight POP messages, and fetches its
-//!    delay offsets, timer checkpoint and consumer offsets.
+//!    topics and groups if they are newer, asks the member to step down and return its in-flight POP messages, and
+//!    fetches the member's delay offsets, timer checkpoint and consumer offsets.
 //!
 //! A slave requests its master's HA address (906), connects, and goes online. A broker without other members, or a
 //! slave without a master, goes online at once. After any failure, the broker retries a second later with the members
@@ -22,9 +23,8 @@
 //!
 //! There are two reasons for this phase. While the master was down, its slave served consumers and delivered delayed
 //! messages, and the master's old offsets would repeat all of that. Also, after a power failure with ASYNC_FLUSH, a
-//! master has a shorter log than the slaves that acknowledged it. If they replicated from it at once they would be
-//! truncated, and acknowledged messages would be lost, so the master replicates from them first. Java has no such step,
-//! and its logs diverge.
+//! master may have a shorter log than its slaves. If they replicated from it at once, their logs would be truncated and
+//! acknowledged messages lost, so the master replicates from them first. Java has no such step, and its logs diverge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,8 +36,8 @@ use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 const RETRY_MILLIS: i64 = 1_000;
 /// After this many consecutive stalls of the catch-up with a member, the master stops waiting for that member's log.
 const STALLS_MAX: u32 = 3;
-/// The most step-down requests that one slave is sent. The limit lets the slave keep serving if its master repeatedly
-/// fails to come online.
+/// The most step-down requests that one slave is sent. Each request pauses the slave, so without a limit a master that
+/// repeatedly fails to come online would keep the slave from serving.
 const STEP_DOWNS_MAX: u32 = 10;
 /// How long a member may take to connect once it knows the HA address (a Java slave tries every 5 s). A catch-up that
 /// makes no progress for this long counts as stalled.
@@ -117,10 +117,10 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     CompareLog,
-    /// The local log is catching up to the offset `until`. It last grew at the time `since`, to the offset `end`, which
-    /// is -1 until the next step has seen the local log.
+    /// The local log is catching up to the offset `target`. `end` is its end at the previous step, or -1 before the
+    /// first step, and `since` is the time at which it last grew.
     CatchUp {
-        until: PhysicalOffset,
+        target: PhysicalOffset,
         end: PhysicalOffset,
         since: Moment,
     },
@@ -224,8 +224,8 @@ impl PreOnline {
         }
         let until = *self.slave_wait_deadline.get_or_insert(now.plus(SLAVE_WAIT_MILLIS));
         let members = &self.prune_and_list_members(now >= until, members);
-        if let Some((member, Stage::CatchUp { until, .. })) = self.current_exchange
-            && end >= until
+        if let Some((member, Stage::CatchUp { target, .. })) = self.current_exchange
+            && end >= target
         {
             self.mark_caught_up(member);
             self.current_exchange = None;
@@ -238,13 +238,14 @@ impl PreOnline {
         if now < self.retry_at {
             return self.wait_step(Some(self.retry_at), &member_name);
         }
-        let first = match (self.is_comparing_logs(), self.awaited.without_member_group) {
+        let first_stage = match (self.is_comparing_logs(), self.awaited.without_member_group) {
             (true, _) => Stage::CompareLog,
             (false, false) => Stage::ExchangeHaInfo,
             // A slave that connected by itself already knows the HA address.
             (false, true) => Stage::Topics,
         };
-        let stage = self.current_exchange.filter(|(current, _)| *current == member).map_or(first, |(_, stage)| stage);
+        let stage =
+            self.current_exchange.filter(|(current, _)| *current == member).map_or(first_stage, |(_, stage)| stage);
         self.step_with_member(now, (member, address), stage, end, linked(member, address))
     }
 
@@ -259,7 +260,7 @@ impl PreOnline {
     ) -> Step {
         let member_name = describe_member(member, address);
         let stage = match stage {
-            Stage::CatchUp { until, end: previous_end, since }
+            Stage::CatchUp { target, end: previous_end, since }
                 if end > previous_end || now.since(since) < LINK_TIMEOUT_MILLIS =>
             {
                 let since = if end > previous_end { now } else { since };
@@ -269,8 +270,9 @@ impl PreOnline {
                 if end.0 > 0 {
                     self.choose_resync_source(member);
                 }
-                self.current_exchange = Some((member, Stage::CatchUp { until, end, since }));
-                let waits_for = format!("the missing part of the commit log from {member_name}, {} bytes", until - end);
+                self.current_exchange = Some((member, Stage::CatchUp { target, end, since }));
+                let waits_for =
+                    format!("the missing part of the commit log from {member_name}, {} bytes", target - end);
                 return self.wait_step(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
             }
             Stage::CatchUp { .. } => {
@@ -307,9 +309,9 @@ impl PreOnline {
         Step::Query { member, address: address.to_owned(), query }
     }
 
-    /// Returns the members that the NameServers report, plus the slaves that connected by themselves. After the
-    /// deadline, an unreported slave whose request failed is dropped, because it may never return. It is kept if a
-    /// resync may need it.
+    /// Returns the members that the NameServers report, plus the slaves that connected by themselves. After
+    /// `slave_wait_deadline`, a slave that no NameServer reports is dropped once an exchange with it has failed,
+    /// because it may never return. It is kept if a resync may need it.
     fn prune_and_list_members(&mut self, is_past_deadline: bool, reported: Option<&Members>) -> Members {
         let reported = reported.cloned().unwrap_or_default().0;
         if is_past_deadline && !self.is_query_in_flight {
@@ -324,9 +326,9 @@ impl PreOnline {
         Members(members)
     }
 
-    /// Counts a stalled catch-up, and gives up on the member after `STALLS_MAX` stalls unless a resync is pending. One
-    /// possible cause is that the member's log starts after the end of the local log. The member keeps the messages
-    /// that this master lacks.
+    /// Counts a stalled catch-up, and gives up on the member after `STALLS_MAX` stalls unless a resync is pending. A
+    /// catch-up stalls, for example, if the member's log starts after the end of the local log. Giving up leaves the
+    /// messages that this master lacks on that member.
     fn on_stall(&mut self, member: BrokerId) {
         let stalls = self.stall_counts.entry(member).or_default();
         *stalls += 1;
@@ -395,8 +397,8 @@ impl PreOnline {
                 }
                 self.record_failure(now, reason);
             }
-            (Ok(Some(until)), Stage::CompareLog) => {
-                self.current_exchange = Some((member, Stage::CatchUp { until, end: PhysicalOffset(-1), since: now }));
+            (Ok(Some(target)), Stage::CompareLog) => {
+                self.current_exchange = Some((member, Stage::CatchUp { target, end: PhysicalOffset(-1), since: now }));
             }
             (Ok(_), Stage::CompareLog | Stage::CatchUp { .. }) => {
                 self.mark_caught_up(member);
@@ -439,7 +441,8 @@ impl PreOnline {
         self.is_epoch_saved == Some(false)
     }
 
-    /// Returns whether the master leads. It has then fetched what only its slaves had, so they may connect.
+    /// Returns whether the master leads. By then it has fetched the log data that only its slaves had, so they may
+    /// connect.
     #[must_use]
     pub fn is_leading(&self) -> bool {
         self.is_epoch_saved == Some(true)

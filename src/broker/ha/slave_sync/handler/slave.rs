@@ -19,13 +19,14 @@ use crate::broker::ha::slave_sync::Fetched;
 use crate::broker::metadata::persistence::ConfigFile;
 
 impl Core {
-    /// Adopts a table fetched from the master. Does nothing if this broker has become a master in the meantime.
-    /// `known` may hold the differences between a topic or group table and the local one.
+    /// Adopts a table fetched from the master. Does nothing if this broker has become a master in the meantime. For a
+    /// topic or group table, `differences` holds its differences from the local table, if they were computed in
+    /// advance.
     pub(in crate::broker) fn adopt_table(
         &mut self,
         now: Millis,
         fetched: Fetched,
-        known: Option<Differences>,
+        differences: Option<Differences>,
         actions: &mut Vec<Action>,
     ) {
         if !self.turn.is_slave() {
@@ -33,11 +34,11 @@ impl Core {
         }
         match fetched {
             Fetched::Topics(table) => {
-                self.adopt_topics(now, &table, known, actions);
+                self.adopt_topics(now, &table, differences, actions);
                 free(Computation::new(table.topic_config_table.len(), move || drop(table)), actions);
             }
             Fetched::Groups(table) => {
-                self.adopt_groups(&table, known);
+                self.adopt_groups(&table, differences);
                 free(Computation::new(table.subscription_group_table.len(), move || drop(table)), actions);
             }
             Fetched::RequestModes(table) => free(self.consumption.request_modes.adopt(table), actions),
@@ -45,8 +46,9 @@ impl Core {
             // fetches them when it returns, before it goes online.
             Fetched::ConsumerOffsets(_) | Fetched::DelayOffsets(_) if self.ha.group.is_acting() => {}
             Fetched::ConsumerOffsets(offsets) => {
-                // If the master has reset an offset (a "rewind") since the last sync, save the offsets at once. After a
-                // crash, the higher offsets in the old file would make this broker skip messages as a master.
+                // If the master has reset an offset (a "rewind") since the last sync, save the offsets at once.
+                // Otherwise a crash would restore the higher offsets from the old file, and consumers would skip
+                // messages if this broker then became the master.
                 if self.consumption.offsets.is_missing_rewinds_from(&offsets) {
                     self.responses.metadata_writes.make_offsets_due(self.turn.time.steady, &self.turn.config);
                 }
@@ -66,7 +68,7 @@ impl Core {
         &mut self,
         now: Millis,
         table: &TopicConfigTable,
-        known: Option<Differences>,
+        differences: Option<Differences>,
         actions: &mut Vec<Action>,
     ) {
         let state_version = table.data_version.state_version;
@@ -75,15 +77,15 @@ impl Core {
             return;
         }
         let keeps_messages = master_may_have_missed_topics(&self.metadata, &self.ha, state_version);
-        let removed = self.metadata.topics.adopt_from_master(table, known);
-        // In DLedger mode, a deleted topic's queues are removed when its record is dispatched, not here.
+        let removed = self.metadata.topics.adopt_from_master(table, differences);
+        // In DLedger mode, a deleted topic's queues are removed when its tombstone is dispatched, not here.
         if self.ha.log.member.is_some() {
             return self.metadata.uncommitted.copied(ConfigFile::Topics);
         }
         for topic in removed {
             // In Controller mode, the master may lack a topic because it was elected before it learned of that topic.
-            // Its commit log still has the topic's messages, so this slave removes the topic but keeps the messages
-            // too.
+            // The master's commit log then still has the topic's messages, so this slave keeps them as well and removes
+            // only the topic.
             if keeps_messages {
                 tracing::info!(broker = %self.turn.identity, %topic, "removed a topic that the master does not have; its messages are kept");
                 self.clear_topic_state(&topic, None, actions);
@@ -94,12 +96,12 @@ impl Core {
         }
     }
 
-    fn adopt_groups(&mut self, table: &SubscriptionGroupTable, known: Option<Differences>) {
+    fn adopt_groups(&mut self, table: &SubscriptionGroupTable, differences: Option<Differences>) {
         if !self.ha.may_adopt_table(table.data_version.state_version, self.metadata.groups.committed_position()) {
             return;
         }
         self.metadata.uncommitted.copied(ConfigFile::Groups);
-        for group in self.metadata.groups.adopt_from_master(table, known) {
+        for group in self.metadata.groups.adopt_from_master(table, differences) {
             tracing::info!(broker = %self.turn.identity, %group, "group deleted, as on the master");
             self.clients.consumers.remove_offline_group(&group);
             self.stats.remove_group(&group);
@@ -116,8 +118,8 @@ fn free(table: Computation<()>, actions: &mut Vec<Action>) {
 }
 
 /// Returns whether, in Controller mode, the master of `epoch` may lack a topic because it never learned of it, rather
-/// than because it was deleted. That is ruled out only if an mqcontainer master already listed the topic in the same
-/// epoch.
+/// than because it was deleted. A deletion is certain only if the master is an mqcontainer broker and the local table,
+/// which has the topic, came from that master in the same epoch.
 fn master_may_have_missed_topics(catalogue: &Catalogue, leadership: &Leadership, epoch: i64) -> bool {
     let is_new_epoch = epoch != catalogue.topics.version().state_version;
     leadership.replica().is_some_and(|replica| is_new_epoch || replica.replication_state().master_is_java)
