@@ -1,6 +1,6 @@
-//! Requests that address a message by its commit log offset. Their rights are checked for the topic that they name,
-//! before the message is read, so the broker must confirm afterwards that the message belongs to that topic. Otherwise
-//! a right on one topic would reach the messages of all topics.
+//! Access control for requests that address a message by its commit log offset. Such a request is authorized for the
+//! topic that it names, before the message is read, so the broker must confirm afterwards that the message belongs to
+//! that topic. Otherwise a permission for one topic would give access to the messages of all topics.
 
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -19,8 +19,8 @@ const HOLDING_TOPICS: [&str; 4] = [
 ];
 
 /// Marks a request, so that the broker refuses it if the message at its commit log offset does not belong to the topic
-/// that the request names. Old clients name no topic in END_TRANSACTION, so that request is checked by the half
-/// message's id instead.
+/// that the request names. Old clients name no topic in END_TRANSACTION, so that request must instead carry the half
+/// message's id, as proof that the sender knows the transaction.
 ///
 /// Call it for each request that policies have allowed. It changes the header, so verify the signature first.
 pub fn bind_to_named_topic(command: &mut Command) {
@@ -47,7 +47,8 @@ impl RecordScope {
         TopicBinding::decode(&command.ext).is_ok_and(|binding| binding.is_bound)
     }
 
-    /// Returns the scope of a request that names `topic`. A request that names none was authorized for all topics.
+    /// Returns the scope of a request that names `topic`. The scope is unrestricted if the request is not marked. It is
+    /// also unrestricted if the request names no topic, because such a request was authorized for all topics.
     #[must_use]
     pub fn new(command: &Command, topic: Option<&str>) -> RecordScope {
         let topic = super::rights::named(topic).filter(|_| RecordScope::is_bound(command));

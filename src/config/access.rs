@@ -153,8 +153,8 @@ fn check_switches(values: &Values, diagnostics: &mut Diagnostics) {
     }
 }
 
-/// With `enableAclRpcHookForClusterMode`, a Proxy without `innerClientAuthenticationCredentials` takes the credentials
-/// of `mqadmin` from `conf/tools.yml`, as in Java.
+/// With `enableAclRpcHookForClusterMode`, a Proxy without `innerClientAuthenticationCredentials` signs its requests
+/// with the credentials that `mqadmin` uses. This function reads them from `conf/tools.yml`, as in Java.
 pub(super) fn read_tools_credentials(values: &mut Values, host_env: &HostEnv, diagnostics: &mut Diagnostics) {
     const KEY: &str = "enableAclRpcHookForClusterMode";
     #[derive(serde::Deserialize)]

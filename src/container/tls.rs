@@ -18,7 +18,8 @@ use crate::replication::link::security::LinkSecurity;
 pub(crate) struct ContainerTls {
     /// Serves the remoting ports.
     pub(super) server: TlsServer,
-    /// Serves the HA and DLedger ports. It has its own handshake queue, so that clients cannot delay a failover.
+    /// Serves the HA and DLedger ports. It has its own handshake queue, so that a flood of client handshakes cannot
+    /// delay the connections that a failover needs.
     links: TlsServer,
     pub(super) http: TlsServer,
     /// `None` if no outgoing connection uses TLS.
@@ -58,7 +59,7 @@ impl ContainerTls {
         security
     }
 
-    /// Reloads the files when they change, until the tasks of `env` are cancelled.
+    /// Reloads the certificate and key files when they change, until the tasks of `env` are cancelled.
     pub(super) fn watch(&self, config: &Config, env: &Env) {
         self.files().iter().for_each(|files| files.watch(config.tls.reload_interval, env));
     }
@@ -79,7 +80,7 @@ impl ContainerTls {
             let earliest = expiry_times.entry(path.display().to_string()).or_insert(time);
             *earliest = time.min(*earliest);
         }
-        let is_stale = all_files.iter().any(|files| files.is_stale());
+        let has_reload_failed = all_files.iter().any(|files| files.is_stale());
         let mut outcomes = self.handshakes.outcomes();
         for ((_, count), (_, link_count)) in outcomes.iter_mut().zip(self.links.handshakes().outcomes()) {
             *count += link_count;
@@ -88,7 +89,7 @@ impl ContainerTls {
             for (file, time) in &expiry_times {
                 out.add(&series::TLS_CERTIFICATE_EXPIRY, None, &[file], to_sample(u64::try_from(*time).unwrap_or(0)));
             }
-            out.add(&series::TLS_RELOAD_FAILED, None, &[], to_sample(u64::from(is_stale)));
+            out.add(&series::TLS_RELOAD_FAILED, None, &[], to_sample(u64::from(has_reload_failed)));
             for (outcome, count) in outcomes {
                 out.add(&series::TLS_HANDSHAKES, None, &[outcome], to_sample(count));
             }
@@ -104,7 +105,7 @@ mod tests {
     use crate::env::SystemDisk;
 
     #[test]
-    fn links_share_the_certificate_but_not_the_handshake_queue() {
+    fn replication_and_remoting_ports_share_the_certificate_but_not_the_handshake_queue() {
         let (config, _) =
             Config::load(Path::new("container.toml"), b"[namesrv]", &crate::container::host_env()).unwrap();
         let tls = ContainerTls::read(&config, &SystemDisk).unwrap();

@@ -18,9 +18,9 @@ use crate::env::{Disk, LockGuard};
 use crate::protocol::raft::Term;
 use crate::raft::HardState;
 
-/// Added to the last imported term, because another member's Java log may contain later terms, and the new term must
-/// exceed them.
-const TERMS_SKIPPED: i32 = 1_000;
+/// After importing a Java Controller's log, this member starts at that log's last term plus this margin. Another
+/// member's Java log may contain later terms, and new terms must exceed those too.
+const IMPORTED_TERM_MARGIN: i32 = 1_000;
 
 /// The Controller's directory, locked so that no other Controller can use it.
 pub(super) struct LockedDir {
@@ -50,7 +50,7 @@ pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Locke
             let snapshot = java_log::replay(disk, &java_log_dir)
                 .map_err(|source| OpenError::JavaLog { path: java_log_dir.clone(), source })?;
             let hard_state = HardState {
-                term: Term(snapshot.position.epoch.0.saturating_add(TERMS_SKIPPED)),
+                term: Term(snapshot.position.epoch.0.saturating_add(IMPORTED_TERM_MARGIN)),
                 ..initial_hard_state(config)
             };
             disk.replace(&file, content.insert(snapshot.to_file(&hard_state)), None).map_err(dir_error)?;

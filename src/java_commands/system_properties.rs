@@ -24,7 +24,8 @@ pub(super) const PROXY_CONFIG_PATH: &str = "com.rocketmq.proxy.configPath";
 pub(super) struct SystemProperties(BTreeMap<String, String>);
 
 impl SystemProperties {
-    /// Reads the properties from the environment. The last occurrence counts, and JAVA_OPT_EXT comes last.
+    /// Reads the properties from the environment. If a property is set twice, the last value wins, and JAVA_OPT_EXT is
+    /// read after JAVA_OPT.
     pub(super) fn from_environment(host_env: &HostEnv) -> SystemProperties {
         SystemProperties(
             host_env.system_properties().into_iter().map(|property| (property.name, property.value)).collect(),
@@ -35,7 +36,7 @@ impl SystemProperties {
         self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Returns `host_env` with the environment variables replaced for which a property is set.
+    /// Returns `host_env` with each environment variable of `VARIABLES` overridden by its property, if that is set.
     pub(super) fn override_variables(&self, host_env: HostEnv) -> HostEnv {
         VARIABLES.into_iter().fold(host_env, |host_env, (property, variable)| match self.get(property) {
             Some(value) => with_variable(host_env, variable, value.to_owned()),
@@ -47,7 +48,7 @@ impl SystemProperties {
     pub(super) fn broker_overrides(&self) -> Vec<Override> {
         let overrides = DISK_RATIOS.into_iter().filter_map(|(source, key)| {
             let text = self.get(source)?;
-            // A value that is no number is passed on, so that the key's own check reports it.
+            // A non-numeric value is passed on unchanged, so that the validation of the key reports it.
             let percent = text.parse::<f64>().map_or_else(|_| text.to_owned(), |ratio| format!("{:.0}", ratio * 100.0));
             Some(Override { key, value: percent, source })
         });
@@ -56,10 +57,10 @@ impl SystemProperties {
 
     /// Returns a warning for each property of RocketMQ that has no effect here. It omits the value, which may be secret.
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let is_read = |name: &str| {
+        let is_supported = |name: &str| {
             name == PROXY_CONFIG_PATH || VARIABLES.iter().chain(&DISK_RATIOS).any(|(property, _)| *property == name)
         };
-        let ignored = self.0.keys().filter(move |name| name.contains("rocketmq.") && !is_read(name));
+        let ignored = self.0.keys().filter(move |name| name.contains("rocketmq.") && !is_supported(name));
         ignored.map(|name| match name.starts_with("rocketmq.namesrv.domain") {
             true => format!("-D{name} is ignored: address servers are not supported; use -n or NAMESRV_ADDR"),
             false => format!("-D{name} is ignored: mqcontainer has no such setting"),

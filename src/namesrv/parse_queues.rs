@@ -1,11 +1,12 @@
 //! Keeps the registrations and unregistrations of one broker name in order of arrival.
 //!
-//! A large registration is parsed on the compute pool. If a later request overtook it, the registration would restore
-//! outdated topics, a former master or a broker that has unregistered. Requests are queued by broker name and not by
-//! connection, because a broker may reconnect, and because the brokers of a container share one connection.
+//! A large registration is parsed on the compute pool. If a later request were applied first, the registration would
+//! then restore outdated topics, a former master or a broker that has unregistered. Requests are queued by broker name
+//! and not by connection: a broker's requests may arrive on two connections if it reconnects, and one connection
+//! carries the requests of all brokers of a container.
 //!
-//! A registration would also undo a later change of write permission or deletion of a topic. A deletion names no
-//! broker, so it waits for all queues.
+//! A delayed registration would also undo a later change of write permission or a later topic deletion, so these
+//! requests are queued too. A deletion names no broker, so it waits for all queues.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -23,7 +24,8 @@ pub(super) struct ParseQueues {
 }
 
 impl ParseQueues {
-    /// Runs `parse` after all earlier computations for this broker name. If there are none, a short one runs at once.
+    /// Runs `parse` after all earlier computations for this broker name. If there are none and `parse` is short, it
+    /// runs at once on the calling thread.
     pub(super) fn submit(self: &Arc<Self>, tasks: &Tasks, broker_name: String, parse: Computation<()>) {
         let mut queues = self.by_broker_name.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(queue) = queues.get_mut(&broker_name) {
@@ -39,8 +41,8 @@ impl ParseQueues {
         drop(tasks.spawn(TaskKind::Compute, &"namesrv".into(), task));
     }
 
-    /// Runs the short computation `parse` after all earlier computations of all broker names. Later ones may overtake
-    /// it, so that one broker's registration never delays another broker's.
+    /// Runs the short computation `parse` after all earlier computations of all broker names. Later computations do not
+    /// wait for `parse`. If they did, one broker's slow registration would delay the registrations of all others.
     pub(super) fn submit_after_all(&self, parse: Computation<()>) {
         // Each queue holds a reference, and releasing the last one runs the computation.
         fn release(shared: Arc<Mutex<Computation<()>>>) {

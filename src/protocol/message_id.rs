@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::ids::PhysicalOffset;
 
-/// The id of the message at `offset` of the broker at `store_host`.
+/// Returns the id of the message at commit log offset `offset` on the broker with the address `store_host`.
 #[must_use]
 pub fn encode(store_host: SocketAddr, offset: PhysicalOffset) -> String {
     let mut id = String::new();

@@ -1,10 +1,10 @@
-//! State of a replicated log: which replica may write, which leader wrote each part, and how far the followers are.
+//! State of a replicated log: which replica may write, which leader wrote each part, and how much each follower has.
 //! This module does no I/O.
 //!
 //! `ReplicatedLog` holds the epochs, the followers' offsets and a `Member`. An epoch is the range of the log that one
 //! leader wrote. The `Member` is the Raft state, and is present only when Raft elects the leader. The owner of the log
-//! is a broker or a Controller. It receives `Effect`s, which are commands that it must carry out, and reports the
-//! results by calling methods.
+//! is a broker or a Controller. The owner receives `Effect`s, which are commands that it must carry out, and reports
+//! the results by calling methods.
 //!
 //! ```text
 //! raft::Action --.
@@ -23,7 +23,7 @@
 //! 2. `Follows`: replicate from the new leader, or wait until one is known.
 //!
 //! Invariants:
-//! - A leader's epoch has the number of its term, and is on disk before the epoch's first byte.
+//! - A leader's epoch has the number of its term, and is saved to disk before the leader appends anything.
 //! - A member serves as leader only after the marker is in the log.
 //! - The owner receives `StepsDown` before any other effect of the next term.
 //!

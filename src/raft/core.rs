@@ -17,7 +17,8 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 /// Maximum number of messages waiting for the hard state to be saved. A group has fewer members than this.
 const AWAITING_SAVE_MAX: usize = 64;
 
-/// How long a member with an empty log waits for all voters before a majority is enough, in maximum election timeouts.
+/// For how long after its start a member with an empty log needs the pre-votes of all voters instead of a majority (see
+/// `bootstrap_until`), as a multiple of the maximum election timeout.
 const BOOTSTRAP_ELECTION_TIMEOUTS: i64 = 5;
 
 /// Highest term that is accepted from a peer. The limit keeps `Term::next` from overflowing.
@@ -48,7 +49,8 @@ pub struct Raft {
     pub(super) me: MemberId,
     /// The current hard state, which the member obeys even before it is saved.
     pub(super) hard_state: HardState,
-    /// The hard state on disk. It limits what the member may promise, and its membership is the one in effect.
+    /// The hard state on disk. The member makes a promise only once the state behind it is saved here. The saved
+    /// membership is the one in effect.
     pub(super) saved: HardState,
     /// The hard state that is being written, if a save is in progress.
     saving: Option<HardState>,
@@ -64,8 +66,8 @@ pub struct Raft {
     /// Extra time that a candidate waits for votes. Reset when there is a leader again.
     pub(super) vote_extension_millis: i64,
     /// Until this time, a member with an empty log becomes a candidate only if all voters agree. The reason is that a
-    /// master-slave group may have been converted to Raft: one of the voters then holds the former master's log, which
-    /// must not be truncated.
+    /// master-slave group may have been converted to Raft: one of the voters then holds the former master's log, and
+    /// would have to truncate it if a majority of empty members elected one of their own.
     pub(super) bootstrap_until: Moment,
     pub(super) committed: PhysicalOffset,
     /// Offset up to which the local log is known to match that of this term's leader.
@@ -101,15 +103,16 @@ impl Raft {
     ) -> Raft {
         let mut rng = SplitMix64(seed);
         let is_sole_voter = hard_state.membership.voters.iter().eq([&me]);
-        // A member that was never in a term has made no promises, so a new group need not wait for an election timeout.
+        // A member that is still at term 0 has made no promises, so a new group need not wait for an election timeout.
         let is_new = hard_state.term == Term(0);
         let wait = match is_new {
             true => rng.between(0, options.heartbeat_millis),
             false => rng.between(options.election_min_millis, options.election_max_millis),
         };
         let bootstrap_until = now.plus(BOOTSTRAP_ELECTION_TIMEOUTS * options.election_max_millis);
-        // A member whose data directory is new or was emptied may have forgotten its votes. It ignores leaders at
-        // first, so that it cannot help a deposed leader to keep its majority.
+        // A member whose data directory is new or was emptied may have forgotten its votes. It may have voted for a
+        // newer leader, so it ignores all heartbeats at first. Otherwise its acknowledgements could help a deposed
+        // leader to keep a majority.
         let has_lost_state = hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
             && hard_state.membership.id.term == Term(0);
         let ignore_leaders_until = has_lost_state.then_some(bootstrap_until);
@@ -299,6 +302,7 @@ impl Raft {
             Message::PreVoteAnswer { term, asked, granted, membership } => {
                 self.on_pre_vote_response(now, from, (term, asked, granted), membership, log);
             }
+            // `takes_over` is set if the election is part of a leadership transfer.
             Message::Vote { term, log: candidate_log, membership, takes_over } => {
                 self.on_vote_request(now, from, (term, takes_over), (candidate_log, log), membership);
             }
@@ -428,8 +432,9 @@ impl Raft {
         let term = self.hard_state.term;
         let role = match self.state {
             State::Leader(_) => ReportedRole::Leader(term),
-            // Report the leader only once its term is on disk. If a crash lost the term, an older leader could truncate
-            // bytes that this member had acknowledged.
+            // Report the leader only once its term is on disk. The caller starts to replicate from a reported leader.
+            // If a crash then made this member forget the term, it could follow an older leader and truncate bytes that
+            // it had acknowledged to the newer one.
             _ if self.saved.term == term && !self.has_disk_failed => ReportedRole::Follower(term, self.leader),
             _ => ReportedRole::Follower(term, None),
         };

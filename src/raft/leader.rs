@@ -15,7 +15,8 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 /// What a leader knows of another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Raft's `matchIndex`. It is 0 until the member's replication link reports an offset in this term.
+    /// The offset up to which the member has the leader's log (Raft's `matchIndex`). It is 0 until the member's
+    /// replication link reports an offset in this term.
     pub matched: PhysicalOffset,
     /// Send time of the newest heartbeat that the member has acknowledged.
     pub acked_heartbeat: Option<Moment>,
@@ -37,8 +38,8 @@ pub(super) struct TermStart {
 pub(super) struct LeaderState {
     /// When the leader was elected.
     pub(super) elected_at: Moment,
-    /// When the current set of voters took effect. Voters that have never responded get one election timeout from this
-    /// time.
+    /// When the current set of voters took effect. Voters that have never responded have one election timeout from this
+    /// time to do so, before the leader steps down for lack of a majority.
     pub(super) voters_since: Moment,
     pub(super) term_start: Option<TermStart>,
     /// Durable offset of the leader's own log, as reported in this term.
@@ -62,7 +63,8 @@ impl Raft {
         self.last_leader_contact = None;
         self.vote_extension_millis = 0;
         self.hard_state.membership.id.term = self.hard_state.term;
-        // The leader's log is now authoritative for the group.
+        // The leader's log is now authoritative for the group, so any suspicion that it has lost data no longer
+        // matters.
         self.hard_state.suspected_log_loss = None;
         self.state = State::Leader(LeaderState {
             elected_at: now,
@@ -85,8 +87,8 @@ impl Raft {
 
     pub(super) fn next_leader_deadline(&self, leader_state: &LeaderState) -> Moment {
         let transfer = leader_state.transfer.map_or(Moment(i64::MAX), |transfer| transfer.deadline);
-        // `step_down_deadline` takes the current time as the time of the leader's own acknowledgement. That
-        // acknowledgement never expires, so this call passes a time far in the future.
+        // In `step_down_deadline`, the leader counts towards the majority as if it had acknowledged its own heartbeat
+        // at the time passed in. Passing a time far in the future makes the deadline depend only on the followers.
         leader_state.next_heartbeat_at.min(self.step_down_deadline(Moment(i64::MAX / 2), leader_state)).min(transfer)
     }
 
@@ -155,7 +157,7 @@ impl Raft {
         }
     }
 
-    /// Handles [`super::Event::Matched`].
+    /// Handles [`super::Event::Matched`]: the log of `member` matches that of the leader of `term` up to `end`.
     pub(super) fn on_matched(&mut self, member: MemberId, term: Term, end: PhysicalOffset) {
         let State::Leader(leader_state) = &mut self.state else {
             if member == self.me {
@@ -179,7 +181,8 @@ impl Raft {
         majority_matched(&self.saved.membership, self.me, leader_state.durable, &matched)
     }
 
-    /// Returns whether the membership belongs to this term and a majority of the voters has it on disk.
+    /// Returns whether the saved membership's id carries the current term and a majority of the voters has that
+    /// membership on disk.
     pub(super) fn is_membership_saved_by_majority(&self, leader_state: &LeaderState) -> bool {
         let id = self.saved.membership.id;
         let has_membership = |member: &MemberId| match *member == self.me {

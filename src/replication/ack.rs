@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_sync_master_waits_and_never_rejects() {
+    fn without_acting_master_mode_a_sync_master_waits_and_never_rejects() {
         check(&options(1, 1, false), None, Ok(0));
         check(&options(2, 1, false), None, Ok(1));
         check(&options(3, 1, true), None, Ok(2));

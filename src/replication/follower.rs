@@ -26,12 +26,13 @@ use crate::protocol::raft::Term;
 /// restarted master waits only a few seconds for its slaves.
 const RECONNECT_DELAY_MILLIS: (i64, i64) = (100, 1_000);
 
-/// Maximum reconnect delay when the leader is elected, which covers Controller mode as well as DLedger. The delay is
-/// short because a new leader is ready almost at once, and in a DLedger group commits nothing until followers connect.
-const DLEDGER_RECONNECT_DELAY_MAX_MILLIS: i64 = 200;
+/// Maximum reconnect delay in the modes with an elected leader (Controller and DLedger). The delay is short because a
+/// new leader is ready almost at once, and in a DLedger group commits nothing until followers connect.
+const ELECTED_LEADER_RECONNECT_DELAY_MAX_MILLIS: i64 = 200;
 
-/// Number of already replicated bytes that a follower requests again from a Java leader, which does not describe its
-/// log. If the leader has different bytes there, or none, it is not the leader from which this log was replicated.
+/// Number of already replicated bytes that a follower requests again from a Java leader in order to compare them,
+/// because a Java leader sends no epochs. If the leader has different bytes there, or none, it is not the leader from
+/// which this log was replicated.
 const COMPARED_BYTES: i64 = 4_096;
 
 /// The follower's next action.
@@ -146,8 +147,9 @@ impl Follower {
     }
 
     /// Returns the offset to send in the hello. For an elected leader, this is the end of the local log. Any other
-    /// leader may be a Java broker, which starts sending at this offset, so the offset lies up to `COMPARED_BYTES`
-    /// earlier. It is never before the newest file, because the leader may have deleted older files.
+    /// leader may be a Java broker, which starts sending at this offset. The offset then lies up to `COMPARED_BYTES`
+    /// before the end, so that the first frame overlaps the local log and can be compared with it. The offset stays
+    /// within the newest commit log file, because the leader may have deleted older files.
     fn start_offset(&self, log: &LogState) -> PhysicalOffset {
         if self.term.is_some() {
             return log.end;
@@ -276,7 +278,8 @@ impl Follower {
             return Ok(Step::Wait { until: deadline });
         }
         let heartbeat = self.last_sent.plus(self.options.heartbeat_millis);
-        // Report neither bytes that were truncated nor bytes that are not appended yet.
+        // Report only bytes that are durable and known to match the leader's log. `log.durable` may still include bytes
+        // that the handshake has decided to truncate, and `next_frame_offset` includes bytes that are not appended yet.
         let end = self.next_frame_offset.map_or(log.durable, |next| log.durable.min(next));
         if self.reported_offset.is_none_or(|reported| reported < end) || now >= heartbeat || now < self.last_sent {
             let end = self.reported_offset.map_or(end, |reported| reported.max(end));
@@ -287,7 +290,7 @@ impl Follower {
     }
 
     fn reconnect_delay_max(&self) -> i64 {
-        if self.term.is_some() { DLEDGER_RECONNECT_DELAY_MAX_MILLIS } else { RECONNECT_DELAY_MILLIS.1 }
+        if self.term.is_some() { ELECTED_LEADER_RECONNECT_DELAY_MAX_MILLIS } else { RECONNECT_DELAY_MILLIS.1 }
     }
 
     /// Schedules a reconnect after the link was lost or could not be opened.
@@ -369,8 +372,8 @@ mod tests {
         TransferHeader { epoch, at: PhysicalOffset(at), length }
     }
 
-    /// Takes the follower's epochs and end offset, then the leader's. `expected` is the offset to which the follower
-    /// truncates, if it does.
+    /// Checks the result of a handshake. The arguments are the follower's epochs and end offset, then the leader's.
+    /// `expected` is the offset to which the follower truncates, if it does.
     fn check_welcome(
         own: &[(i32, i64)],
         end: i64,
@@ -467,11 +470,14 @@ mod tests {
         // The leader has also deleted the epochs of the missing range.
         let refused = |list: &[(i32, i64)]| follower(&own).on_welcome(Moment(1), &welcome(list), &own).map(drop);
         assert_eq!(refused(&[(3, 8_000)]), log_gap(100, 8_000));
-        assert_eq!(refused(&[(3, 50)]), log_gap(100, 50), "the follower's newest bytes were never committed");
-        let late = log_with(100, &[(1, 60)]);
-        let nothing_missing = follower(&late).on_welcome(Moment(1), &welcome(&[(3, 0)]), &late).map(drop);
-        assert_eq!(nothing_missing, Err(LinkCloseReason::NoCommonEpoch));
-        // A gap in the middle of a link is a protocol error and must not cause the log to be discarded.
+        // The follower's bytes from offset 50 on were never committed, and the leader has deleted the epoch before
+        // them.
+        assert_eq!(refused(&[(3, 50)]), log_gap(100, 50));
+        // The leader's epochs start before the follower's, so retention at the leader does not explain the mismatch.
+        let trimmed = log_with(100, &[(1, 60)]);
+        let result = follower(&trimmed).on_welcome(Moment(1), &welcome(&[(3, 0)]), &trimmed).map(drop);
+        assert_eq!(result, Err(LinkCloseReason::NoCommonEpoch));
+        // A gap after a link's first frame is a protocol error and must not cause the log to be discarded.
         member.on_connected(Moment(3), &own);
         member.on_welcome(Moment(3), &welcome(&[(1, 0), (3, 8_000)]), &own).unwrap();
         member.on_frame(Moment(3), &header(1, 100, 50)).unwrap();
@@ -497,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn a_java_leader_must_have_the_newest_bytes() {
+    fn a_java_leader_that_lacks_the_followers_newest_bytes_is_rejected() {
         let own = log(7_500, 7_500, &[]);
         let connected = || {
             let mut follower = Follower::new(OPTIONS, BrokerId(1), Moment(0));

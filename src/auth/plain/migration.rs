@@ -17,9 +17,10 @@ pub enum MigrationNote {
     GlobalAddress(String),
     /// An account, and its `whiteRemoteAddress`.
     AccountAddress(String, String),
-    /// An administrator with lists of topics or groups, which becomes a normal user.
+    /// An administrator account that has `topicPerms` or `groupPerms`. It becomes a normal user, not a super user.
     RestrictedAdmin(String),
-    /// An account, and a name in its lists that would be a pattern or invalid in a policy.
+    /// An account, and a topic or group name in its permissions that a policy cannot hold: the name is empty, or ends
+    /// with `*`, which ACL 2.0 would read as a wildcard.
     InvalidName(String, String),
     /// An account that cannot become a user, and the reason.
     Skipped(String, EditError),
@@ -110,7 +111,8 @@ fn policies(name: &str, account: &Account, notes: &mut Vec<MigrationNote>) -> Ve
 
 /// Converts an account's topic or group permissions into policy entries. In ACL 1.0, the permission of a listed name
 /// replaces the default permission. In ACL 2.0, an action that the Custom policy does not mention falls through to the
-/// Default policy. That policy therefore gets a Deny entry for the default actions that the name lacks.
+/// Default policy. For each listed name, the Default policy therefore gets a Deny entry with the actions that are
+/// allowed by default but not for that name.
 fn add_entries(kind: ResourceKind, grants: &Grants, is_admin: bool, entries: &mut Vec<PolicyEntry>) {
     let mut add = |policy, resource, actions: Actions, effect| {
         if actions != Actions::default() {

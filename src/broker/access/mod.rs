@@ -8,19 +8,20 @@
 //! ```
 //!
 //! Unlike topics, users never pass through the commit log, which any slave can read, or through the broker's actor (the
-//! task that handles its other requests). The [`Handle`](super::Handle) gives their requests to tasks of their own.
+//! task that handles its other requests). The [`Handle`](super::Handle) passes requests about users and policies to
+//! separate tasks.
 //!
 //! The ledger (`ledger.rs`, unrelated to DLedger) holds the users and policies. It stamps every field and policy entry
 //! with the time of its last change, and remembers deletions. Two ledgers can therefore be merged in any order, and the
 //! newer value always wins. A slave and its master exchange ledgers in both directions, so it does not matter which of
-//! them was down or lost its disk. A slave forwards admin changes to its master. A new master delays its clients until
-//! it has merged the ledgers of enough replicas.
+//! them was down or lost its disk. A slave forwards admin changes to its master. A new master holds client requests
+//! until it has merged the ledgers of enough replicas.
 //!
 //! Invariants:
 //! - A change is acknowledged only when it is on disk here and on the replicas that `replicas.rs` requires.
-//! - A password leaves the broker only for a peer that has proved that it has a super user's key. This module verifies
-//!   that itself, so it also holds while the broker checks no other request.
-//! - A broker whose file cannot be read does not start.
+//! - The broker sends passwords only to a peer that has proved that it has a super user's key. This module verifies the
+//!   proof itself, so the rule holds even if authentication is disabled on the broker.
+//! - A broker whose `users.json` cannot be read does not start.
 
 mod caller;
 mod edit;

@@ -66,7 +66,7 @@ pub trait Host {
     fn write<T>(&mut self, log_write: LogWrite, work: impl FnOnce() -> T) -> (T, Duration);
     /// Carries out an action that is external to the machine. Its result becomes an input of a later turn.
     fn execute(&mut self, core: &Core, action: Action);
-    /// Responds to a send. A host that has other tasks may let one of them build the response.
+    /// Responds to a send. The host may leave building the response to another task, which saves time in the turn.
     fn respond_lazily(&mut self, core: &Core, to: RequestId, response: Box<dyn LazyResponse>) {
         self.execute(core, Action::Reply { to, response: response.build() });
     }
@@ -246,9 +246,9 @@ impl Machine {
             Input::Event(event) => self.core.handle(now, event, actions),
             Input::Replication(incoming @ (LinkEvent::Received { .. } | LinkEvent::Truncate { .. })) => {
                 let (core, store) = (&mut self.core, &mut self.store);
-                let (done, _) =
+                let (result, _) =
                     host.write(LogWrite::Replicated, || apply_replication((core, store), now, incoming, actions));
-                if let Err(error) = done {
+                if let Err(error) = result {
                     self.rejected_frames += 1;
                     if let ReplicationError::Fatal(reason) = error {
                         self.failure = Some(reason);
@@ -316,7 +316,8 @@ impl Machine {
         self.store.jobs(now).into_iter().for_each(|job| host.submit_job(job));
     }
 
-    /// Passes the delivery progress of other brokers to the timer wheel, and sets whether the wheel delivers timers.
+    /// Tells the timer wheel which timers were delivered without a record in this commit log, as by an acting master,
+    /// and sets whether the wheel delivers timers.
     fn update_timer_wheel(&mut self) {
         while let Some(progress) = self.core.schedule.timers.take_pending_progress() {
             self.store.add_external_timer_progress(&progress);
@@ -337,7 +338,8 @@ impl Machine {
                     Action::RespondLazily { to, lazy_response: response } => {
                         host.respond_lazily(&self.core, to, response)
                     }
-                    // Append earlier sends first, so that a deletion includes them and their flush policy still applies.
+                    // Append the pending sends first, so that a topic deletion also deletes them, and so that they are
+                    // stored under the flush policy from before a reconfiguration.
                     Action::DeleteTopic { .. } | Action::Reconfigure { .. }
                         if !self.scratch.pending_appends.is_empty() =>
                     {
@@ -386,8 +388,8 @@ impl Machine {
             self.core.handle(now, Event::MessagesArrived(arrivals), actions);
         }
         let changes = self.store.take_metadata_changes();
-        // In Controller mode, such records are left over from when the log belonged to a DLedger group, and are
-        // ignored.
+        // Only DLedger groups log metadata changes. In Controller mode, such records are left over from when the log
+        // belonged to a DLedger group, and are ignored.
         if !changes.is_empty() && self.core.ha.dledger_member().is_some() {
             self.core.handle(now, Event::MetadataChanged(changes), actions);
         }
@@ -398,7 +400,8 @@ impl Machine {
     /// did.
     ///
     /// The store must first know the queue offsets of all existing records. The log must also be flushed: if a power
-    /// failure truncated the log before the start of the new epoch, the epoch would be lost and its number reused.
+    /// failure cut the log back to an offset below the start of the new epoch, the epoch would be lost and its number
+    /// reused.
     fn try_become_leader(&mut self, now: Now) -> bool {
         let became_leader = self.core.ha.is_awaiting_promotion()
             && self.store.lead()

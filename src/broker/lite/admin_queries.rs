@@ -43,7 +43,8 @@ enum PendingLookup {
     OffsetRange(Arc<str>),
     /// The lag of a group in one queue, given its consumer offset.
     QueueLag(Arc<str>, QueueOffset),
-    /// The lag of a group in all queues, given its consumer offsets, and how many of the most lagging queues to list.
+    /// The lag of a group in all queues. The fields are its consumer offset in each queue, and the number of most
+    /// lagging queues to list.
     GroupLag(Vec<(Arc<str>, QueueOffset)>, usize),
 }
 
@@ -177,15 +178,15 @@ impl Scan for AdminQueryScan {
         if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
-        let end = |queue: &str| view.queue_range(queue, LITE_QUEUE).max;
-        let time = |queue: &str, offset| {
+        let max_offset = |queue: &str| view.queue_range(queue, LITE_QUEUE).max;
+        let store_time = |queue: &str, offset| {
             view.store_time(queue, LITE_QUEUE, offset, read_mode).map(|time| time.map_or(-1, |time| time.0))
         };
         let mut body = self.body.clone();
         match &self.lookup {
             PendingLookup::OffsetRange(queue) => {
                 let range = view.queue_range(queue, LITE_QUEUE);
-                let last = time(queue, range.max + -1)?.max(0);
+                let last = store_time(queue, range.max + -1)?.max(0);
                 body["topicOffset"] =
                     json!({ "minOffset": range.min.0, "maxOffset": range.max.0, "lastUpdateTimestamp": last });
                 // Java derives `shardingToBroker` from the route. Here it means that this broker has received messages
@@ -193,11 +194,11 @@ impl Scan for AdminQueryScan {
                 body["shardingToBroker"] = (range.max.0 > 0).into();
             }
             PendingLookup::QueueLag(queue, offset) => {
-                let last = time(queue, QueueOffset(offset.0.saturating_sub(1)))?.max(0);
-                body["totalLagCount"] = end(queue).0.saturating_sub(offset.0).into();
-                body["earliestUnconsumedTimestamp"] = time(queue, *offset)?.into();
+                let last = store_time(queue, QueueOffset(offset.0.saturating_sub(1)))?.max(0);
+                body["totalLagCount"] = max_offset(queue).0.saturating_sub(offset.0).into();
+                body["earliestUnconsumedTimestamp"] = store_time(queue, *offset)?.into();
                 body["liteTopicOffsetWrapper"] =
-                    json!({ "brokerOffset": end(queue).0, "consumerOffset": offset.0, "lastTimestamp": last });
+                    json!({ "brokerOffset": max_offset(queue).0, "consumerOffset": offset.0, "lastTimestamp": last });
             }
             PendingLookup::GroupLag(consumer_offsets, top_k) => {
                 let mut lags = Vec::new();
@@ -205,7 +206,7 @@ impl Scan for AdminQueryScan {
                     let range = view.queue_range(queue, LITE_QUEUE);
                     let from = range.min.max(*offset);
                     if let Some((_, name)) = lite::split(queue).filter(|_| from < range.max) {
-                        lags.push((time(queue, from)?, range.max - from, name));
+                        lags.push((store_time(queue, from)?, range.max - from, name));
                     }
                 }
                 add_lags(&mut body, lags, *top_k);

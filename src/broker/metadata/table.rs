@@ -42,7 +42,7 @@ impl<V: Clone> VersionState<V> {
         VersionState { version, ..VersionState::default() }
     }
 
-    /// Returns a snapshot of the table that has these entries.
+    /// Returns a snapshot of `entries`, with the current version and change count.
     pub(super) fn snapshot<C>(&self, entries: &Entries<C>) -> TableSnapshot<C> {
         TableSnapshot { entries: entries.clone(), change_count: self.changes.count(), version: self.version }
     }
@@ -88,7 +88,8 @@ pub trait Table {
     /// Advances the version after a change.
     fn mark_changed(&mut self, now: Millis);
 
-    /// Returns the computation of the file's content, from the table as it is now but without uncommitted changes.
+    /// Returns a `Computation` that serializes the table for its file. It captures the table as it is now, without
+    /// uncommitted changes.
     fn file_content(&self) -> Computation<Vec<u8>>;
 
     /// Computes the file's content on the calling thread.
@@ -106,7 +107,7 @@ pub trait Table {
         self.version_state().changes.count()
     }
 
-    /// Returns the computation of the content to write to the file, and records that a write has begun.
+    /// Records that a write of the file has begun, and returns `file_content()`.
     fn begin_persist(&mut self) -> Computation<Vec<u8>> {
         self.version_state_mut().changes.begin_save();
         self.file_content()

@@ -1,9 +1,9 @@
-//! The POP service: the state of one *run*, a period in which a broker serves POP consumers without interruption, and
-//! the order of its work in a *turn*, one batch of events in the broker's actor.
+//! The POP service: its state and the order of its work in a turn. A `PopService` lasts for one *run*, a period in
+//! which the broker serves POP consumers without interruption.
 //!
-//! A *lease* is the record of one in-flight message. The *journal* collects a turn's changes to leases for the revive
-//! topic. A *scan* is a store read outside the turn. A *commit round* commits consumer offsets once their checkpoints
-//! are durable.
+//! A *lease* is the record of one in-flight message. The *journal* collects a turn's changes to leases and writes them
+//! to the revive topic as checkpoints and acks. A *scan* is a store read outside the turn. A *commit round* commits
+//! consumer offsets once the checkpoints of the messages popped below those offsets are durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,14 +41,14 @@ pub(super) struct PopService {
     pub can_write: bool,
     /// The start time of this run. Receipt handles from before this time may have been issued by a Java broker.
     pub started_at: Millis,
-    /// The lower bound of new pop times. It ensures that a receipt handle from before a reset or a deletion matches no
-    /// later delivery.
+    /// The lower bound of new pop times. A receipt handle contains its pop time, so this bound keeps a handle from
+    /// before an offset reset or a deletion from matching a later delivery.
     pub earliest_pop_time: Millis,
     /// Whether the initial replay of the revive topic is complete.
     pub is_loaded: bool,
     pub is_stopping: bool,
-    /// At an acting master, which cannot write records, the acks to pass to the master when it returns. They are for
-    /// messages whose checkpoints the master wrote.
+    /// Acks for messages whose checkpoints the master wrote. An acting master cannot write to the revive topic, so it
+    /// keeps these acks and passes them to the master when the master returns.
     pub acks_for_master: Vec<(CheckpointKey, QueueOffset)>,
     /// Whether the master has received all records that this acting master could not write.
     pub is_handed_over: bool,
@@ -141,8 +141,8 @@ impl PopService {
         self.serve_polls(cx);
         self.begin_commit_round(progress, cx);
         self.write_journal(cx);
-        // This must follow `write_journal`. A revive appends an ack, and a checkpoint written after that ack would put
-        // the message in flight again on replay.
+        // This must follow `write_journal`. Reviving a message appends an ack for it. If the journal wrote the
+        // message's checkpoint after that ack, a replay of the revive topic would consider the message in flight again.
         self.revive(cx);
     }
 
@@ -159,9 +159,9 @@ impl PopService {
         if !self.is_loaded {
             return self.revive_log.next_deadline();
         }
-        let has_polls = self.polls.has_woken() && self.may_read();
+        let can_serve_polls = self.polls.has_woken() && self.may_read();
         let deadlines = [
-            (has_polls || !self.journal.is_empty()).then_some(Moment(0)),
+            (can_serve_polls || !self.journal.is_empty()).then_some(Moment(0)),
             (self.commit_rounds.is_round_in_progress() || self.needs_commit_round()).then_some(self.next_commit_round),
             self.revive_log.next_deadline(),
             self.polls.next_deadline(),
@@ -176,11 +176,11 @@ impl PopService {
     }
 
     fn begin_commit_round(&mut self, progress: BrokerProgress, cx: &Context<'_>) {
-        let is_time = cx.turn.time.steady >= self.next_commit_round;
-        if is_time {
+        let is_due = cx.turn.time.steady >= self.next_commit_round;
+        if is_due {
             self.next_commit_round = cx.turn.time.steady.plus(COMMIT_INTERVAL_MILLIS);
         }
-        if self.needs_commit_round() && (self.is_stopping || is_time && !self.commit_rounds.is_round_in_progress()) {
+        if self.needs_commit_round() && (self.is_stopping || is_due && !self.commit_rounds.is_round_in_progress()) {
             self.rewrite_old_checkpoints();
             self.forget_early_acks(progress);
             let mut replay_starts = self.revive_log.take_replay_starts(&self.leases);
@@ -200,6 +200,7 @@ impl PopService {
         for (queue, position) in round.offsets {
             let cursor = self.leases.cursor_mut(&queue);
             if !offset_commit::commit(cx.turn.time.wall, &queue, position, cursor, cx.offsets) {
+                // Something other than POP has changed the consumer offset, so continue from that offset.
                 self.reset_to_committed(&queue, cx);
             }
         }

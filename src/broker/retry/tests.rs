@@ -4,8 +4,8 @@
 //! Response code 0 is SUCCESS. Field `j` of SEND_MESSAGE_V2 is `reconsumeTimes`, and 17 exceeds the default maximum of
 //! 16. `bodies` concatenates the message bodies of a topic. "Full properties" are message properties with the maximum
 //! length that the broker accepts. A drained broker is one without write permission, and a permission of 4 means
-//! read-only. Such a broker still accepts a send that reaches it, unless the topic is ordered and not a retry topic.
-//! `%LMQ%$t$l` is lite topic `l` of topic `t`.
+//! read-only. Such a broker still accepts a send that reaches it, except a send to an ordered topic. Retry topics
+//! accept sends even if they are ordered. `%LMQ%$t$l` is lite topic `l` of topic `t`.
 
 use crate::broker::testing::messages::{
     advance_seconds, bodies, broker_with_topic, messages, property, send, update_topic,
@@ -51,7 +51,8 @@ fn a_drained_broker_stores_dead_letters_and_refuses_retries() {
         [BROKER_CHOSEN_LEVEL, DEAD_LETTER_LEVEL].map(|level| send_back(&mut broker, level)),
         [response::NO_PERMISSION, 0]
     );
-    // An ordered push consumer sends its dead letter to its retry topic.
+    // An ordered push consumer sends a message that has used up its retries to its retry topic, and the broker
+    // redirects it to the dead letter queue.
     update_topic(&mut broker, "%RETRY%g", &[("order", "true")]);
     let fields = [&send_fields("%RETRY%g", "0", "")[..], &[("j", "17")]].concat();
     assert_eq!(broker.call(request::SEND_MESSAGE_V2, &fields, "b").code, 0);
@@ -59,7 +60,7 @@ fn a_drained_broker_stores_dead_letters_and_refuses_retries() {
 }
 
 #[test]
-fn a_dead_letter_needs_no_retry_topic() {
+fn a_dead_letter_is_stored_even_if_the_retry_topic_is_unusable() {
     let mut broker = broker_with_topic("");
     send(&mut broker, "t", "a", &[]);
     update_topic(&mut broker, "%RETRY%g", &[("perm", "4")]);
@@ -79,11 +80,12 @@ fn a_message_with_full_properties_is_retried_and_becomes_a_dead_letter() {
         assert_eq!(
             bodies(&broker, "%RETRY%g").is_empty(),
             spare == 40,
-            "only the message with 40 spare bytes has space for the delay properties"
+            "the retry is delayed only with 40 spare bytes; in the other cases, the delay properties do not fit"
         );
         advance_seconds(&mut broker, 10);
         for copy in ["%RETRY%g", "%DLQ%g"].map(|topic| messages(&broker, topic).remove(0)) {
             assert_eq!(property(&copy, "v"), Some(&*value));
+            // RETRY_TOPIC may be missing only if the topic name is too long for the spare bytes.
             assert!(topic.len() > spare + 1 || property(&copy, key::RETRY_TOPIC) == Some(topic));
         }
     }

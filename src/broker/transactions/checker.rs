@@ -8,9 +8,9 @@
 //! A *rescue round* only copies the half messages that retention is about to delete, without asking producers. A slave
 //! acting as master cannot write, so it forwards each half message to another master (an *escape*).
 //!
-//! A half message is *inherited* if it was stored before this broker took on its current role. A *turn* is one batch of
-//! events processed by the broker's actor, and `turn` holds its time, configuration and view of the store. A record is
-//! *dispatched* once it is in its consume queue.
+//! A half message (a *half* in names) is *inherited* if it was stored before this broker took on its current role. A
+//! *turn* is one batch of events processed by the broker's actor, and `turn` holds its time, configuration and view of
+//! the store. A record is *dispatched* once it is in its consume queue.
 
 use std::collections::VecDeque;
 
@@ -33,7 +33,7 @@ use crate::store::{Appended, NewMessage};
 const HALVES_PER_STEP_MAX: usize = 64;
 /// The pause between two steps of a round. A Java producer drops check requests when 2,000 are waiting.
 const STEP_MILLIS: i64 = 10;
-/// The pause between two rescue rounds, in case the first one left half messages behind.
+/// The pause between two rescue rounds, which applies if a round did not copy all expiring half messages.
 const RESCUE_INTERVAL_MILLIS: i64 = 1_000;
 
 #[derive(Default)]
@@ -47,8 +47,9 @@ pub(super) struct Checker {
     in_flight: usize,
     /// Copies of half messages whose check request is sent once they are dispatched.
     pending_checks: VecDeque<(NewMessage, Appended)>,
-    /// The number of rounds that sent checks without making a copy. The check count in a half message excludes them, so
-    /// `next_check` adds this number to keep rotating through the producers.
+    /// The number of rounds that sent checks without making a copy. `next_check` picks a producer by a half message's
+    /// check count, which such rounds do not increase. It therefore adds this number, so that each round still asks the
+    /// next producer.
     uncounted_rounds: usize,
     /// Whether the current round has sent a check without making a copy.
     has_checked_without_copy: bool,
@@ -119,8 +120,8 @@ impl Transactions {
             next_step: now,
             is_rescue: false,
         });
-        // An acting master reports its progress to the real master as a single offset, so it forwards the half messages
-        // one at a time and skips none.
+        // An acting master reports its progress to the real master as a single offset, below which all half messages
+        // count as forwarded. It must therefore forward them one at a time and skip none.
         let is_acting = self.role == TransactionRole::ActingMaster;
         if !is_acting && !round.is_rescue && turn.view.bytes_available_for_pending() == 0 {
             // The disk is too full to store the producers' decisions.
@@ -132,10 +133,10 @@ impl Transactions {
             .iter_after(round.last_visited)
             .take_while(|half| half.physical < round.end && (!is_acting || is_due(half)))
             .filter(is_due);
-        // A broker finds the open transactions by replaying part of its commit log when it takes over. That replay may
-        // have missed the commit of an inherited half message, so the outcome is looked up in the key index. The commit
-        // lies before the replayed range if a Java broker copied the half message after the commit. On a slave, it can
-        // also lie after that range.
+        // A broker finds the open transactions by replaying part of its commit log when it takes over. An inherited
+        // half message may look open only because its commit record is outside the replayed range, so its outcome is
+        // looked up in the key index in two cases. If it is a copy, a Java broker may have made the copy after the
+        // commit, and the commit lies before the range. On an acting master, the commit may also lie after the range.
         let lookups: Vec<_> = due
             .take(if is_acting { 1 } else { HALVES_PER_STEP_MAX })
             .map(|half| {
@@ -240,9 +241,9 @@ impl Transactions {
         }
     }
 
-    /// Copies a half message to the end of the commit log, or gives it up after too many checks. `stored` is `None` if
-    /// the half message is gone or already committed, or its topic was deleted. Then only the op record that ends the
-    /// transaction is written.
+    /// Copies a half message to the end of the commit log, or gives up on its transaction after too many checks.
+    /// `stored` is `None` if the half message is gone or already committed, or its topic was deleted. Then only the op
+    /// record that ends the transaction is written.
     fn copy_forward_or_give_up(
         &mut self,
         turn: &Turn,
@@ -291,8 +292,8 @@ impl Transactions {
             if self.table.get(stored.queue_offset).is_some()
                 && let Some(command) = records::check_request(turn, &copy, &stored)
             {
-                // Each check of a transaction goes to the next member, because possibly only one of them knows the
-                // outcome.
+                // Each check of a transaction goes to the next producer of the group, because perhaps only one producer
+                // knows the outcome.
                 let checks: usize = records::property(&copy, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
                 let member_index = usize::try_from(copy.born.0)
                     .unwrap_or(0)
@@ -335,8 +336,9 @@ impl Transactions {
     }
 }
 
-/// Returns whether a half message is still within its check immunity time. That time counts from the producer's clock,
-/// which may be ahead, and is capped at the retention time.
+/// Returns whether a half message is still within its check immunity time. The immunity time is capped at the retention
+/// time. The message's age is measured from its born timestamp, as an absolute value because the producer's clock may
+/// be ahead.
 fn is_immune(turn: &Turn, half: &NewMessage) -> bool {
     let age = turn.time.wall.since(half.born).saturating_abs();
     let retention_millis = i64::try_from(turn.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX);

@@ -5,17 +5,17 @@
 //! broker --EscapeRequest--> mailbox --> one task per message --send (310)--> each candidate in order:
 //!                                         1. masters of this process with the same cluster and another name
 //!                                         2. with enableRemoteEscape, the masters in the topic's route
-//!                                       stored by one: Ok      all failed: Err with advice
+//!                                       stored by one: Ok      all failed: Err with the cause or remedy
 //! ```
 //!
 //! Local and remote masters both get an ordinary producer send over a socket. The topic therefore exists there or is
-//! created by that master's own rules, and a pre-online master (one that is still catching up) accepts nothing. Java
-//! writes directly into the store of another broker in the container, regardless of its topics, cluster and state,
-//! where consumers may never find the message.
+//! created by that master's own rules, and a pre-online master (one that is still catching up) accepts nothing. In
+//! contrast, Java writes directly into the store of another broker in the container, regardless of that broker's
+//! topics, cluster and state, so consumers may never find the message.
 //!
 //! Invariants: per broker, at most 256 messages are queued and 16 are in flight. Each master is tried once per message.
-//! A message may be duplicated if a master stored it without confirming, but it is never reported as stored when it is
-//! not. This module does not depend on why a message is forwarded.
+//! A message may be duplicated if a master stored it and the response was lost, but it is never reported as stored when
+//! it is not. This module does not depend on why a message is forwarded.
 
 mod bridge;
 mod candidates;

@@ -45,7 +45,7 @@ pub struct Registrar {
     members: watch::Receiver<BTreeMap<BrokerIdentity, Members>>,
     duplicate_masters: watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>>,
     size_failures: watch::Receiver<SizeFailures>,
-    /// With `fetchNameSrvAddrByDnsLookup`, the names that the lookup task expands into the list of NameServers.
+    /// With `fetchNameSrvAddrByDnsLookup`, the host names that a background task resolves to the list of NameServers.
     names_to_resolve: Option<Arc<watch::Sender<Vec<String>>>>,
     tasks: Tasks,
 }
@@ -65,7 +65,8 @@ enum Event {
 struct CallResult {
     outcome: Outcome,
     connection: Option<Connection>,
-    /// The networks in an accepted registration that the NameServer does not define.
+    /// The client networks for which an accepted registration has an address (`networks.addresses`), but which the
+    /// NameServer does not define.
     undefined_networks: Vec<String>,
     /// If a registration failed because of a size limit, the text that names the limit.
     size_failure: Option<String>,
@@ -178,7 +179,8 @@ impl Registrar {
     }
 
     /// Replaces the NameServers (UPDATE_BROKER_CONFIG with `namesrvAddr`). Brokers are not unregistered from a removed
-    /// NameServer, because it may still be listed under another name. If it is not, it expires the brokers by itself.
+    /// NameServer, because the new list may contain the same server under another address. A server that really was
+    /// removed expires the brokers by itself.
     pub async fn set_name_servers(&self, list: Vec<String>) {
         match &self.names_to_resolve {
             Some(names) => drop(names.send_replace(list)),
@@ -402,7 +404,8 @@ impl RegistrarActor {
         }
     }
 
-    /// Records and logs a registration that failed because of a size limit, until a later one succeeds.
+    /// Records and logs that a registration failed because of a size limit. A later successful registration clears the
+    /// failure.
     fn update_size_failure(&self, call: &Call, outcome: &Outcome, size_failure: Option<String>) {
         let key = (call.payload.registration.identity.clone(), call.server.clone());
         let Some(reason) = size_failure else {
@@ -479,7 +482,7 @@ async fn build_command(compute_pool: &ComputePool, call: &Call) -> Result<Comman
     let payload = Arc::clone(&call.payload);
     let encode = Computation::new(items, move || EncodedBody::new(&payload.registration, payload.topics.as_ref()));
     let body = body.get_or_init(|| compute_pool.run(encode)).await.clone()?;
-    // A signature covers the whole body.
+    // Signing hashes the whole body, so with credentials a large request is also built on the compute pool.
     let (items, payload) = (if registration.credentials.is_some() { items } else { 0 }, Arc::clone(&call.payload));
     let sign = Computation::new(items, move || calls::command(CallKind::Register, &payload.registration, &body));
     Ok(compute_pool.run(sign).await)
@@ -518,8 +521,9 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
         },
     };
     if size_failure.is_some() {
-        // A NameServer treats a version query as a heartbeat, so it keeps the routes of the last accepted registration.
-        // If the query is lost, the next attempt sends another.
+        // Without a successful registration, the NameServer would expire this broker. It treats QUERY_DATA_VERSION as a
+        // heartbeat, so sending one preserves the routes of the last accepted registration. If the query is lost, the
+        // next registration attempt sends another.
         let _lost = connection.push(calls::command(CallKind::Query, registration, &EncodedBody::default()));
     }
     CallResult { outcome, connection: Some(connection), undefined_networks, size_failure }

@@ -1,7 +1,7 @@
 //! Tests of DLedger configuration.
 //!
-//! A member id such as `n4` has the member number 4. `Dledger` holds such numbers, and `me` is that of the broker
-//! itself.
+//! A member id such as `n4` has the member number 4. The `Dledger` struct identifies members by these numbers, and its
+//! field `me` is the broker's own number.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -244,9 +244,9 @@ fn peers_can_be_added_and_removed_at_run_time() {
     };
     assert_eq!(peer_count_after("dLegerPeers=n0-h:1;n1-h:2;n2-h:3"), Ok(3));
     assert_eq!(peer_count_after("dLegerPeers=n0-h:1"), Ok(1));
-    let moved = "container.toml:4: the address of this broker in dLegerPeers cannot be changed while it runs";
-    assert_eq!(peer_count_after("dLegerPeers=n0-h:9;n1-h:2"), Err(moved.into()));
-    let self_removed_errors = format!("container.toml:8: dLegerSelfId = n0 is not among dLegerPeers\n{moved}");
+    let address_error = "container.toml:4: the address of this broker in dLegerPeers cannot be changed while it runs";
+    assert_eq!(peer_count_after("dLegerPeers=n0-h:9;n1-h:2"), Err(address_error.into()));
+    let self_removed_errors = format!("container.toml:8: dLegerSelfId = n0 is not among dLegerPeers\n{address_error}");
     assert_eq!(
         peer_count_after("dLegerPeers=n1-h:2").map_err(|text| text.lines().count()),
         Err(self_removed_errors.lines().count())

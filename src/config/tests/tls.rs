@@ -19,10 +19,11 @@ fn load(name: &str, text: &str) -> (Config, String) {
 }
 
 #[test]
-fn a_java_file_overrides_tls_properties_which_overrides_java_options() {
+fn broker_conf_overrides_tls_properties_which_overrides_jvm_options() {
     let (config, warnings) = load("broker.conf", "brokerName=a\nuseTLS=true\ntls.server.keyPath=own.key\n");
     let (tls, identity) = (&config.tls, config.tls.server.identity.as_ref().unwrap());
     assert_eq!((&*identity.certificate, &*identity.key), (Path::new("file.crt"), Path::new("own.key")));
+    // As in Java, `tls.server.mode` is ignored in `tls.properties`, so the JVM option applies.
     assert_eq!((tls.mode, tls.server.client_auth), (TlsMode::Enforcing, ClientAuth::Require));
     assert_eq!(tls.server.algorithms.protocols, ["TLSv1.2"]);
     assert!(tls.is_enabled && !tls.is_ha_enabled && tls.client.identity.is_none());
@@ -34,25 +35,26 @@ fn a_java_file_overrides_tls_properties_which_overrides_java_options() {
 }
 
 #[test]
-fn a_toml_file_ignores_the_java_sources() {
+fn a_toml_config_ignores_tls_properties_and_jvm_options() {
     let (config, _) = load("container.toml", "[namesrv]\n");
     assert_eq!((config.tls.mode, config.tls.is_enabled), (TlsMode::Permissive, false));
     assert_eq!(config.tls.server, Default::default());
 }
 
 #[test]
-fn enforcing_tls_without_using_it_is_reported() {
+fn enforcing_tls_on_the_ha_port_warns_if_ha_enable_is_unset() {
     let warnings = |keys: &str| load("container.toml", &format!("[namesrv]\n[tls]\nha.mode = \"enforcing\"\n{keys}")).1;
     assert!(warnings("").contains("tls.ha.enable"));
     assert!(!warnings("ha.enable = false").contains("tls.ha.enable"));
 }
 
 #[test]
-fn the_proxy_inherits_what_it_does_not_set() {
+fn the_proxy_inherits_the_tls_section_unless_it_has_its_own_settings() {
     let shared =
         "[namesrv]\n[tls]\nserver.mode = \"enforcing\"\nserver.certPath = \"c\"\nserver.keyPath = \"k\"\n[proxy]\n";
     let proxy = |own: &str| load("container.toml", &format!("{shared}{own}")).0.proxy.unwrap();
     let inheriting = proxy("");
+    // `certificate_interval` is how often the certificate files are checked for changes.
     assert_eq!((inheriting.tls_mode, inheriting.certificate_interval.as_secs()), (TlsMode::Enforcing, 1));
     assert_eq!(inheriting.grpc_tls.identity.unwrap().certificate, Path::new("c"));
     let own = proxy("tls.mode = \"permissive\"\ntlsCertPath = \"own.crt\"\ntlsKeyPath = \"own.key\"");

@@ -26,11 +26,11 @@ regionId = \"own\"
 }
 
 /// Applies an update and compares the error or the changes. A change is formatted as `key old -> new (file)`, where
-/// `file` is the file to which it is written. "until the end" in its place means that the change lasts only until the
-/// process exits.
+/// `file` is the file to which it is written. A change that is written to no file shows "not saved" instead, and lasts
+/// only until the process exits.
 fn check(broker: &Broker, text: &str, expected: Result<&[&str], &str>) {
     let show = |change: &Change| {
-        let file = change.file.as_ref().map_or("until the end".into(), |file| file.display().to_string());
+        let file = change.file.as_ref().map_or("not saved".into(), |file| file.display().to_string());
         format!("{} {} -> {} ({file})", change.key, change.from, change.to)
     };
     let actual = match broker.update(text) {
@@ -55,7 +55,7 @@ fn reloadable_keys_change_and_others_are_refused() {
     check(
         a,
         "deleteWhen=06;7\nbrokerPermission=4",
-        Ok(&["deleteWhen 05 -> 06;07 (until the end)", "brokerPermission 6 -> 4 (until the end)"]),
+        Ok(&["deleteWhen 05 -> 06;07 (not saved)", "brokerPermission 6 -> 4 (not saved)"]),
     );
     check(
         a,
@@ -91,8 +91,8 @@ fn changes_are_written_back_unless_the_toml_sets_the_key() {
         request,
         Ok(&[
             "fileReservedTime 48 -> 24 (b.conf)",
-            "regionId own -> new (until the end)",
-            "maxMessageSize 2048 -> 4096 (until the end)",
+            "regionId own -> new (not saved)",
+            "maxMessageSize 2048 -> 4096 (not saved)",
             "traceOn true -> false (b.conf)",
         ]),
     );
@@ -122,7 +122,7 @@ fn apply_requests(requests: &[&str]) -> Result<(String, String), String> {
         file = rewrite(&file, Path::new("b.conf"), &[update.applied, update.after_restart].concat());
         broker = update.config;
     }
-    assert_eq!(broker.effective()["registerNameServerPeriod"], "30000", "a saved value is not in effect");
+    assert_eq!(broker.effective()["registerNameServerPeriod"], "30000", "the value must not change before a restart");
     Ok((remark.unwrap_or_default(), file.replace(CONF, "")))
 }
 
@@ -138,6 +138,8 @@ fn a_request_is_split_into_applied_saved_and_skipped_keys() {
     assert_eq!(undone.unwrap().1, "registerNameServerPeriod=30000\n");
 }
 
+/// A key whose name contains "acl", "auth", "path" or the like is protected: a change that cannot be applied at once is
+/// refused instead of skipped or saved. `filterDataCleanTimeSpan` contains "acl" only by accident.
 #[test]
 fn a_key_that_only_resembles_a_protected_one_is_skipped() {
     let (remark, lines) = apply_requests(&["traceOn=false\nfilterDataCleanTimeSpan=1000"]).unwrap();
@@ -146,7 +148,7 @@ fn a_key_that_only_resembles_a_protected_one_is_skipped() {
 }
 
 #[test]
-fn a_request_cannot_save_what_is_protected_or_would_prevent_the_next_start() {
+fn a_request_cannot_save_protected_keys_or_values_that_would_prevent_a_restart() {
     for (line, reason) in [
         ("storePathRootDir=/x", "cannot be changed while"),
         ("include=x.conf", "cannot be changed while"),

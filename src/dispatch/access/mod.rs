@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A guard checks every request on its ports. It runs in the connection's task, so a refused request counts against no
-//! admission limit and never enters a broker's queue. A port without access control and quotas has no guard.
+//! admission limit and never enters a broker's queue. A port with neither access control nor quotas has no guard.
 //!
 //! Invariants:
 //! - An in-process connection is checked like a socket connection.
@@ -99,7 +99,7 @@ impl Drop for RegisteredGuard {
 }
 
 impl Access {
-    /// Starts the audit log.
+    /// Creates the access control, without guards yet, and starts its audit log.
     ///
     /// # Errors
     /// The audit log's file cannot be opened.
@@ -152,7 +152,7 @@ impl Access {
     }
 
     /// Creates the guard of the NameServer, the Controller or the container's admin ports, if the port requires
-    /// credentials. `owner` is its name in logs.
+    /// credentials. `owner` is that service's name in logs.
     pub fn guard_server(&self, port: Port, owner: &str, access: &PortAccess) -> Option<RegisteredGuard> {
         access.is_required.then(|| {
             let policy = ServerPolicy::new(port, access, &self.security, &self.guards);
@@ -222,7 +222,7 @@ impl Access {
         self.local_brokers.register(LocalBroker { name, address, changed_address, users: users.clone(), policy })
     }
 
-    /// Records that a broker has published its stored users.
+    /// Records that a broker has loaded its users from disk into its `SharedTable`, so that its guard can admit them.
     pub fn set_users_loaded(&self, identity: &BrokerIdentity) {
         if let Some(broker) = self.broker_guard(identity).as_deref().and_then(Guard::broker) {
             broker.has_loaded_users.store(true, Ordering::Release);

@@ -71,11 +71,11 @@ pub enum FrameError {
         field: &'static str,
         /// The length as read.
         length: i32,
-        /// Bytes left in the enclosing part.
+        /// Bytes left in the header, or in its list of fields.
         left: usize,
     },
-    /// Text of the binary header is not UTF-8. Such text is normally repaired, but not in a header of more than 1 MiB
-    /// (`REPAIR_BYTES_MAX`).
+    /// Text of the binary header is not UTF-8. Invalid bytes are normally replaced with U+FFFD, but not in a header of
+    /// more than 1 MiB (`REPAIR_BYTES_MAX`).
     #[error("binary header: {field} is not UTF-8")]
     NotUtf8 {
         /// The name of the field that is not UTF-8.
@@ -170,7 +170,7 @@ fn take_body(input: &mut BytesMut, start: usize, end: usize) -> Body {
 ///
 /// The length word includes the body. The caller keeps the frame within [`MAX_FRAME`] (a broker's responses are bounded
 /// by its transfer limits); the peer would reject a longer one. Panics if the header's length needs more than 24 bits,
-/// which cannot happen with a bounded remark.
+/// so the caller must also limit the length of the remark.
 pub fn encode_head(command: &Command, out: &mut BytesMut) {
     let start = out.len();
     out.put_u64(0);

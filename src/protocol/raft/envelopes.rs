@@ -8,8 +8,8 @@ use super::codec::Reader;
 use super::{MemberId, Message, MessageError};
 
 /// The magic number that starts a stream of Raft messages. The stream shares the HA port with replication, so the
-/// number must differ from the first bytes of a slave: it is negative, unlike a Java slave's offset, and is not
-/// [`crate::protocol::ha::GREETING`].
+/// number must differ from the first bytes that a slave sends. It is negative, unlike the offset that a Java slave
+/// sends, and differs from an mqcontainer slave's [`crate::protocol::ha::GREETING`].
 pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'M', b'B']);
 
 /// The protocol version, which covers the handshake, the frames and the messages.
@@ -178,7 +178,7 @@ pub fn decode_frame(frame: &[u8]) -> Result<Vec<Envelope>, EnvelopeError> {
     }
     match reader.0.len() {
         0 => Ok(envelopes),
-        left => Err(MessageError::Long(left).into()),
+        trailing_bytes => Err(MessageError::Long(trailing_bytes).into()),
     }
 }
 

@@ -41,6 +41,7 @@ const QUEUE_OFFSET_AT: usize = 20;
 const PHYSICAL_OFFSET_AT: usize = 28;
 const SYS_FLAG_AT: usize = 36;
 const BORN_HOST_AT: usize = 48;
+
 const TOPIC_LENGTH_V1_MAX: usize = 127;
 
 /// The reason why bytes are not a valid record.
@@ -160,7 +161,8 @@ impl<'a> RecordFrame<'a> {
         let i32_at = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
         let Some(sys_flag) = i32_at(SYS_FLAG_AT) else { return Vec::new() };
         let ipv6_hosts = usize::from(sys_flag & BORN_HOST_V6 != 0) + usize::from(sys_flag & STORE_HOST_V6 != 0);
-        // In the smallest record, 3 bytes of length fields follow the body. Each IPv6 host adds 12 bytes before it.
+        // With IPv4 hosts, the body starts at `RECORD_SIZE_MIN` minus the 3 bytes of the topic and properties lengths,
+        // which follow the body. Each IPv6 host moves the start by 12 bytes.
         let body_at = RECORD_SIZE_MIN - 3 + 12 * ipv6_hosts;
         let body_len = i32_at(body_at - 4).and_then(|len| usize::try_from(len).ok()).unwrap_or(usize::MAX);
         let topic_at = body_at.saturating_add(body_len);
@@ -168,20 +170,18 @@ impl<'a> RecordFrame<'a> {
             return Vec::new();
         };
         let is_v1 = i32_at(4) == Some(MAGIC_V1);
-        let topic = if is_v1 { 1 + usize::from(high) } else { 2 + usize::from(u16::from_be_bytes([high, low])) };
-        vec![topic_at, topic_at + topic]
+        let topic_size = if is_v1 { 1 + usize::from(high) } else { 2 + usize::from(u16::from_be_bytes([high, low])) };
+        vec![topic_at, topic_at + topic_size]
     }
 
     /// Parses `record`, or returns `None` unless it is exactly one well-formed record.
-    ///
-    /// With IPv4 hosts, the body starts 3 bytes before the end of the smallest record, because the topic length (1
-    /// byte) and the properties length (2 bytes) follow it. Each IPv6 host adds 12 bytes.
     #[must_use]
     pub fn parse(record: &'a [u8]) -> Option<RecordFrame<'a>> {
         let i32_at = |at: usize| record.get(at..)?.first_chunk().copied().map(i32::from_be_bytes);
         let header = RecordHeader::parse(record).ok().filter(|header| header.total_size == record.len())?;
         let sys_flag = i32_at(SYS_FLAG_AT)?;
         let ipv6_hosts = usize::from(sys_flag & BORN_HOST_V6 != 0) + usize::from(sys_flag & STORE_HOST_V6 != 0);
+        // `lengths_at` above explains this formula.
         let body_at = RECORD_SIZE_MIN - 3 + 12 * ipv6_hosts;
         // Clients reject a port above 65535, so the upper two bytes of both four-byte ports must be zero. The born
         // host's port directly precedes the store timestamp, and the store host's port starts 20 bytes before the body.
@@ -190,13 +190,13 @@ impl<'a> RecordFrame<'a> {
             && record.get(body_at - 20..body_at - 18)? == [0; 2];
         let body_end = body_at.checked_add(usize::try_from(i32_at(body_at - 4)?).ok()?)?;
         let rest = record.get(body_end..)?;
-        let topic = match header.magic {
+        let topic_size = match header.magic {
             MAGIC_V1 => 1 + usize::from(*rest.first()?),
             _ => 2 + usize::from(u16::from_be_bytes(*rest.first_chunk()?)),
         };
-        let properties = usize::from(u16::from_be_bytes(*rest.get(topic..)?.first_chunk()?));
+        let properties_len = usize::from(u16::from_be_bytes(*rest.get(topic_size..)?.first_chunk()?));
         let physical_offset = i64::from_be_bytes(*record.get(PHYSICAL_OFFSET_AT..)?.first_chunk()?);
-        (has_valid_ports && rest.len() == topic + 2 + properties).then_some(RecordFrame {
+        (has_valid_ports && rest.len() == topic_size + 2 + properties_len).then_some(RecordFrame {
             physical_offset: PhysicalOffset(physical_offset),
             sys_flag,
             body_crc: i32_at(8)?.cast_unsigned(),
@@ -418,7 +418,7 @@ pub struct NewRecord<'a> {
     pub queue_id: QueueId,
     /// An application-defined flag, which the broker does not interpret.
     pub flag: i32,
-    /// Bits of `sys_flag`; the two bits for IPv6 are set from the hosts.
+    /// The message's system flag bits. Encoding sets the two IPv6 bits according to `born_host` and `store_host`.
     pub sys_flag: i32,
     /// When the client made the message.
     pub born_timestamp: Millis,
@@ -464,7 +464,7 @@ pub(super) fn properties_length(properties: &[u8]) -> Result<i16, EncodeError> {
     i16::try_from(properties.len()).map_err(|_| EncodeError::PropertiesTooLong { length: properties.len() })
 }
 
-/// Bytes of the record [`encode`] writes.
+/// Returns the number of bytes that [`encode`] writes for the record.
 #[must_use]
 pub fn size_of(record: &NewRecord<'_>) -> usize {
     let ipv6_extra = |host: &SocketAddr| if host.is_ipv6() { 12 } else { 0 };

@@ -42,14 +42,14 @@ impl fmt::Display for RequestName {
     }
 }
 
-/// What is known about the sender of a request. Brokers may have different users with one name, so a user is identified
-/// by name and secret.
+/// What is known about the sender of a request. The same user name may belong to different users on different brokers,
+/// so a user is identified by name and secret.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub source: IpAddr,
     /// The user that the request names.
     pub name: Option<Arc<str>>,
-    /// The secret with which the request was signed, or the reason why it is unknown.
+    /// The secret that matches the request's signature, or the reason why none was found.
     pub secret: Result<Secret, AuthenticationError>,
     /// Whether the name and secret are the credentials with which mqcontainer processes sign their own requests. Such a
     /// sender has all rights.

@@ -152,6 +152,7 @@ fn check_tag_keys_and_user_properties(
         require!(has_no_control_chars(key), IllegalMessageKey, "key {CONTROL_CHAR_ERROR}; it is {key:?}");
         bytes += key.len();
     }
+    // `property_bytes` is the maximum total size of the user properties, the tag and the keys.
     let limit = options.property_bytes;
     require!(
         bytes <= limit,
@@ -256,7 +257,8 @@ fn build_properties(
     }
     let system_len = builder.text.len();
     for (name, value) in &message.user_properties {
-        // Some of the system properties above have names that are not reserved. A user property must not override them.
+        // Validation has rejected user properties with reserved names, but not all names above are reserved. Skip a
+        // user property that would override one of them.
         if properties::get(&builder.text[..system_len], name).is_none() {
             builder.add(name, value);
         }

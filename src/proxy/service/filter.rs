@@ -43,8 +43,8 @@ pub(super) fn to_subscription(
     };
     if kind == FilterType::Sql {
         require!(!text.is_empty(), IllegalFilterExpression, "Expression can't be null! SQL92; the filter is empty");
-        // With Java's Proxy, it is the broker that rejects an invalid expression. The error starts with that broker's
-        // text, so that clients see the same message.
+        // With Java's Proxy, it is the broker that rejects an invalid expression. The error here starts with the same
+        // text as a Java broker's, so that clients see the same message.
         sql92::Filter::parse(text)
             .map_err(|error| illegal_filter(&error).with_prefix("parse the consumer's subscription failed"))?;
         subscription.expression_type = "SQL92".to_owned();

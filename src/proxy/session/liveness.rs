@@ -10,13 +10,13 @@ use std::time::Duration;
 /// The liveness check of a silent consumer that still holds unacknowledged messages. Once the consumer counts as dead,
 /// its messages are released, that is, made visible to other consumers.
 pub(super) struct LivenessCheck {
-    /// How long a consumer must make no calls before it counts as gone. The delays of the check are fractions of this
+    /// How long a consumer must make no calls before this check begins. The delays of the check are fractions of this
     /// time.
     silence_timeout: Duration,
     /// The time of the next check, or `None` while the brokers are being queried.
     next_check: Option<Duration>,
-    /// Before this time, the consumer does not count as dead even if no broker lists it, because a new master learns of
-    /// the consumer only after a few seconds.
+    /// Before this time, the consumer does not count as dead even if no broker lists it, because after a failover the
+    /// new master learns of the consumer only after a few seconds.
     assumed_alive_until: Duration,
     is_dead: bool,
 }
@@ -47,8 +47,8 @@ impl LivenessCheck {
         self.next_check.take_if(|due| *due <= now).map_or(LivenessStep::Wait, |_| LivenessStep::QueryBrokers)
     }
 
-    /// Records the result of querying the brokers. `may_be_alive` is true if a broker lists the consumer or none has
-    /// responded.
+    /// Records the result of querying the brokers. `may_be_alive` is true if a broker lists the consumer or if no
+    /// broker has responded.
     pub(super) fn on_check_result(&mut self, may_be_alive: bool, now: Duration) {
         if may_be_alive {
             self.assumed_alive_until = now + self.silence_timeout / 2;
@@ -70,7 +70,7 @@ mod tests {
             let now = Duration::from_secs(*second);
             let step = liveness.step(now);
             if step == LivenessStep::QueryBrokers {
-                assert_eq!(liveness.step(now), LivenessStep::Wait, "one check at a time");
+                assert_eq!(liveness.step(now), LivenessStep::Wait, "no second query starts while one is running");
                 liveness.on_check_result(is_listed(*second), now);
             }
             step == LivenessStep::ReleaseMessages

@@ -4,12 +4,12 @@
 //! a unit (an entry) in the timer log, and the units of a slot form a linked chain. A recall is a record that cancels a
 //! timer. Progress is the set of timers that are done, and a progress record stores it in the commit log.
 //!
-//! A timer is requeued, or copied forward, when its record is appended to the timer topic again. It is rolled when a
-//! Java broker does that.
+//! A timer is requeued, or copied forward, when its record is appended to the timer topic again. A timer that a Java
+//! broker has requeued is called rolled.
 //!
 //! Timers are delivered in tick order, and within a tick in send order. The exception is a burst (a very large slot):
-//! later ticks overtake it, and it gets the batch capacity that they leave. A timer is done only once the commit log
-//! records that, so a [`DueBatch`] that is not appended is simply built again.
+//! later ticks are delivered ahead of it, and it fills only the remaining capacity of each batch. A timer is done only
+//! once the commit log records that, so a [`DueBatch`] that is not appended is simply built again.
 
 use std::collections::{HashMap, HashSet};
 
@@ -27,16 +27,17 @@ use crate::store::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::recovery::corruption;
 
-/// Maximum number of timers in a batch that the broker appends. The broker appends it at once, together with producers'
-/// sends.
+/// Maximum number of timers in a batch that the broker appends. The whole batch goes into one write, together with
+/// producers' sends.
 const APPEND_BATCH_TIMERS_MAX: usize = 512;
 /// Maximum total size of the records in a batch.
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Maximum number of timers that a slave escapes (sends to other masters) at a time.
 const ESCAPE_BATCH_TIMERS_MAX: usize = 32;
-/// A slot with more units is a burst.
+/// A slot with more units than this is a burst.
 const BURST_UNITS: i32 = 4_096;
-/// Maximum number of burst ticks that may be overtaken. Each one makes the progress record longer.
+/// Maximum number of unfinished burst ticks that later ticks may overtake. Each one leaves a gap in the progress, which
+/// makes the progress record longer.
 const BURSTS_MAX: usize = 16;
 
 /// The way in which the broker delivers due timers.
@@ -91,6 +92,7 @@ impl BatchBuilder {
         self.timers_left == 0 || self.bytes_left == 0
     }
 
+    /// Counts one unit against the batch's limits. `timer` is `None` if the unit is skipped.
     fn add(&mut self, timer: Option<DueTimer>) {
         (self.has_progressed, self.timers_left) = (true, self.timers_left - 1);
         self.bytes_left = self.bytes_left.saturating_sub(timer.as_ref().map_or(0, |timer| timer.record.len()));
@@ -127,7 +129,8 @@ impl TickScan {
         }
     }
 
-    /// Notes which other records a recall or a rolled record cancels.
+    /// Takes a recall or a rolled timer, and notes what it cancels: the recalled timer, or the earlier records of the
+    /// rolled message.
     fn track_cancellations(&mut self, record: &[u8]) {
         let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return };
         let properties = timer::Properties::parse(record.properties);
@@ -178,7 +181,7 @@ impl Wheel {
             },
             has_progressed: is_appending && self.has_unlogged_progress(),
             timers_left: if is_appending { APPEND_BATCH_TIMERS_MAX } else { ESCAPE_BATCH_TIMERS_MAX },
-            // Use only half of the space, since other appends may come before the batch.
+            // Use only half of the available disk space, since other appends may come before the batch.
             bytes_left: if available_bytes == 0 {
                 BATCH_BYTES_MAX
             } else {
@@ -233,7 +236,8 @@ impl Wheel {
             finished_ticks.end = tick.next();
             builder.batch.progress.raise(finished_ticks.clone(), self.next_index_offset);
             // The batch takes no further ticks once it holds a record to requeue. That record may be a recall, which
-            // must be back in the wheel before the slot of its timer is scanned.
+            // must be back in the wheel before the slot of the timer that it cancels is scanned. Otherwise that timer
+            // would be delivered.
             if builder.batch.timers.iter().any(|timer| timer.should_requeue) {
                 break;
             }
@@ -335,12 +339,14 @@ impl Wheel {
         Ok(())
     }
 
-    /// Marks the superseded records of rolled timers in a slot as done, so that a Java broker does not deliver them. In
-    /// Java's own wheel, only the newest record of each had a unit in the slot.
+    /// Marks the superseded records of rolled timers in a slot as done, so that a Java broker that later opens this
+    /// store does not deliver duplicates. Java expects the slot to have a unit only for the newest record of a rolled
+    /// message.
     pub(super) fn mark_superseded_as_done(&mut self, time: Millis, slot: Slot) -> Result<(), Error> {
         let mut scan = TickScan::new(Tick::new(time, false), slot);
-        // Two passes are needed, because an earlier record that was copied forward comes after the one that replaces
-        // it.
+        // The first pass finds the rolled records, and the second marks the records that they supersede. One pass from
+        // newest to oldest is not enough, because a superseded record that was copied forward lies after the rolled one
+        // in the log.
         for is_marking_pass in [false, true] {
             let mut next = Some(slot.last).filter(|last| *last >= self.log.start());
             while let Some(position) = next {

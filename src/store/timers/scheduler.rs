@@ -24,7 +24,7 @@ const RETRY_MILLIS: i64 = 1_000;
 /// The store's view of the timer wheel between steps.
 #[derive(Default)]
 pub(in crate::store) struct TimerScheduler {
-    /// Whether the log has timers.
+    /// Whether the commit log has timer records. Otherwise no steps run.
     is_active: bool,
     /// Whether a step is running. The step holds the wheel meanwhile.
     pub(in crate::store) is_running: bool,
@@ -100,8 +100,8 @@ impl TimerStep {
         }
         let has_more = wheel.advance(self.now.wall)?;
         // As a slave, this broker may have skipped timers that only a master can deliver. Now that it is master, it
-        // reopens the wheel to deliver them, keeping the record of the timers that were already sent to other masters
-        // (`escaped`).
+        // reopens the wheel to deliver them, and carries over `escaped`, the set of timers that were already sent to
+        // other masters, so that those are not delivered twice.
         if self.delivery == Some(Delivery::Append) && wheel.reclaim_left_timers(disk)? {
             self.external = self
                 .wheel
@@ -146,8 +146,8 @@ impl TimerStep {
 impl Store {
     /// Sets how the broker can deliver timers now; `None` pauses delivery. Batches of due timers arrive as
     /// [`Event::TimersDue`]. The broker passes `None` while it delivers a batch. It requests the next batch by passing
-    /// `Some` again, once the previous batch's progress record is readable or its progress has been reported as
-    /// external.
+    /// `Some` again, once the store can tell that the previous batch is done: either that batch's progress record is
+    /// readable, or the broker has called `add_external_timer_progress`.
     pub fn deliver_timers(&mut self, delivery: Option<Delivery>) {
         self.timers.delivery = delivery.filter(|_| !self.stopping);
     }
@@ -172,7 +172,8 @@ impl Store {
         }
     }
 
-    /// Returns the position of the oldest record that the wheel needs.
+    /// Returns the commit log offset from which retention must keep the log for the wheel. Returns `None` if the wheel
+    /// needed no record at its last step and the timer topic has not grown since.
     pub(in crate::store) fn timer_retention_pin(&self) -> Option<PhysicalOffset> {
         let TimerRetentionPin { from, unneeded_at_queue_end } = self.timers.status.pin;
         (self.timers.is_active && unneeded_at_queue_end != Some(self.view().queue_range(WHEEL_TIMER, QueueId(0)).max))

@@ -36,8 +36,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// With this many unwritten bytes, the caller must wait before it queues more requests.
 const OUTPUT_BYTES_MAX: usize = 128 * 1024;
-/// The initial and the largest free space for a read. It doubles whenever a read fills it.
-const READ_BYTES_RANGE: (usize, usize) = (4 * 1024, 512 * 1024);
+/// The initial and the maximum buffer space to reserve for a socket read. The space doubles whenever a read fills it.
+const READ_CAPACITY_RANGE: (usize, usize) = (4 * 1024, 512 * 1024);
 
 /// A broker, and how one client connects and identifies itself to it.
 pub(super) struct Endpoint {
@@ -61,7 +61,7 @@ pub(super) struct Pipeline<T> {
     connect_failure: Option<(Duration, CallError)>,
     output: BytesMut,
     input: BytesMut,
-    read_bytes: usize,
+    read_capacity: usize,
     last_opaque: i32,
     /// The requests that wait for a response, by opaque.
     pending: HashMap<i32, Pending<T>>,
@@ -89,7 +89,7 @@ impl<T> Pipeline<T> {
             connect_failure: None,
             output: BytesMut::new(),
             input: BytesMut::new(),
-            read_bytes: READ_BYTES_RANGE.0,
+            read_capacity: READ_CAPACITY_RANGE.0,
             last_opaque: 0,
             pending: HashMap::new(),
             failed: Vec::new(),
@@ -104,7 +104,7 @@ impl<T> Pipeline<T> {
     }
 
     /// Writes the remaining requests and keeps the connection open until `tasks` is cancelled. Then it unregisters the
-    /// client. The wait for that is limited, so that a dead or stalled broker does not hold up the results.
+    /// client. Unregistering has a timeout, so that a dead or stalled broker does not hold up the results.
     pub(super) async fn close_when_cancelled(mut self, tasks: Tasks) {
         self.pending.clear();
         let keep_open = async {
@@ -168,8 +168,8 @@ impl<T> Pipeline<T> {
         self.pending.values().filter_map(|pending| pending.data.as_ref())
     }
 
-    /// Returns the next request that has ended, with its response or error. The caller takes all of them after each
-    /// [`Pipeline::exchange`].
+    /// Returns the next request that has ended, with its response or error. The caller must take all outcomes after
+    /// each [`Pipeline::exchange`].
     pub(super) fn next_outcome(&mut self) -> Option<(T, Result<Command, CallError>)> {
         std::iter::from_fn(|| self.take_outcome()).find_map(|(data, outcome)| Some((data?, outcome)))
     }
@@ -272,12 +272,12 @@ impl<T> Pipeline<T> {
         let Some(stream) = &mut self.stream else { return Poll::Pending };
         // A blocked write must not stop the read, because a broker may wait for its responses to be read.
         let _may_be_blocked = poll_write_all(stream, &mut self.output, context)?;
-        self.input.reserve(self.read_bytes);
+        self.input.reserve(self.read_capacity);
         match poll_read_buf(Pin::new(stream), context, &mut self.input)? {
             Poll::Ready(0) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             Poll::Ready(bytes) => {
-                if bytes >= self.read_bytes {
-                    self.read_bytes = (2 * self.read_bytes).min(READ_BYTES_RANGE.1);
+                if bytes >= self.read_capacity {
+                    self.read_capacity = (2 * self.read_capacity).min(READ_CAPACITY_RANGE.1);
                 }
                 Poll::Ready(Ok(()))
             }
@@ -295,8 +295,8 @@ impl<T> Pipeline<T> {
             self.failed.extend(expired.map(|(_, pending)| (pending.data, CallError::Timeout { remote, timeout })));
         }
         if !self.failed.is_empty() && self.pending.is_empty() && !self.has_capacity() {
-            // The output is full of requests that have timed out. They would block new requests for as long as the
-            // broker does not read, and the stall would be missing from the results.
+            // The output is full of requests that have timed out. While the broker does not read, no new request could
+            // be queued, so none would time out and the results would hide the stall. Disconnecting empties the output.
             self.disconnect(&CallError::Closed(CloseReason::SlowPeer));
         }
         if now >= self.next_heartbeat_at {
@@ -341,7 +341,8 @@ mod tests {
 
     const NEVER: Duration = Duration::from_secs(3_600);
 
-    /// Returns a connected pipeline whose requests carry a name, the broker's socket and the broker's listener.
+    /// Returns a connected pipeline, the broker's end of its connection, and the broker's listener. The data of each
+    /// request is a name.
     async fn connected(request_timeout: Duration) -> (Pipeline<&'static str>, TcpStream, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string().into();
@@ -386,7 +387,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_of_the_broker_is_rejected() {
+    async fn a_request_from_the_broker_is_rejected() {
         let (mut pipeline, mut broker, _listener) = connected(NEVER).await;
         write_frame(&mut broker, 6, FLAG_ONEWAY, 40).await;
         write_frame(&mut broker, 7, 0, 307).await;

@@ -22,7 +22,7 @@ pub(super) struct Report {
     pub(super) load: &'static str,
     /// End time of the run, in RFC 3339 format.
     pub(super) date: String,
-    /// Commit of the load generator.
+    /// The git commit of the load generator.
     pub(super) revision: String,
     pub(super) machine: Machine,
     pub(super) settings: Settings,
@@ -70,8 +70,9 @@ pub(super) struct Totals {
     pub(super) sent_late: u64,
     pub(super) messages_per_s: f64,
     pub(super) mib_per_s: f64,
-    /// For sends, the time from when a request was due or sent to its response. Requests in flight at the end count
-    /// with their age. For consumed messages, the time from the born timestamp (millisecond resolution) to arrival.
+    /// For sends, the time until the response, measured from when the request was due (at a fixed rate) or else from
+    /// when it was sent. A request that is still in flight at the end contributes the time that it has waited so far.
+    /// For consumed messages, the time from the born timestamp (millisecond resolution) to arrival.
     pub(super) latency: Option<Percentiles>,
     /// The sends that were still in flight (had no response) when the measurement ended.
     pub(super) open_at_end: InFlightAtEnd,

@@ -6,8 +6,8 @@ use std::time::Duration;
 /// The minimum number of messages in a warm-up. With fewer, Java's JIT compilers do not reach all the code that handles
 /// a message.
 const MESSAGES_MIN: u64 = 1_000_000;
-/// Length of the two consecutive windows that are compared. It smooths out the 10 ms CPU accounting ticks and
-/// occasional garbage collections.
+/// Length of the two consecutive windows that are compared. A window of this length smooths out the 10 ms CPU
+/// accounting ticks and occasional garbage collections.
 const WINDOW_SECONDS: usize = 8;
 /// CPU per message is considered stable when it drops by less than this fraction from one window to the next.
 const CPU_DROP_THRESHOLD: f64 = 0.03;
@@ -56,11 +56,11 @@ mod tests {
 
     #[test]
     fn steady_state_needs_stable_cpu_and_a_million_messages() {
-        assert_eq!(seconds_until_steady(100_000, |_| 10.0), Some(17), "two windows");
-        assert_eq!(seconds_until_steady(10_000, |_| 10.0), Some(100), "a million messages");
+        assert_eq!(seconds_until_steady(100_000, |_| 10.0), Some(17), "the detector waits for two full windows");
+        assert_eq!(seconds_until_steady(10_000, |_| 10.0), Some(100), "the detector waits for a million messages");
         let cpu_us_with_jit = |second: u64| if second < 120 { 300.0 - 2.0 * second as f64 } else { 60.0 };
-        let warm = seconds_until_steady(20_000, cpu_us_with_jit).unwrap();
-        assert!((120..140).contains(&warm), "{warm}");
+        let warmup_seconds = seconds_until_steady(20_000, cpu_us_with_jit).unwrap();
+        assert!((120..140).contains(&warmup_seconds), "{warmup_seconds}");
         assert_eq!(seconds_until_steady(0, |_| 0.0), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The connection settings that Java's tool takes from its environment.
+//! The connection settings that Java's `mqadmin` takes from its environment.
 
 use std::io;
 use std::path::PathBuf;
@@ -32,8 +32,8 @@ pub(super) fn connection(
     // The tool keeps only the warnings about client options. When it runs in a broker's environment, such as its Docker
     // container, JAVA_OPT and JAVA_OPT_EXT also hold the broker's TLS options.
     warnings.0.retain(|warning| warning.key.starts_with("tls.client."));
-    // A bare `-Dtls.enable=true` accepts any server, so it must not replace the verification that the connection file
-    // (`MQCONTAINER_CONNECTION` or `conf/tools.yml`) requests.
+    // Without trusted certificates, `-Dtls.enable=true` accepts any server. It must then not replace the TLS settings
+    // of the connection file (`MQCONTAINER_CONNECTION` or `conf/tools.yml`), which may verify the server.
     if connection.tls.is_none() || tls.client.trusted.is_some() {
         let client =
             TlsClient::new(&tls.client).map_err(|error| Error::Failed(format!("cannot set up TLS: {error}")))?;

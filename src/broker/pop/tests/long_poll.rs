@@ -1,9 +1,9 @@
 //! Tests of POP long polling, notifications and peeks.
 //!
-//! `broker` takes configuration lines and the bodies to send to topic `t`. `poll` starts a long poll, and `poll_result`
-//! returns the bodies that it received, or `None` while it waits. Each apostrophe after a body, as in `a'`, marks one
-//! earlier delivery of that message. The field `exp` is the filter expression. Response codes: 19 is PULL_NOT_FOUND, 23
-//! SUBSCRIPTION_PARSE_FAILED and 209 POLLING_FULL.
+//! `broker` takes configuration lines and the bodies to send to topic `t`. `poll` starts a long poll that times out
+//! after twice `INVISIBLE_MILLIS`, and `poll_result` returns the bodies that it received, or `None` while it waits.
+//! Each apostrophe after a body, as in `a'`, marks one earlier delivery of that message. The field `exp` is the filter
+//! expression. Response codes: 19 is PULL_NOT_FOUND, 23 SUBSCRIPTION_PARSE_FAILED and 209 POLLING_FULL.
 
 use super::*;
 use crate::broker::engine::event::Event;
@@ -79,13 +79,13 @@ fn a_group_over_its_in_flight_limit_gets_more_after_an_ack() {
 fn response_remark_reports_a_client_clock_that_is_behind() {
     let test_broker = &mut broker("", &[]);
     let born = test_broker.now.wall.plus(-20_000).to_string();
-    let behind = [("bornTime", &*born), ("pollTime", "15000")];
+    let slow_clock_fields = [("bornTime", &*born), ("pollTime", "15000")];
     let reports_clock_skew =
         |response: Command| response.remark.is_some_and(|text| text.contains("5000 ms") && text.contains("clock"));
-    assert!(reports_clock_skew(call(test_broker, request::NOTIFICATION, &behind)));
+    assert!(reports_clock_skew(call(test_broker, request::NOTIFICATION, &slow_clock_fields)));
     test_broker.produce("t", 0, "a", "");
-    assert_eq!(call(test_broker, request::NOTIFICATION, &behind).ext.get("hasMsg"), Some("true"));
-    assert!(reports_clock_skew(call(test_broker, request::POP_MESSAGE, &behind)));
+    assert_eq!(call(test_broker, request::NOTIFICATION, &slow_clock_fields).ext.get("hasMsg"), Some("true"));
+    assert!(reports_clock_skew(call(test_broker, request::POP_MESSAGE, &slow_clock_fields)));
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a");
     assert_eq!(call(test_broker, request::POP_MESSAGE, &[]).remark.as_deref(), Some("NO_MESSAGE_IN_QUEUE"));
 }

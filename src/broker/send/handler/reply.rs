@@ -120,8 +120,8 @@ impl Core {
             }
         };
         self.stats.record_append(self.turn.time.steady, &reply.message.topic, Some(reply.kind), &appended);
-        // Report a failed push immediately. Otherwise a flush timeout would replace the error with a code that clients
-        // treat as success.
+        // Report a failed push without waiting for the flush. If that wait timed out, the push error would be replaced
+        // by FLUSH_DISK_TIMEOUT, which clients treat as success.
         let must_wait = push_result.is_ok() && !durability.is_immediate();
         let gate =
             if must_wait { ResponseGate::Stored { durability, end: appended.end } } else { ResponseGate::Immediate };

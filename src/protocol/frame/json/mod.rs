@@ -23,7 +23,7 @@ pub(super) fn decode(header: &[u8]) -> Result<Command, FrameError> {
     fast_path::decode(header).map_or_else(|| tolerant::decode(header), Ok)
 }
 
-/// Upper bound on the size of a header without fields and remark.
+/// Upper bound on the size of a header that has no `extFields` entries and no remark text.
 const HEADER_OVERHEAD_BYTES: usize = 192;
 /// The size of one field's quotes, colon and comma.
 const FIELD_OVERHEAD_BYTES: usize = 6;
@@ -169,7 +169,7 @@ mod tests {
 
     /// The buffer for a header without escapes is presized and cannot grow, so the estimate must cover the worst case.
     #[test]
-    fn the_longest_numbers_and_names_fit() {
+    fn the_presized_buffer_fits_the_longest_numbers_and_language_name() {
         let longest = (0..=u8::MAX).max_by_key(|number| language::name(*number).len());
         let mut command = Command { language: longest.unwrap(), remark: Some(String::new()), ..Command::default() };
         (command.code, command.version, command.opaque, command.flag) = (i32::MIN, i32::MIN, i32::MIN, i32::MIN);

@@ -16,7 +16,8 @@ use crate::broker::engine::request::{RequestId, ok};
 const WATCH_MILLIS_MAX: i64 = 30_000;
 
 impl Core {
-    /// Handles a slave's `own::WATCH_TABLES` request, a long poll that completes when a metadata table changes.
+    /// Handles a slave's WATCH_TABLES request (an mqcontainer extension), a long poll that completes when a metadata
+    /// table changes.
     pub(crate) fn watch_tables(
         &mut self,
         request_id: RequestId,
@@ -24,10 +25,10 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = WatchTablesRequest::decode(&command.ext)?;
-        // `life` is the master's start time as the slave knows it. Revisions from before a restart of this broker are
-        // meaningless.
+        // `life` is the master's start time as the slave knows it. If it differs, this broker has restarted and counts
+        // its revisions afresh, so the slave's revisions are ignored.
         let slave_revisions =
-            if header.life == self.turn.started.wall { revisions(&header) } else { Revisions::default() };
+            if header.life == self.turn.started.wall { revisions_in(&header) } else { Revisions::default() };
         let until = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
         if !self.responses.slave_sync.add_watch(
             self.turn.time.steady,
@@ -36,6 +37,7 @@ impl Core {
             slave_revisions,
             until,
         ) {
+            // There are too many watches to hold another, so respond at once.
             actions.push(Action::Reply { to: request_id, response: self.revisions_response() });
         }
         Ok(())
@@ -67,7 +69,7 @@ impl Core {
     }
 }
 
-fn revisions(header: &WatchTablesRequest) -> Revisions {
+fn revisions_in(header: &WatchTablesRequest) -> Revisions {
     Revisions {
         topics: header.topics.cast_unsigned(),
         groups: header.groups.cast_unsigned(),
