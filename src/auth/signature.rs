@@ -8,10 +8,11 @@
 //! Only TLS prevents a replay. Neither form has a nonce, and the server cannot check the age of the gRPC date, because
 //! clients write their local time as if it were UTC.
 //!
-//! The request code is not signed either, so `Credentials::sign` adds a header field with a tag such as `!code=310;`,
-//! which comes first in the signed content. Java includes that field in its signature check and otherwise ignores it.
-//! The verifier looks for the tag in the signed content and not in the field. Field names and the boundaries between
-//! values are not signed, so an attacker could rename the field, split it, or move it into the body.
+//! RocketMQ's signature does not cover the request code, so a captured request could be replayed with another code.
+//! `Credentials::sign` therefore adds a header field with a tag such as `!code=310;`, which comes first in the signed
+//! content. Java includes that field in its signature check and otherwise ignores it. The verifier looks for the tag at
+//! the start of the signed content and not in the field, because an attacker could rename the field, split it, or move
+//! it into the body: field names and the boundaries between values are not signed.
 
 use std::sync::LazyLock;
 
@@ -142,8 +143,8 @@ impl<'a> Signature<'a> {
         self.access_key
     }
 
-    /// Verifies the signature with the secret of the claimed user. Pass `None` for an unknown user, which takes as
-    /// long as a wrong signature.
+    /// Verifies the signature with the secret of the claimed user. Pass `None` for an unknown user. The check then
+    /// takes as long as for a wrong signature, so that its timing does not reveal which users exist.
     ///
     /// # Errors
     /// The user is unknown, or the signature is wrong.
@@ -160,8 +161,9 @@ impl<'a> Signature<'a> {
         let Some(claimed) = self.digest else { return false };
         let matches = |digest: Digest| bool::from(digest[..].ct_eq(&claimed[..]));
         match self.content {
-            // The date is not validated, so a captured remoting request could be replayed with its content as the date.
-            // Content that starts with the code tag is therefore refused.
+            // The date may be any text, so an attacker could reuse the signature of a captured remoting request in a
+            // gRPC call, by sending that request's signed content as the date. A date that starts with the code tag is
+            // therefore refused.
             Content::GrpcDate(date) => !date.starts_with(CODE_TAG_PREFIX) && matches(date_digest(secret, date)),
             Content::Remoting(command) => {
                 let is_unsigned_field = |name: &str| may_be_added_after_signing(command, name);
@@ -179,7 +181,7 @@ impl Credentials {
     /// Signs a request, replacing an earlier signature. Its code, header fields and body must not change afterwards.
     pub fn sign(&self, command: &mut Command) {
         // The tag must come first, even in a forwarded request, so fields that sort before it are removed. No field of
-        // the protocol does.
+        // RocketMQ's protocol sorts before it.
         let earlier: Vec<String> =
             command.ext.iter().filter(|(name, _)| *name < CODE_FIELD).map(|(name, _)| name.to_owned()).collect();
         for name in &earlier {
@@ -199,7 +201,8 @@ impl Credentials {
     }
 }
 
-/// Returns whether stock clients send this field without signing it. None of these fields selects a resource.
+/// Returns whether stock clients send this field without signing it. Accepting these fields unsigned is safe, because
+/// none of them selects a resource such as a topic or group.
 fn may_be_added_after_signing(command: &Command, name: &str) -> bool {
     match name {
         "__ZONE_NAME" | "__ZONE_MODE" | UNIQUE_KEY_QUERY => true,
@@ -237,7 +240,7 @@ impl<'a> SignedContent<'a> {
         mac.finalize().into_bytes().into()
     }
 
-    /// Returns whether the content starts with the tag of `code`, or with no tag, as that of stock clients does.
+    /// Returns whether the content starts with the tag of `code`, or has no tag at all. Stock clients send no tag.
     fn permits_code(&self, code: i32) -> bool {
         let mut bytes = self.pieces().flatten().copied();
         let mut continues_with = |text: &str| text.bytes().all(|byte| bytes.next() == Some(byte));

@@ -1,7 +1,7 @@
 //! Master election: decides when the master of a broker group is replaced, and by which replica.
 //!
 //! ```text
-//! master gave up its epoch, or its connection closed and its port refuses --> at once -------------.
+//! master gave up its epoch, or its process ended (connections refused) -----> at once -------------.
 //! master is silent, or must hand over (operator, bad disk, rebalancing) ----> after lease expiry --+
 //!                                                                                                  v
 //!                                                         best replica of the SyncStateSet, or no master
@@ -14,7 +14,7 @@
 //!
 //! A native replica adds a report to each heartbeat. In it, `unfit` means that the replica should not be master because
 //! its disk is full or hangs, `in_doubt` means that it may have lost acknowledged messages, and `spent_epoch` is the
-//! highest master epoch in which it will never write again.
+//! highest master epoch that it has given up, meaning that it will never write in that epoch again.
 //!
 //! Java's `DefaultElectPolicy` ranks candidates the same way, but has no leases and treats every closed connection as a
 //! dead broker.
@@ -28,15 +28,16 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::lease::LeaseResponse;
 use crate::protocol::ids::{BrokerId, Moment};
 
-/// How long the first election waits for the replica with the longest log, if logs already hold data or a replica has
-/// not sent a heartbeat.
+/// How long a group's first election is delayed, so that the replica with the longest log has time to report. The delay
+/// applies only if a candidate's log already holds data or a replica has not sent a heartbeat.
 const FIRST_ELECTION_WAIT_MILLIS: i64 = 3_000;
 
 /// How long an election waits for the slaves of a killed master to report their current log ends.
 const FRESH_HEARTBEAT_WAIT_MILLIS: i64 = 100;
 
-/// Number of epochs skipped above the newest epoch of a pre-existing log, because an offline replica may have used a
-/// few more.
+/// If a replica has used a higher epoch than the Controller knows, for example before it joined this Controller, the
+/// next epoch is this much higher still. The margin is needed because an offline replica may have used even later
+/// epochs.
 const EPOCHS_SKIPPED: i32 = 1_000;
 
 /// Inputs of the leader's election decisions other than the group's own state.
@@ -46,7 +47,8 @@ pub(super) struct ElectionContext {
     /// The last time at which a majority of the Controllers confirmed this leader. A lease that is granted now starts
     /// at this time.
     pub(super) majority_acked_at: Moment,
-    /// Latest time at which a lease unknown to this leader can have started.
+    /// Latest possible start of a lease that this leader does not know about, such as one that an earlier leader
+    /// granted.
     pub(super) inherited_lease_start: Moment,
     /// Time at which a replica that has never sent a heartbeat is considered timed out.
     pub(super) first_heartbeat_deadline: Moment,
@@ -72,8 +74,8 @@ impl Election<'_> {
             self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.report_satisfies(|report| report.unfit))
         };
         let has_fit_successor = is_unfit(master.id) && self.best_in_sync().is_some_and(|other| !is_unfit(other));
-        // A mqcontainer master that a Java Controller elected gets no lease until it is elected again, so it must hand
-        // over to trigger an election.
+        // A lease is tied to the elected incarnation, which a Java Controller does not record. An mqcontainer master
+        // that a Java Controller elected therefore gets no lease, and must hand over to trigger a new election.
         let lacks_lease = master.life.is_none()
             && self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.report.is_some());
         self.liveness.master_state.is_handing_over =
@@ -117,7 +119,8 @@ impl Election<'_> {
     }
 
     /// Returns the healthy in-sync replica with the best priority, if that is better than the running master's. Both
-    /// must be mqcontainer brokers, because a Java master cannot hand over its last messages.
+    /// must be mqcontainer brokers, because a Java master cannot be asked to stop writing and let its successor catch
+    /// up first.
     fn preferred_replica(&self, master: Master) -> Option<i64> {
         let master_heartbeat = self.liveness.live_heartbeat(master.id, self.context.now)?;
         if master.life.is_none() || master_heartbeat.incarnation() != master.life {
@@ -170,7 +173,8 @@ impl Election<'_> {
         self.group.master.map(|master| self.heartbeat_deadline(master))
     }
 
-    /// Runs the group's first election if a mqcontainer replica is a candidate. Java brokers request it themselves.
+    /// Runs the group's first election if a mqcontainer replica is a candidate. In a group of only Java brokers, a
+    /// broker requests that election (see `elect_first_requester`).
     fn run_first_election(&mut self) -> Option<Moment> {
         let (best_id, heartbeat) = self.candidates().max_by_key(rank).filter(|_| self.has_native_candidate())?;
         let is_heartbeat_missing = self.group.ids().any(|id| !self.liveness.heartbeats.contains_key(&id));
@@ -326,7 +330,8 @@ impl Election<'_> {
         }
         self.group.master_epoch = self.next_epoch();
         self.group.master = Some(Master { id, life: incarnation, lease_millis });
-        // An mqcontainer master keeps the SyncStateSet for now, and shrinks it itself once it has fsynced its own log.
+        // If the new master is an in-sync mqcontainer broker, the SyncStateSet stays as it is: the master asks to
+        // shrink the set only after it has fsynced its own log. Any other new master becomes the only member.
         self.group.set_in_sync(if was_in_sync && incarnation.is_some() {
             self.group.in_sync.clone()
         } else {

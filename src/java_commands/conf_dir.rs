@@ -1,9 +1,10 @@
 //! Finds the files of `$ROCKETMQ_HOME/conf`.
 //!
-//! The official image is installed in a directory that is named after its version, so deployments mount their files
-//! at paths such as `/home/rocketmq/rocketmq-5.3.1/conf/broker.conf`. After a change of image, that directory lies
-//! beside ROCKETMQ_HOME. Its files must still count, or the broker would silently start with other settings. Such a
-//! directory is called a mount here. It differs from another installation on the same host in having no `bin`.
+//! The official Docker image installs RocketMQ in a directory that is named after the version, so deployments mount
+//! their files at paths such as `/home/rocketmq/rocketmq-5.3.1/conf/broker.conf`. When such a deployment switches to
+//! mqcontainer's image, `rocketmq-5.3.1` is no longer ROCKETMQ_HOME but a sibling of it. The mounted files must still
+//! be used, or the broker would silently start with other settings. This module calls such a sibling a mount. Unlike
+//! another RocketMQ installation on the same host, a mount has no `bin` directory.
 
 use std::path::{Path, PathBuf};
 
@@ -80,8 +81,9 @@ impl<'a> ConfDir<'a> {
         candidates.map(|dir| dir.join("conf").join(name)).find(|file| self.directories.exists(file))
     }
 
-    /// Returns the file to read for a path on the command line. A path into the `conf` of ROCKETMQ_HOME, or of another
-    /// version's directory that does not exist, is resolved with `default_file` if that finds the file.
+    /// Returns the file to read for a path on the command line. If the path is under `$ROCKETMQ_HOME/conf`, or under
+    /// the `conf` of a `rocketmq-VERSION` sibling that does not exist, the file is looked up with `default_file`.
+    /// Otherwise, or if that finds nothing, the path is used as given.
     pub(super) fn locate(&self, given: &str) -> PathBuf {
         let absolute = normalize(&self.current_dir.join(given));
         let replacement = absolute.ancestors().find_map(|dir| {

@@ -30,10 +30,10 @@ pub enum Error {
     /// The request is rejected with this code and message.
     #[error("{1}")]
     Refused(Code, String),
-    /// The named limit has been reached.
+    /// The limit with this configuration key has been reached.
     #[error("the Proxy has reached {0}, try again later")]
     Busy(&'static str),
-    /// A limit without a key has been reached. The values are the limit and what it counts.
+    /// A fixed limit, which has no configuration key, has been reached. The fields are the limit and what it counts.
     #[error("the Proxy has reached its limit of {0} {1}, try again later")]
     Full(usize, &'static str),
     /// The NameServer does not know this topic.

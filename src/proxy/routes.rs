@@ -109,9 +109,9 @@ impl Routes {
 
     /// Returns the master of a broker name.
     pub(super) async fn master(&self, name: &str) -> Result<Master, Error> {
-        // A name missing from the cache may be new, so normally try again with a forced refresh. After a recent
-        // failure, the name is more likely missing because of a failover. No refresh is forced in that case, because
-        // every ack for that broker would then query the NameServers.
+        // A name that is missing from the cache may belong to a new broker, so the second attempt normally forces a
+        // refresh. Shortly after a broker failure, the name is more likely missing because a failover is in progress.
+        // The second attempt then uses the cache too, or every ack for that broker would query the NameServers.
         let usual_max_age = self.max_age();
         for max_age in [usual_max_age, if usual_max_age == CACHE_MAX_AGE { Duration::ZERO } else { usual_max_age }] {
             if let Some((_, master)) = self.cluster(max_age).await?.get(name) {
@@ -142,10 +142,10 @@ impl Routes {
             let index = (first + step) % servers.len();
             let is_last_candidate = step + 1 == servers.len() && not_found.is_none();
             let timeout = if is_last_candidate { RESPONSE_TIMEOUT } else { SHORT_TIMEOUT };
-            let mut next = PreferredServerGuard { preferred: &self.preferred_server, index: index + 1 };
+            let mut guard = PreferredServerGuard { preferred: &self.preferred_server, index: index + 1 };
             match client.call(&servers[index], command.clone(), timeout).await {
                 Ok(response) => {
-                    next.index = index;
+                    guard.index = index;
                     if !matches!(response.code, response::TOPIC_NOT_EXIST | response::QUERY_NOT_FOUND) {
                         return Ok(response);
                     }
@@ -197,8 +197,8 @@ impl Routes {
         if response.code == response::TOPIC_NOT_EXIST {
             return Err(Error::NoRoute(topic.to_owned()));
         }
-        // Start the round robin at an arbitrary position. Otherwise a low-traffic topic would get all its messages in
-        // the first queue.
+        // Start the round robin at an arbitrary position. Each refresh of the route restarts it, so starting at 0 would
+        // send all messages of a low-traffic topic to the first queue.
         Ok(Arc::new(Route::new(decode_body(response)?, self.clock.monotonic().subsec_micros() as usize)))
     }
 }

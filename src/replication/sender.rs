@@ -1,10 +1,10 @@
 //! State machine of the leader's end of a replication link: decides what to send next and validates reports. This
 //! module does no I/O.
 //!
-//! Leader and follower mean master and slave in any HA mode. A report is the offset up to which the follower has the
-//! log. An epoch is the range of the log that one leader wrote. `Dialect` is the wire protocol: Java's, or
-//! mqcontainer's (`Ours`). A term is a Raft term or, in Controller mode, a master epoch. A static master, whose role
-//! comes from the configuration, has no term.
+//! Leader and follower mean master and slave in any HA mode. A report is the message in which a follower states up to
+//! which offset it has the log. An epoch is the range of the log that one leader wrote. `Dialect` is the wire protocol:
+//! Java's, or mqcontainer's (`Ours`). A term is a Raft term or, in Controller mode, a master epoch. A static master,
+//! whose role comes from the configuration, has no term.
 //!
 //! ```text
 //!              first report                      further reports
@@ -54,13 +54,13 @@ pub struct LogState {
     pub epochs: Arc<Epochs>,
     /// Whether the epochs are on disk.
     pub epochs_saved: bool,
-    /// Number of frames from a leader that could not be appended so far.
+    /// Total number of frames from a leader that this broker has failed to append.
     pub rejected_frames: u64,
     /// A counter that increases with each contact with the leader, or `None` if the broker follows no leader or does
     /// not know yet whether its log matches the leader's.
     pub leader_contacts: Option<u64>,
-    /// Whether followers are accepted. It is false while a static master is still checking its slaves for data that
-    /// only they have, and in DLedger or Controller mode whenever the broker does not lead.
+    /// Whether followers are accepted. It is false while a static master is still checking whether its slaves have data
+    /// that it lacks, and in DLedger or Controller mode whenever the broker does not lead.
     pub accepts_followers: bool,
     /// The current term in a DLedger group, or the master epoch in Controller mode.
     pub term: Option<Term>,
@@ -144,7 +144,7 @@ pub enum LinkCloseReason {
         /// The end of this log.
         expected: PhysicalOffset,
     },
-    /// A Java leader has nothing where this log has bytes.
+    /// A Java leader has no data at an offset that this follower's log contains.
     #[error("the leader has no data at offset {at}, where this log has data")]
     LeaderLogShorter {
         /// The requested offset.
@@ -273,8 +273,8 @@ impl Sender {
         Ok(end)
     }
 
-    /// Fails if the link's term is over. A deposed leader drops its followers, and one that is re-elected needs a new
-    /// handshake with them.
+    /// Fails if the link's term is over. A deposed leader drops its followers, and needs a new handshake with them if
+    /// it is re-elected.
     fn check_term(&self, log: &LogState) -> Result<(), LinkCloseReason> {
         let is_deposed = self.term.is_some() && !log.accepts_followers;
         match is_deposed || log.term != self.term {
@@ -328,7 +328,7 @@ impl Sender {
             return Err(LinkCloseReason::FollowerAhead { follower: next, leader: log.end });
         }
         let epoch = log.epochs.number_at(next).unwrap_or(0);
-        let allowed = self.flow_allowance(now);
+        let allowed = self.remaining_rate_budget(now);
         if next < log.end && allowed > 0 {
             let epoch_end = log.epochs.epoch_end_at(next).unwrap_or(log.end).min(log.end);
             let file_end = next.0 - next.0 % log.segment_bytes + log.segment_bytes;
@@ -349,7 +349,7 @@ impl Sender {
         Ok(Step::Wait { until })
     }
 
-    /// Returns the confirm offset, limited to the bytes sent, if the follower has not been sent it yet.
+    /// Returns the confirm offset, limited to the bytes sent, if it has advanced since the last update to the follower.
     fn pending_confirm_offset(&self, log: &LogState) -> Option<PhysicalOffset> {
         let end = log.controller_mode?.confirmed.min(self.next?);
         (log.term == self.term && end > self.last_confirm_update.0).then_some(end)
@@ -366,7 +366,7 @@ impl Sender {
     }
 
     /// Returns the number of bytes that may still be sent in the current second.
-    fn flow_allowance(&mut self, now: Moment) -> usize {
+    fn remaining_rate_budget(&mut self, now: Moment) -> usize {
         let Some(limit) = self.options.bytes_per_second_max else { return usize::MAX };
         usize::try_from(limit.saturating_sub(self.rate.current(now))).unwrap_or(usize::MAX)
     }
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limited_link_waits_for_the_next_second() {
+    fn a_rate_limited_link_waits_for_the_next_second() {
         let options = LinkOptions { bytes_per_second_max: Some(150), ..OPTIONS };
         let mut sender = Sender::new(options, Dialect::Ours, None, Moment(0));
         let log = log(0, 900);

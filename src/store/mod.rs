@@ -33,7 +33,7 @@
 //! - `abort`: exists while a broker runs, and so also after a crash.
 //! - `lock`: keeps a second process out.
 //! - `deletedTopics`: topics that recovery must not bring back.
-//! - `reserve`: disk space held back for a start on a full disk.
+//! - `reserve`: disk space held back so that the broker can start on a full disk.
 //! - `queueEnds`: the max offsets of queues that have no message in the log, because all have expired or precede the
 //!   start of this replica's log.
 //! - `timerlog/`, `timerwheel` and `config/timercheck`: the timer wheel.
@@ -42,12 +42,12 @@
 //! it passes back. The store therefore runs unchanged in a simulator, which decides when and whether each job
 //! completes.
 //!
-//! In a DLedger group, the log also holds changes to topics and subscription groups, as records of a dedicated topic
-//! (`Options::commits`). The store passes these records to its owner as it dispatches them. It removes a topic's queues
-//! when such a record deletes the topic, and does not interpret them otherwise.
+//! In a DLedger group, the log also holds changes to topics and subscription groups, as records of a dedicated topic.
+//! The store passes these records to its owner as it dispatches them. It removes a topic's queues when such a record
+//! deletes the topic, and does not interpret them otherwise.
 //!
-//! The log only grows, except when a follower truncates it (`replica/truncate.rs`). Readers detect that by comparing
-//! the truncation count before and after a read.
+//! The log only grows, except when a follower truncates it (`replica/truncate.rs`). The store counts truncations, and
+//! readers detect one by comparing the count before and after a read.
 //!
 //! Invariants, asserted where the state changes:
 //!

@@ -17,8 +17,8 @@ pub(super) struct ReadyQueues {
     queues: Queues,
     /// The queue that was taken last, so that queues are taken round-robin.
     last_taken: Option<Arc<str>>,
-    /// Queues that could not be served, for example because the offset table was full. They become ready again at the
-    /// broker's next periodic housekeeping.
+    /// Queues that could not be served, for example because the consumer offset table was full. They become ready again
+    /// at the broker's next periodic housekeeping.
     deferred: Queues,
 }
 
@@ -67,13 +67,14 @@ impl ReadyQueues {
     }
 }
 
-/// Lists the lite topics of a parent for a wildcard group. There may be a million, so this runs outside the broker's
-/// actor. `generation` is the value of `Lite::generation` when the listing started, so that a result from before a role
-/// change can be ignored.
+/// Lists the lite topics of a parent topic for a wildcard group. There may be a million, so this runs outside the
+/// broker's actor. `generation` is the value of `Lite::generation` when the listing started, so that a result from
+/// before a role change can be ignored.
 #[derive(Debug)]
 pub(super) struct WildcardListing {
     pub(super) generation: u64,
-    /// The group, and in `topic` the name prefix that the queues of the parent topic share.
+    /// The wildcard group. Its `topic` field holds the name prefix that all lite topic queues of the parent topic
+    /// share.
     pub(super) wildcard: TopicGroup,
 }
 

@@ -30,7 +30,7 @@ impl Catalogue {
     /// `LmqTopicConfigManager`).
     ///
     /// # Errors
-    /// The name is neither.
+    /// The name is neither a known topic nor a light message queue.
     pub fn topic_or_light_queue(&self, turn: &Turn, name: &str) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
         if turn.serves_light_queue(name) && self.topics.get(name).is_none() {
             let config = TopicConfig {
@@ -49,7 +49,7 @@ impl Catalogue {
     /// Never adds a group to the table.
     ///
     /// # Errors
-    /// The name is neither.
+    /// The name is neither a known group nor a `%LMQ%` group.
     pub fn group_or_light_group(
         &self,
         turn: &Turn,
@@ -79,8 +79,10 @@ impl Catalogue {
         turn: &Turn,
         name: &str,
     ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
+        // During a memory shortage, fail if this call would add a group to the table.
         turn.check_memory(|| {
-            // Slaves and `%LMQ%` groups add nothing to the table, and other servers depend on system groups.
+            // A slave never adds a group, and a `%LMQ%` group is never added. System groups are created despite the
+            // shortage, because other servers depend on them.
             let is_exempt =
                 turn.is_slave() || turn.serves_light_group(name) || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
             !is_exempt && turn.config.topics.auto_create_group && self.groups.get(name).is_none()
@@ -135,8 +137,8 @@ impl Catalogue {
         }
     }
 
-    /// Returns whether a deletion of the topic is in progress: in a DLedger group, its record has not been dispatched
-    /// yet.
+    /// Returns whether a deletion of the topic is in progress. In a DLedger group, a deletion is a commit log record,
+    /// and is in progress until that record has been dispatched.
     #[must_use]
     pub fn is_being_deleted(&self, turn: &Turn, topic: &str) -> bool {
         let being_deleted = &self.uncommitted.being_deleted;

@@ -4,7 +4,8 @@
 //!   attributes.
 //! - `snapshot.rs` lets other threads read a whole table, and `topic_index.rs` stores the entries of the topic table.
 //! - `lookup.rs` looks up entries for requests, and returns the error to send to the client if one is missing.
-//! - `destination.rs` picks the queue for a delayed, timer or half message whose topic has changed since it was sent.
+//! - `destination.rs` picks the queue for a delayed, timer or half message if its topic's configuration has changed
+//!   since the message was sent.
 //! - `undo_log.rs` records the changes that a DLedger group has not committed yet.
 //! - `uncommitted.rs` tracks the commit log offsets of those changes, and of changes that are not saved to a file yet.
 //! - `persistence.rs` schedules the writes of the JSON files, and `broker_config_file.rs` those of the properties file.

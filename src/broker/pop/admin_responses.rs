@@ -4,11 +4,11 @@
 //! 1. The changed metadata table is durable (`responses/`).
 //! 2. The consumer offsets and the topic table are in their files, or in the log of a DLedger group. The topic table
 //!    records which retry messages the operation has discarded (`Discard` in `filter/retry.rs`).
-//! 3. The acks that end the affected in-flight messages are appended to the commit log.
+//! 3. The broker appends acks for the affected in-flight messages to the commit log, so that they are not redelivered.
 //! 4. The commit log is flushed and replicated.
 //!
-//! Otherwise a crash or a failover right after the response would bring back old checkpoints or offsets and undo the
-//! operation.
+//! Otherwise a crash or a failover right after the response would bring back old POP checkpoints or offsets and undo
+//! the operation.
 
 use std::collections::BTreeMap;
 
@@ -46,12 +46,12 @@ pub(super) struct HeldResponse {
 }
 
 impl AdminResponses {
-    pub fn expect(&mut self, to: RequestId, expected: ExpectedResponse) {
-        self.expected.insert(to, expected);
+    pub fn expect(&mut self, request_id: RequestId, expected: ExpectedResponse) {
+        self.expected.insert(request_id, expected);
     }
 
-    pub fn take_expected(&mut self, to: RequestId) -> Option<ExpectedResponse> {
-        self.expected.remove(&to)
+    pub fn take_expected(&mut self, request_id: RequestId) -> Option<ExpectedResponse> {
+        self.expected.remove(&request_id)
     }
 
     pub fn hold(&mut self, held: HeldResponse) {
@@ -62,8 +62,8 @@ impl AdminResponses {
         std::mem::take(&mut self.held)
     }
 
-    pub fn is_expected(&self, to: RequestId) -> bool {
-        !self.expected.is_empty() && self.expected.contains_key(&to)
+    pub fn is_expected(&self, request_id: RequestId) -> bool {
+        !self.expected.is_empty() && self.expected.contains_key(&request_id)
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {

@@ -24,6 +24,7 @@ impl PopService {
     /// new group gets no cursor yet if its initial offset has to be read from disk; see [`initial_offset_by_age`].
     pub fn ensure_cursor(&mut self, queue: &GroupQueue, range: Range, from_oldest: bool, cx: &mut Context<'_>) {
         let (GroupQueue { topic_group, id }, now) = (queue, cx.turn.time.wall);
+        // Clear any pending offset reset, which would block further commits to the queue.
         cx.offsets.take_reset(&topic_group.topic, &topic_group.group, *id);
         let committed = cx.offsets.committed(topic_group, *id);
         match self.leases.cursor(queue) {
@@ -44,7 +45,8 @@ impl PopService {
         }
     }
 
-    /// Starts a new group at the offset that a read has found, unless the group or the queue changed during the read.
+    /// Creates a new group's cursor at `start`, the initial offset that was read from disk. Does nothing if, during
+    /// that read, the group got a cursor or an offset, or the group or the queue was deleted.
     pub fn start_new_group_at(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
         let is_new = self.leases.cursor(queue).is_none()
             && cx.offsets.committed(&queue.topic_group, queue.id).is_none_or(|at| at.0 < 0);
@@ -71,8 +73,8 @@ impl PopService {
         self.commit_rounds.moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
     }
 
-    /// Moves the cursor to the committed offset. Ordered in-flight messages are dropped; the others are still
-    /// redelivered, as in Java.
+    /// Moves the cursor to the committed offset. The leases of ordered messages are released. Other in-flight messages
+    /// keep their leases and are redelivered if those expire, as in Java.
     pub fn reset_to_committed(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
         self.reset_to_committed_keeping(queue, QueueOffset(0), cx);
     }
@@ -133,8 +135,9 @@ impl PopService {
         }
     }
 
-    /// Ends the leases from an offset on, so that those messages are not retried. Later pops get a later pop time, so
-    /// that the receipt handles of those messages match no new delivery.
+    /// Releases the leases at offset `from` and above, so that those messages are not retried. A receipt handle
+    /// identifies a delivery by its pop time, so this also raises `earliest_pop_time` to keep old handles from matching
+    /// a new delivery.
     fn end_deliveries(&mut self, queue: &GroupQueue, from: QueueOffset, cx: &Context<'_>) {
         let mut latest = cx.turn.time.wall;
         for offset in self.leases.cursor_mut(queue).leased().filter(|offset| *offset >= from).collect::<Vec<_>>() {
@@ -147,9 +150,9 @@ impl PopService {
         self.earliest_pop_time = self.earliest_pop_time.max(latest.plus(1));
     }
 
-    /// Invalidates the receipt handles of a deleted group. Its in-flight messages are kept for a new group of the same
-    /// name, as its offsets are: each checkpoint is replaced with an expired one whose later pop time matches no
-    /// existing handle.
+    /// Invalidates the receipt handles of a deleted group. Like its offsets, its in-flight messages are kept for a new
+    /// group of the same name. Each checkpoint is replaced with one that has already expired, so that its messages are
+    /// redelivered, and that has a later pop time, so that no existing handle matches it.
     fn invalidate_handles(&mut self, group: &Arc<str>, cx: &Context<'_>) {
         let group_checkpoints =
             self.leases.checkpoints().values().filter(|checkpoint| checkpoint.key.queue.topic_group.group == *group);
@@ -173,7 +176,7 @@ impl PopService {
             let end = cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max;
             let cursor = self.leases.cursor_mut(&queue);
             if cursor.next > end {
-                // The cursor belongs to a topic that was deleted.
+                // A cursor beyond the queue's max offset is left over from a deleted topic.
                 self.drop_cursor(&queue);
             } else if cursor.next.0 == 0 && cursor.in_flight() == 0 {
                 self.leases.remove_cursor(&queue);
@@ -240,7 +243,7 @@ fn initial_offset(queue: &GroupQueue, range: Range, from_oldest: bool, turn: &Tu
 }
 
 /// Returns the initial offset of a new group in a queue from which no message has expired. The group skips to the last
-/// message only if the first one is known to be old.
+/// message only if the first one is known to be too far behind the end of the commit log to count as recent.
 pub(super) fn initial_offset_by_age(
     view: &View,
     queue: &GroupQueue,

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A `to: RequestId` parameter is the request to respond to. `turn` is the context that all handlers share: time,
-//! configuration, role and a view of the store. `catalogue` holds the topic and group tables, and `leadership` is the
+//! configuration, role and a view of the store. `catalogue` holds the topic and group tables, and `ha` is the
 //! replication state. A pre-online broker is still catching up with its group. The request codes in `own` are
 //! mqcontainer's additions to RocketMQ's protocol.
 
@@ -65,7 +65,8 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// Responds to `request` with a whole table, which is compressed if it exceeds a frame and the request allows that.
+    /// Responds to `request` with a whole table, compressed if it does not fit into a frame and the client accepts
+    /// compression.
     fn whole_table(request: &Command, response: Computation<Command>) -> Outcome {
         match oversized::accepts_compression(request) {
             true => Outcome::Compute(response.map(oversized::compress_if_too_long)),
@@ -162,8 +163,8 @@ impl Core {
             own::WATCH_TABLES => return deferred(self.watch_tables(to, command, actions)),
             request::CONSUMER_SEND_MSG_BACK => return deferred(self.send_back(to, command, actions)),
             request::LOCK_BATCH_MQ => {
-                let Core { turn, clients, ha: leadership, .. } = self;
-                return deferred(lock_queues(clients, leadership, turn, to, command, actions));
+                let Core { turn, clients, ha, .. } = self;
+                return deferred(lock_queues(clients, ha, turn, to, command, actions));
             }
             request::QUERY_MESSAGE
             | request::VIEW_MESSAGE_BY_ID
@@ -215,14 +216,14 @@ fn creation_kind(catalogue: &Catalogue, command: &Command) -> Option<CreationKin
 /// Rejects a request whose requirements the broker cannot meet in its current role.
 pub(super) fn check_requirements(
     catalogue: &Catalogue,
-    leadership: &Leadership,
+    ha: &Leadership,
     responses: &PendingResponses,
     turn: &Turn,
     code: i32,
     requirements: Requirement,
 ) -> Result<(), Error> {
-    leadership.check_pre_online(turn, requirements)?;
-    check_leadership(catalogue, leadership, responses, turn, requirements)?;
+    ha.check_pre_online(turn, requirements)?;
+    check_leadership(catalogue, ha, responses, turn, requirements)?;
     check_slave(turn, code, requirements)
 }
 

@@ -22,7 +22,7 @@ use crate::protocol::raft::{
 };
 use crate::replication::link::security::{LinkKind, LinkSecurity};
 
-/// Timeout for connecting to another container, and separately for securing the link and for the greetings.
+/// Timeout for each step of dialing another container: connecting, securing the link and exchanging greetings.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval at which an idle stream sends an empty frame as a keepalive.
@@ -93,7 +93,7 @@ pub(super) struct StreamTask {
     pub(super) id: StreamId,
     /// The greeting to send first, if the other side dialed.
     pub(super) greeting: Option<Greeting>,
-    /// Outgoing envelopes. The stream ends when their sender is dropped.
+    /// Outgoing envelopes. The stream ends when the sending half of this channel is dropped.
     pub(super) envelopes: Receiver<Envelope>,
     pub(super) roster: watch::Receiver<Arc<Roster>>,
     pub(super) events: Sender<Event>,
@@ -174,15 +174,15 @@ async fn write(
                 changed.map_err(|_| CloseCause::Unwanted)?;
                 roster.borrow_and_update().encode(&mut bytes);
             }
-            taken = envelopes.recv_many(&mut batch, ENVELOPES_MAX) => {
-                if taken == 0 {
+            received = envelopes.recv_many(&mut batch, ENVELOPES_MAX) => {
+                if received == 0 {
                     return Err(CloseCause::Unwanted);
                 }
                 while !batch.is_empty() {
-                    let taken = encode_frame(&batch, &mut bytes);
+                    let encoded = encode_frame(&batch, &mut bytes);
                     // Envelopes are normally far smaller than a frame. If one does not fit by itself, `max(1)` drops
                     // it.
-                    batch.drain(..taken.max(1));
+                    batch.drain(..encoded.max(1));
                 }
             }
             () = tokio::time::sleep(KEEPALIVE_INTERVAL) => drop(encode_frame(&[], &mut bytes)),

@@ -34,8 +34,8 @@ impl NameServerNames {
         }
     }
 
-    /// Returns the `host:port` of every NameServer. A name that has never resolved stands for itself, so that it is
-    /// reported as unreachable.
+    /// Returns the `host:port` of every NameServer. A name that has never resolved is returned unchanged, so that
+    /// registration tries it and reports it as unreachable.
     pub(super) fn addresses(&self) -> Vec<String> {
         let expand = |(name, addresses): (&String, &BTreeSet<SocketAddr>)| match addresses.is_empty() {
             true => vec![name.clone()],

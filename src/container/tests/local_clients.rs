@@ -77,7 +77,7 @@ async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> bool)
 }
 
 async fn held_pulls(fixture: &Fixture) -> usize {
-    let State::Serving(serving) = fixture.lifecycles[0].state() else { panic!("the broker serves") };
+    let State::Serving(serving) = fixture.lifecycles[0].state() else { panic!("the broker is not serving") };
     serving.handle.snapshot().await.unwrap().held_pulls
 }
 
@@ -122,19 +122,19 @@ async fn check_state_is_released_on_close(is_local: bool) {
         tokio::spawn(async move { connection.call(pull_request("1"), DEADLINE).await })
     };
     let (staying_pull, leaving_pull) = (spawn_pull(&staying), spawn_pull(&leaving));
-    wait_until("both wait for a message", async || held_pulls(&fixture).await == 2).await;
+    wait_until("both pulls are held", async || held_pulls(&fixture).await == 2).await;
     let notified_before = notifications.count();
     leaving.close("test");
     assert!(matches!(leaving_pull.await.unwrap(), Err(CallError::Closed(_))));
-    wait_until("its pull is gone", async || held_pulls(&fixture).await == 1).await;
+    wait_until("the closed connection's pull is dropped", async || held_pulls(&fixture).await == 1).await;
     wait_until("the group is notified", async || notifications.count() > notified_before).await;
 
     fixture.lifecycles[0].stop().await;
     let response = staying_pull.await.unwrap().unwrap();
     assert_eq!(response.code, response::PULL_NOT_FOUND);
-    wait_until("the broker has closed it", async || staying.is_closed()).await;
-    let gone = client.call(&staying.remote().to_string(), send_request("two"), DEADLINE).await;
-    assert!(matches!(gone, Err(CallError::Connect { .. })), "{gone:?}");
+    wait_until("the broker has closed the remaining connection", async || staying.is_closed()).await;
+    let after_stop = client.call(&staying.remote().to_string(), send_request("two"), DEADLINE).await;
+    assert!(matches!(after_stop, Err(CallError::Connect { .. })), "{after_stop:?}");
     fixture.stop().await;
 }
 

@@ -2,9 +2,9 @@
 //! the rights that the connection still relies on.
 //!
 //! A request is checked when it arrives. A long poll and a client's registration (its heartbeat) stay in effect
-//! afterwards, so their callers and rights are kept as grants. When the rules change, a connection with a grant that no
-//! longer holds is closed, which ends its polls and registrations. Its client reconnects and is checked against the new
-//! rules.
+//! afterwards, so their callers and rights are kept as grants. When the rules (users and policies) change, a connection
+//! with a grant that no longer holds is closed, which ends its polls and registrations. Its client reconnects and is
+//! checked against the new rules.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -26,7 +26,8 @@ use crate::remoting::{Connection, ConnectionId, PushFilter};
 /// A connection is closed after this many wrong signatures in a row.
 pub const WRONG_SIGNATURES_MAX: u32 = 32;
 
-/// Maximum memory for the grants of one connection. Beyond it, any change of the rules closes the connection.
+/// Maximum memory for the grants of one connection. Further grants are not recorded and so cannot be rechecked. A
+/// connection that exceeds the limit is therefore closed at any change of the rules.
 const GRANT_BYTES_MAX: usize = 256 * 1024;
 
 /// The memory that a caller or a right is assumed to need, besides its name.
@@ -37,7 +38,7 @@ pub(super) struct SessionContext {
     /// The name of the broker or server in audit records.
     pub(super) owner: String,
     pub(super) audit: AuditLog,
-    /// `None` on the ports that belong to no broker, whose rules never change.
+    /// The broker's rules. `None` on a port that belongs to no broker; the rules of such a port never change.
     pub(super) broker: Option<Arc<BrokerPolicy>>,
     /// Number of connections that were closed because a right was revoked.
     pub(super) closed_for_revocation: AtomicU64,
@@ -105,7 +106,7 @@ struct Grants {
     bytes: usize,
     /// The rules under which all grants are known to hold.
     valid_under: Option<Rules>,
-    /// The rules under which a grant was first left out for lack of space.
+    /// The rules that were in force when `GRANT_BYTES_MAX` first kept a grant from being recorded.
     incomplete_since: Option<Rules>,
     is_revoked: bool,
 }
@@ -180,8 +181,8 @@ impl Session {
         self.wrong_signatures.store(0, Ordering::Relaxed);
     }
 
-    /// Counts a wrong signature, and at the limit closes the connection after its responses. Nothing is counted per
-    /// user or address, because then anyone could lock out a legitimate client.
+    /// Counts a wrong signature, and at the limit closes the connection once its pending responses are sent. Nothing is
+    /// counted per user or address, because then anyone could lock out a legitimate client.
     pub(super) fn on_wrong_signature(&self, connection: &Connection) {
         if self.wrong_signatures.fetch_add(1, Ordering::Relaxed) + 1 == WRONG_SIGNATURES_MAX {
             connection.drain();
@@ -234,8 +235,9 @@ impl Session {
 }
 
 impl PushFilter for Session {
-    /// Decides whether the broker may send the request `command` to this client. Any user may register in any producer
-    /// group. A transaction check contains the message, so it goes only to a connection whose user could have sent it.
+    /// Decides whether the broker may send the request `command` to this client. A transaction check-back contains the
+    /// half message, and membership in the producer group proves nothing, because any user may join any producer group.
+    /// A check-back therefore goes only to a connection whose user may publish to the message's topic.
     fn allows(&self, connection: &Connection, command: &Command) -> bool {
         if !self.revalidate(connection) {
             return false;

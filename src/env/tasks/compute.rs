@@ -1,15 +1,15 @@
 //! Threads for long computations, such as serializing or parsing a large table.
 //!
 //! Such work must not run on the runtime, which does not preempt tasks, or on the I/O pool, where it would delay
-//! fsyncs. The operating system preempts these threads whenever another one has work.
+//! fsyncs. The operating system preempts these threads when other threads have work.
 
 use std::fmt;
 use std::sync::Arc;
 
 use tokio::sync::{Mutex, Semaphore};
 
-/// The maximum number of items that a computation may visit on a thread of the runtime. At up to 4 microseconds each,
-/// they take a millisecond.
+/// The maximum number of items that a computation may visit on a thread of the runtime. At up to 4 microseconds per
+/// item, it blocks that thread for about a millisecond at most.
 pub const INLINE_ITEMS_MAX: usize = 256;
 
 /// The amount of JSON that counts as one item, so that up to 64 KiB are parsed on a thread of the runtime.
@@ -87,7 +87,7 @@ impl ComputePool {
     }
 
     /// Returns the result of a computation. A short one runs at once in the caller's task, so it never waits behind a
-    /// long one. A panic of the computation continues in the caller.
+    /// long one. A panic in the computation is propagated to the caller.
     pub async fn run<T: Send + 'static>(&self, computation: Computation<T>) -> T {
         if computation.is_short() {
             return computation.run();
@@ -124,7 +124,7 @@ impl ComputeQueue {
 
     /// Like [`ComputePool::run`], but a long computation first waits for the earlier ones of this queue.
     pub async fn run<T: Send + 'static>(&self, computation: Computation<T>) -> T {
-        let _only_one = if computation.is_short() { None } else { Some(self.running.lock().await) };
+        let _running_guard = if computation.is_short() { None } else { Some(self.running.lock().await) };
         self.pool.run(computation).await
     }
 }

@@ -32,8 +32,9 @@ const RUNTIME_BUDGET: usize = 128;
 /// Waits until the runtime has polled its sockets. Tasks that keep waking each other would otherwise delay that for up
 /// to 61 task polls, tokio's event interval.
 ///
-/// It exhausts the task's budget instead of calling `yield_now`. A task that is out of budget is tracked
-/// (`fair_task.rs`), so another thread can take it over if this thread blocks on a disk.
+/// This function yields by exhausting the task's budget instead of calling `yield_now`. Either way, tokio parks the
+/// task where no other thread can steal it. But `fair_task.rs` tracks the tasks that are out of budget and wakes them
+/// before this thread blocks on a disk, so that another thread can run them.
 pub async fn let_sockets_be_polled() {
     for _ in 0..=RUNTIME_BUDGET {
         tokio::task::coop::consume_budget().await;

@@ -86,7 +86,7 @@ header! {
         client_id: Option<&'a str> => "clientId",
         /// `offsetMsgId` of the message.
         msg_id: Option<&'a str> => "msgId",
-        /// Name of the broker, set by the broker.
+        /// The broker name, which the broker fills in before it forwards the request.
         broker_name: Option<&'a str> => "brokerName",
         /// Topic.
         topic: Option<&'a str> => "topic",

@@ -12,7 +12,7 @@ pub mod init_mode {
     /// Start with the oldest message.
     pub const MIN: i32 = 0;
     /// Start with the newest message. As an exception, with `initPopOffsetByCheckMsgInMem` the group starts at offset 0
-    /// if that message still exists and is recent.
+    /// if the message at offset 0 still exists and is recent.
     pub const MAX: i32 = 1;
 }
 
@@ -197,9 +197,9 @@ header! {
     /// time of such messages, and calls each short period a lease. Java ignores the field.
     LeaseTime = "PopMessageRequestHeader" {
         /// A short invisible time in milliseconds, so that messages are soon redelivered if the Proxy dies. An
-        /// mqcontainer broker uses it instead of `invisibleTime`, which is safe because the consumer's receipt handle
-        /// stays valid there after a renewal. The `invisibleTime` of the response shows which of the two the broker
-        /// applied.
+        /// mqcontainer broker uses it instead of `invisibleTime`, which is safe because such a broker still accepts the
+        /// consumer's receipt handle after the Proxy has renewed the lease. The `invisibleTime` of the response shows
+        /// which of the two the broker applied.
         lease_time: Option<i64> => "leaseTime",
     }
 }

@@ -11,8 +11,9 @@
 //! ```
 //!
 //! The names of struct fields and enum constants match in any letter case, because the C# client NewLife.RocketMQ
-//! capitalizes them. Two spellings of one field are an error: access control might otherwise check a different value
-//! from the one that a Java broker behind the Proxy uses. The keys of maps are data and stay as they are.
+//! capitalizes them. An object that contains the same field in two spellings is rejected: access control might
+//! otherwise check a different value from the one that a Java broker behind the Proxy uses. The keys of maps are data
+//! and stay as they are.
 //!
 //! Well-typed bodies are read with this deserializer too, because a second, strict one would double the code that is
 //! generated for each body type.
@@ -47,9 +48,9 @@ fn find_name(names: &[&'static str], given: &str) -> Option<&'static str> {
     exact.or_else(|| names.iter().find(|name| is_same_name(name, given))).copied()
 }
 
-/// `#[serde(deserialize_with = "enum_or_default")]`: reads an unknown enum constant as the default, where fastjson
-/// reads it as null. Do not use it for an enum that selects an action, because the default would then do something that
-/// the client did not ask for.
+/// `#[serde(deserialize_with = "enum_or_default")]`: reads an unknown enum constant as the default (fastjson reads it
+/// as null). Do not use it for an enum that selects an action, because the default would then do something that the
+/// client did not ask for.
 pub(crate) fn enum_or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
     deserializer: D,
 ) -> Result<T, D::Error> {
@@ -118,7 +119,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Lenient<D> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.0.deserialize_map(Struct { fields: FieldNames(fields), inner: visitor })
+        self.0.deserialize_map(StructAdapter { fields: FieldNames(fields), inner: visitor })
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -166,12 +167,12 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Lenient<A> {
 
 /// Wraps a struct's `Visitor`, and also the `MapAccess` that is passed to it, so that each key is replaced with the
 /// field name that it matches.
-struct Struct<T> {
+struct StructAdapter<T> {
     fields: FieldNames,
     inner: T,
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Struct<V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for StructAdapter<V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -179,11 +180,11 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Struct<V> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, members: A) -> Result<V::Value, A::Error> {
-        self.inner.visit_map(Struct { fields: self.fields, inner: members })
+        self.inner.visit_map(StructAdapter { fields: self.fields, inner: members })
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Struct<A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for StructAdapter<A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
@@ -195,8 +196,8 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Struct<A> {
     }
 }
 
-/// The field names of a struct. As a `DeserializeSeed`, it reads a key as one of them, or as the empty name, which
-/// structs ignore.
+/// The field names of a struct. As a `DeserializeSeed`, it reads a key and returns the matching field name. For an
+/// unknown key it returns "", which the struct ignores as an unknown field.
 #[derive(Clone, Copy)]
 struct FieldNames(&'static [&'static str]);
 

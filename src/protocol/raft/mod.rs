@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! GREETING i32 | version u16 | flags u16 | container u128   the handshake, once in each direction
-//! length u32 | 0xFFFF u16 | count u16 | count x member      the roster (roster.rs), next and whenever it changes
+//! length u32 | 0xFFFF u16 | count u16 | count x member      the roster (roster.rs): after the handshake, and on change
 //! length u32 | count u16 | count x envelope                 afterwards: all envelopes of one tick for one container
 //! envelope = group (u16 + UTF-8) | from u32 | to u32 | message   (codec.rs)
 //! ```
@@ -76,7 +76,7 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// The end of a log as an election compares it: Raft's (lastLogTerm, lastLogIndex), in that order.
+/// The end of a log as an election compares it: first by term, then by offset, like Raft's (lastLogTerm, lastLogIndex).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogEnd {
     /// The term in which the log's last byte was written; 0 for an empty log.

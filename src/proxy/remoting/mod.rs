@@ -7,13 +7,13 @@
 //!                                             '- destination: selects the broker for a request
 //! ```
 //!
-//! Each client has a dedicated connection (a link) to each broker that it uses, so brokers see it as if it had
-//! connected directly. Rebalancing, transaction check-backs, replies and `mqadmin consumerConnection` therefore need no
-//! support from the Proxy, and Proxies need no coordination.
+//! Each client has a dedicated connection (a link) to each broker that it uses, so brokers see the client as if it had
+//! connected directly. Rebalancing, transaction check-backs, reply messages and `mqadmin consumerConnection` therefore
+//! need no support from the Proxy, and Proxies need no coordination.
 //!
 //! Invariants:
-//! - Except for pulls, requests that name a broker reach it in arrival order and after the client's latest heartbeat,
-//!   even if the client has disconnected in the meantime.
+//! - Requests that name a broker, except pulls, are forwarded in arrival order, even if the client has disconnected in
+//!   the meantime. The broker receives the client's latest heartbeat before them.
 //! - A slow or unavailable broker delays only the requests that are meant for it.
 //! - Requests that change topics, groups or configuration are never forwarded.
 

@@ -45,8 +45,8 @@ use crate::proxy::{Error, Shared, message};
 /// How long before the client's deadline a poll ends.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(500);
 
-/// How long the Proxy waits for the broker's response beyond the poll time. This is generous, because the messages in
-/// an unread response stay invisible.
+/// How long the Proxy waits for the broker's response beyond the poll time. This is generous, because if the Proxy gave
+/// up on a response, its messages would stay invisible without reaching any consumer.
 const POP_RESPONSE_GRACE: Duration = Duration::from_secs(15);
 
 /// How long a broker may take to report whether it has messages.
@@ -58,8 +58,8 @@ const LATE_RESPONSE_WAIT: Duration = Duration::from_millis(200);
 /// No messages are popped for a connection that has this many bytes of unread responses.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
 
-/// No messages are popped for a push consumer that holds this many unacknowledged messages. Clients stop at 1,024 by
-/// default.
+/// No messages are popped for a push consumer that holds this many unacknowledged messages. By default, clients already
+/// stop polling at 1,024.
 const LEASES_MAX: usize = 65_536;
 
 /// A validated ReceiveMessage request.
@@ -215,8 +215,8 @@ impl<'a> ReceivePoll<'a> {
         }
     }
 
-    /// Returns `master` if it has messages. Unlike a pop, this makes no message invisible, so it is safe to give up on
-    /// a hung broker.
+    /// Returns `master` if it has messages. Unlike a pop, this makes no message invisible, so abandoning the request
+    /// after a short timeout delays no message.
     async fn probe<'m>(&self, master: &'m Master) -> Option<&'m Master> {
         let header = NotificationRequest {
             consumer_group: &self.group.0.group_name,
@@ -253,9 +253,9 @@ impl<'a> ReceivePoll<'a> {
             }
             other => other,
         };
-        // The broker rejects a pop that arrives after `born_time + poll_time`, so a pop that does not wait is sent with
-        // a `born_time` of 0, which means the current time on the broker's clock. A lite pop carries the real time,
-        // because a Java broker does not give 0 that meaning there.
+        // The broker rejects a pop that arrives after `born_time + poll_time`, which with a poll time of 0 could be any
+        // pop. Such a pop is therefore sent with a `born_time` of 0, which means the current time on the broker's
+        // clock. A lite pop still carries the real time, because Java brokers do not treat 0 specially in lite pops.
         let omits_time = poll_time.is_zero() && self.group.lite_parent().is_none();
         let mut born_time = if omits_time { 0 } else { self.caller.shared().wall_now().0 };
         loop {
@@ -330,8 +330,8 @@ impl<'a> ReceivePoll<'a> {
         body: &'t [u8],
     ) -> Result<Vec<PoppedDelivery<'t>>, Error> {
         let is_lite = self.group.lite_parent().is_some();
-        let read = if is_lite { pop_response::decode_lite_pop } else { pop_response::decode_pop };
-        let deliveries = read(&response.ext, body, &master.name)?.into_iter().map(|(record, handle)| {
+        let decode = if is_lite { pop_response::decode_lite_pop } else { pop_response::decode_pop };
+        let deliveries = decode(&response.ext, body, &master.name)?.into_iter().map(|(record, handle)| {
             let is_renewed = self.lease_time() == Some(handle.invisible_time);
             let receipt = Receipt { handle, physical_offset: record.physical_offset, is_auto_renewed: is_renewed };
             let lite_topic = if is_lite { record.property(key::LITE_TOPIC) } else { None };
@@ -341,8 +341,8 @@ impl<'a> ReceivePoll<'a> {
         Ok(deliveries.collect())
     }
 
-    /// Ends the call after the client has cancelled it or lost a right, or the Proxy has begun to shut down. The broker
-    /// still holds the poll, so any messages that it returns are made visible again.
+    /// Ends the call after the client has cancelled it or lost an access right, or the Proxy has begun to shut down.
+    /// The broker still holds the poll and may yet respond with messages. Those are made visible again.
     async fn abandon<'p>(
         &'p self,
         mut pop: impl Future<Output = Result<PopResult<'p>, Error>> + Unpin,
@@ -408,8 +408,8 @@ impl<'a> ReceivePoll<'a> {
     /// their attempts go to the dead-letter queue.
     async fn filter_deliverable<'t>(&self, deliveries: Vec<PoppedDelivery<'t>>) -> Vec<PoppedDelivery<'t>> {
         let (shared, mut kept) = (self.caller.shared(), Vec::with_capacity(deliveries.len()));
-        // A dead letter keeps its old attempt count, which must not count against the group that reads the dead-letter
-        // queue.
+        // A dead letter keeps its exhausted attempt count. Ignore the count when a group reads a dead-letter queue, or
+        // the message would be dead-lettered again instead of delivered.
         let limits_attempts = !topic_name::is_dlq(&self.topic.name);
         for (record, delivery) in deliveries {
             if !filter::matches_tags(&self.subscription, &record) {
@@ -467,8 +467,9 @@ async fn enforce_lease_limits(caller: &Caller, session: &Arc<Session>, is_lite: 
     let shared = caller.shared();
     let check = || {
         let held = session.lease_count();
+        let lite_leases_max = shared.options.lite_unacknowledged;
         require!(
-            !is_lite || held <= shared.options.lite_unacknowledged,
+            !is_lite || held <= lite_leases_max,
             Forbidden,
             "The client [{}] has too many unacked messages. Unacked count: {held}; the limit is \
              maxLiteRenewNumPerChannel",

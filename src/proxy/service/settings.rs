@@ -80,7 +80,7 @@ async fn complete_consumer(
     let mut topics = Vec::new();
     for entry in &subscription.subscriptions {
         // An invalid filter is skipped here and rejected only when it is used. If the settings were rejected instead,
-        // some clients would wait for them forever.
+        // some clients would wait forever for the server's settings.
         topics.extend(
             filter::to_subscription(required_topic(&entry.topic)?, entry.expression.as_ref(), shared.wall_now()).ok(),
         );
@@ -90,7 +90,8 @@ async fn complete_consumer(
         Some(first) => shared.routes.topic(&first.topic).await.ok(),
         None => None,
     };
-    // Refresh the cached group, because a client decides only once whether it consumes in order.
+    // Refresh the cached group, because a client decides only once whether it consumes in order, and would never
+    // correct an outdated value.
     let group = metadata::group(shared, grant, &name, route.as_deref(), Duration::ZERO).await?;
     require!(
         is_lite == group.lite_parent().is_some(),

@@ -46,7 +46,7 @@ impl Connection {
 
     /// Returns whether the process holds far more unsent responses than `Limits::outbound_bytes`. Permits are granted
     /// for an estimated size, so this happens when many reads turn out larger. Reads that have a permit but have not
-    /// begun should then wait for a new one.
+    /// begun should then wait for a new permit.
     pub(crate) fn is_outbound_overcommitted(&self) -> bool {
         let transport = &self.shared.transport;
         transport.outbound_budget.used() > transport.limits().outbound_bytes.saturating_add(MAX_FRAME)

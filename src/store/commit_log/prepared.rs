@@ -15,8 +15,8 @@ use crate::protocol::properties::{self, PAIR_SEPARATOR, key};
 use crate::protocol::record::{self, NewRecord};
 use crate::store::dispatch::dispatcher::DispatchDigest;
 
-/// The maximum number of messages in a prepared batch. Larger batches are not prepared, because a `PreparedMessage`
-/// takes more memory than the smallest message does in a request.
+/// The maximum number of messages in a prepared batch. Larger batches are not prepared, because for tiny messages the
+/// `PreparedMessage` values would take more memory than the request itself.
 const MESSAGES_MAX: usize = 4096;
 
 /// Inline capacity for the properties that standard clients and the broker add to every message.

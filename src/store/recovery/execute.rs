@@ -69,8 +69,8 @@ pub(super) struct Recovery<'a> {
     progress: &'a Progress,
     now: Millis,
     checkpoint: Checkpoint,
-    /// The stale entries: those in the queue files that point into the part of the log that is replayed. The replay
-    /// either replaces them, or they must be erased (trimmed).
+    /// The stale entries: those in the queue files that point into the part of the log that is replayed. Any that the
+    /// replay does not replace must be erased (trimmed) afterwards.
     stale_entries: Vec<StaleEntries>,
     /// Queues whose files may hold stale entries beyond the queue's max offset.
     queues_to_trim: Vec<Arc<Queue>>,
@@ -158,8 +158,9 @@ pub(super) fn execute(
 }
 
 impl Recovery<'_> {
-    /// Starts with an empty commit log. The caller has already ruled out that the log is merely missing. As in Java,
-    /// all data that points into the log is deleted, and the deletion is durable.
+    /// Starts with an empty commit log. The caller has already checked that the log is really empty, and not just
+    /// missing from its configured path. As in Java, all data that points into the log is deleted, and the deletion is
+    /// durable.
     fn start_empty(&mut self) -> Result<(PhysicalOffset, Millis), Error> {
         for dir in [self.shared.options.store.consume_queue(), self.shared.options.store.index_dir()] {
             let entries = self.disk.list(&dir).map_err(Error::io("list", &dir))?;
@@ -234,7 +235,7 @@ impl Recovery<'_> {
         }
     }
 
-    /// Loads queues and index below the start of the plan.
+    /// Loads the consume queue and index entries of the records before `plan.start`, where the replay begins.
     fn load(&mut self, plan: &Plan, search: FileSearch) -> Result<(), Error> {
         let log_start = PhysicalOffset(self.disk_state.log_start);
         self.stale_entries = self.shared.queues.load(self.disk, &(log_start..plan.start), search)?;
@@ -268,8 +269,7 @@ impl Recovery<'_> {
         let (mut position, mut newest_time, mut record_count) = (start, None, 0);
         let (mut window, mut expected_offsets) = (bytes::Bytes::new(), ExpectedOffsets::new());
         self.progress.begin_scan(files_end - start);
-        // Records that the DLedger group has not committed are not dispatched. Committed records are, which restores
-        // any entries that the queues have lost.
+        // In a DLedger group, dispatch only the committed records. That restores any entries that the queues have lost.
         let dispatch_until = self.committed.map_or(files_end, |committed| committed.max(start));
         self.dispatched = start;
         while position < files_end {
@@ -356,7 +356,7 @@ impl Recovery<'_> {
     }
 
     /// Dispatches one record, and writes the buffered entries and keys if there are too many. The outer error is an I/O
-    /// failure. The inner one means that the record's queue offset does not follow the previous one.
+    /// failure. The inner error means that the record's queue offset is not the next offset of its queue.
     fn dispatch(
         &mut self,
         record: &crate::protocol::record::RecordView<'_>,
@@ -388,8 +388,8 @@ impl Recovery<'_> {
         if self.tail_units >= TAIL_UNITS_MAX {
             self.write_tails(Some(TailSelection::All))?;
         } else if self.shared.index.pending_count() >= index::PENDING_KEYS_MAX {
-            // Write only the index. One index file takes all these keys, whereas forty thousand queues would each need
-            // a write for one or two entries.
+            // Write only the index keys, which all go to one file. Writing the queues too could take tens of thousands
+            // of writes, one per queue, of only one or two entries each.
             self.write_tails(None)?;
         }
         Ok(Ok(()))
@@ -422,9 +422,9 @@ impl Recovery<'_> {
         self.progress.enter(Phase::Finishing);
         self.erase_after(end)?;
         if self.disk_state.crashed {
-            // A process crash leaves unsynced bytes in the page cache. Bytes covered by an mqcontainer checkpoint are
-            // already durable and are skipped, so that their files keep the modification times that retention uses.
-            // (Only a checkpoint that mqcontainer wrote has an `extension`.)
+            // A process crash leaves unsynced bytes in the page cache, so rewrite and fsync them. Skip the bytes that
+            // an mqcontainer checkpoint covers: they are already durable, and a rewrite would change the file
+            // modification times that retention uses. (Only a checkpoint that mqcontainer wrote has an `extension`.)
             let checkpointed =
                 self.disk_state.checkpoint.extension.map(|_| self.disk_state.checkpoint.queues_position.min(end));
             let unsynced_from = checkpointed.map_or(start, |checkpointed| checkpointed.max(start));
@@ -456,9 +456,9 @@ impl Recovery<'_> {
     }
 
     /// Rewrites a range of the log in place. After a failed fsync, the kernel marks pages as clean even though they
-    /// never reached the disk. A broker that exits for that reason and restarts on the same machine reads them from the
-    /// page cache, and no fsync persists them unless they are written again. Holes are skipped, since filling them
-    /// would need free space.
+    /// never reached the disk. If the broker then exits and restarts on the same machine, recovery reads those pages
+    /// from the page cache, but no fsync persists them unless they are written again. Holes are skipped, since filling
+    /// them would need free space.
     fn rewrite_range(&self, start: PhysicalOffset, end: PhysicalOffset) -> Result<(), Error> {
         let log = &self.shared.log;
         let mut position = start;
@@ -524,13 +524,13 @@ impl Recovery<'_> {
 
     /// Lowers the checkpoint so that queues and log are trusted only below `position`.
     ///
-    /// The commit offset of a DLedger group is not lowered. If it lies beyond the log's end, it shows that this member
-    /// has lost committed records. It is the only such evidence until the member has recorded the loss in its Raft
-    /// state, and this startup may fail before then.
+    /// The commit offset of a DLedger group is not lowered. A commit offset beyond the end of the log shows that this
+    /// member has lost committed records. Until the member has recorded that loss in its Raft state, there is no other
+    /// evidence of it, so the offset must survive in case this startup fails.
     fn lower_checkpoint(&mut self, position: PhysicalOffset) -> Result<(), Error> {
         let old = self.checkpoint;
         self.checkpoint = old.lowered_to(position);
-        // A replay of the whole log also completes the light message queues.
+        // A replay of the whole log also builds the light message queues that an earlier release did not build.
         self.checkpoint.lacks_light_queues &= position.0 > self.disk_state.log_start;
         if self.committed.is_some() {
             self.checkpoint.confirm_offset = old.confirm_offset;

@@ -117,7 +117,8 @@ fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quaran
 
 /// Moves the store's contents to a quarantine directory if an operator has created the resync marker (`give-way`). The
 /// store then starts empty and can resync from another broker. Returns that directory, or `None` if there is no marker.
-/// If a crash interrupts the move, the marker remains, and the next start moves the rest to a new quarantine directory.
+/// If a crash interrupts the move, the marker remains, and the next start moves the rest to the same quarantine
+/// directory.
 pub(crate) fn quarantine_store_if_requested(
     options: &StoreOptions,
     disk: &dyn Disk,
@@ -181,8 +182,9 @@ fn is_link(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
     device_and_inode(&path.join("..")).is_some_and(|parent_id| Some(parent_id) != device_and_inode(root))
 }
 
-/// Moves the files out of a directory that must stay in place. Files that cannot be renamed across disks go to its
-/// `set-aside` subdirectory. Queue directories are not moved; they are deleted when the store opens without a log.
+/// Moves the files out of a directory that must stay in place. Files that cannot be renamed across disks go to
+/// `from/set-aside` instead of `to`. Subdirectories, which hold consume queues, are not moved; they are deleted when
+/// the store opens without a log.
 fn move_files(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), Error> {
     let same_disk_dir = from.join(DIR_NAME).join(to.parent().and_then(Path::file_name).unwrap_or_default());
     let mut to = to.to_owned();

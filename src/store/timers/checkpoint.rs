@@ -6,7 +6,8 @@
 //!
 //! This file uses the following terms:
 //!
-//! - Progress is the set of timers that are done. It is external if the commit log has no record of it.
+//! - Progress is the set of timers that need no further delivery. External progress covers the timers whose delivery is
+//!   not recorded in this commit log.
 //! - A slave that is acting master escapes due timers, which means that it sends them to other masters.
 //! - The timer topic holds the timer messages, and the timer log indexes them with one entry (a unit) each.
 //! - A slot groups the timers that are due in the same interval, and a tick is one half of a slot.
@@ -30,7 +31,7 @@ use crate::store::shared::Shared;
 /// Length of the file as Java creates it.
 const FILE_BYTES: usize = 4096;
 
-/// Timers that were delivered without a record of it in this log.
+/// Timers whose delivery is not recorded in this broker's commit log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExternalProgress {
     /// Timers delivered by a Java broker, or by this broker as a slave.
@@ -110,6 +111,7 @@ impl ExternalProgress {
 /// timers that it had read from the timer topic (up to `master_queue_offset`).
 fn java_progress(java: &TimerCheckpoint) -> TimerProgress {
     let mut progress = TimerProgress::default();
+    // The range ends before the first tick of the slot `last_read` (`true` would select its second tick).
     progress.raise(Tick::ALL.start..Tick::new(java.last_read, false), QueueOffset(java.master_queue_offset));
     progress
 }
@@ -121,11 +123,11 @@ pub(super) struct TimerCheckpointFile {
     pub(super) java: TimerCheckpoint,
     /// The timer log was built from records that start below this commit log position.
     pub(super) commit_log_end: PhysicalOffset,
-    /// Position of the oldest timer log unit that is not done.
+    /// Position of the oldest timer log unit whose timer is still pending.
     pub(super) oldest_pending: TimerLogOffset,
     /// `mappedFileSizeTimerLog` and `timerPrecisionMs` of the timer log; zeros if the timer log must be rebuilt.
     pub(super) format: [i64; 2],
-    /// The timers that were delivered without a record of it in the commit log.
+    /// The timers whose delivery is not recorded in the commit log.
     pub(super) external: TimerProgress,
     /// The checksum of the snapshot of the wheel's slots (`config/timerslots`) that belongs to this timer log.
     pub(super) snapshot_checksum: u32,
@@ -192,12 +194,12 @@ impl TimerCheckpointFile {
     }
 
     /// Encodes the response to request code 60 for a broker whose timer topic starts at `min_offset`. It carries only
-    /// external progress: mqcontainer brokers learn the rest from the commit log, together with the delivered messages.
+    /// external progress: mqcontainer brokers learn of all other deliveries by replicating the commit log.
     pub(super) fn encode_response(&self, min_offset: QueueOffset) -> Vec<u8> {
         let mut java = self.java;
         // A Java master cannot represent delivery gaps, the time ranges in which this slave has not delivered every
-        // timer. A data version below the master's own makes the master ignore this checkpoint and continue from its
-        // own progress.
+        // timer. If there are gaps, send a data version below the master's own, so that the master ignores this
+        // checkpoint and continues from its own progress.
         if self.exceptions.has_gaps() {
             java.version.state_version = -1;
         }
@@ -210,7 +212,7 @@ impl TimerCheckpointFile {
 pub(in crate::store) fn truncate(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result<(), Error> {
     let checkpoint = TimerCheckpointFile::load(shared, disk)?;
     // Importing a Java broker's store copies its timer checkpoint but not its timer log. Reset such a checkpoint, so
-    // that a Java broker does not trust it later.
+    // that a Java broker that later opens this store does not rely on positions in the missing timer log.
     let is_imported = checkpoint.external != TimerProgress::default()
         && !disk.exists(&shared.options.store.root.join(timer_log::DIR_NAME));
     if checkpoint.commit_log_end > end || is_imported {

@@ -1,5 +1,4 @@
-//! Command-line options of `mqcontainer bench` and their validation. A slot is the right to have one request in
-//! flight.
+//! Command-line options of `mqcontainer bench` and their validation. Each request in flight occupies one slot.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -315,10 +314,10 @@ impl SendArguments {
 
     /// Checks that the largest request does not exceed the brokers' size limit.
     pub(super) fn check_size(&self) -> Result<(), Error> {
-        let request = self.size.max * self.batch as usize;
-        if request > MESSAGE_BYTES_MAX {
+        let request_bytes = self.size.max * self.batch as usize;
+        if request_bytes > MESSAGE_BYTES_MAX {
             return Err(Error::Arguments(format!(
-                "a request of {request} bytes is too large: brokers accept at most {MESSAGE_BYTES_MAX}"
+                "a request of {request_bytes} bytes is too large: brokers accept at most {MESSAGE_BYTES_MAX}"
             )));
         }
         Ok(())

@@ -17,12 +17,12 @@ use super::schedule::Overdue;
 const LATENCY_MAX: Duration = Duration::from_secs(3_600);
 /// Maximum number of distinct error reasons. A limit is needed because response codes come from the network.
 const ERROR_REASONS_MAX: usize = 64;
-/// Maximum number of recorders, except that each broker gets at least one. Each recorder holds 190 KB.
+/// Maximum number of recorders, except that each broker gets at least one. Each recorder takes 190 KB of memory.
 const RECORDERS_MAX: usize = 64;
 /// Maximum number of brokers with separate statistics. Any further brokers share the last slot.
 pub(super) const BROKERS_MAX: usize = 128;
-/// Requests that a stall kept from being sent are recorded as latencies at the end of a run. This is the maximum number
-/// of distinct values used for them.
+/// At the end of a run, each request that a stall kept from being sent is recorded with its age as its latency. There
+/// may be millions, so their ages are approximated by at most this many distinct values.
 const AGE_SAMPLES_MAX: u64 = 10_000;
 
 /// Counts and latencies.
@@ -119,10 +119,10 @@ impl IntervalStats {
 
     /// Adds unfinished requests to the latencies at the end of a run.
     ///
-    /// A request younger than the median latency carries no information and is ignored. An older one is recorded with
-    /// its age, and so are the requests that it delayed. In an open loop (a fixed rate), those are the requests that
-    /// were due but not sent. In a closed loop (each request follows the previous response), they are as many as would
-    /// have completed in that time.
+    /// A request younger than the median latency is no sign of a stall and is ignored. An older one is recorded with
+    /// its age, and so are the requests that it delayed. In an open loop (a fixed rate), the delayed requests are those
+    /// that were due but not sent (`overdue`). In a closed loop (each request follows the previous response), their
+    /// number is estimated as the stalled request's age divided by the median latency.
     pub(super) fn finalize(&mut self, is_open_loop: bool, overdue: Option<Overdue>) -> InFlightAtEnd {
         let micros = |age: Duration| u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
         let (median_us, longest_us) = (self.latency.value_at_quantile(0.5), self.latency.max());
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_is_the_longest_latency() {
+    fn latencies_are_clamped_to_one_hour() {
         let longest = interval([u64::MAX], &[]).percentiles().unwrap().max_us;
         assert!((3_600_000_000..3_610_000_000).contains(&longest), "{longest}");
     }
@@ -310,7 +310,7 @@ mod tests {
         assert_eq!((taken.messages, taken.bytes, taken.requests, taken.late), (3, 30, 2, 1));
         assert_eq!(recorders.take(), [IntervalStats::new(), IntervalStats::new()]);
         recorders.record((1, 0), |interval| interval.latency(Duration::from_millis(1)));
-        assert_eq!(sum(&recorders.take()).percentiles().map(|points| points.max_us), Some(1_000));
+        assert_eq!(sum(&recorders.take()).percentiles().map(|latency| latency.max_us), Some(1_000));
     }
 
     #[test]
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn one_way_messages_count_when_they_are_stored() {
+    fn one_way_messages_count_only_if_the_broker_stored_them() {
         let mut sent = IntervalStats::new();
         (0..10).for_each(|_| sent.record_success(32, 320));
         let all = sent.clone();
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn sampled_ages_represent_any_number_of_requests() {
+    fn all_overdue_requests_are_counted_although_their_ages_are_sampled() {
         let mut run = IntervalStats::new();
         run.finalize(OPEN_LOOP, Some(Overdue { requests: 123_456_789, oldest_age: Duration::from_secs(4) }));
         assert_eq!(run.latency.len(), 123_456_789);

@@ -1,5 +1,5 @@
-//! Resource usage of the server processes. It is sampled every second, so a process that exits during a run keeps the
-//! CPU time that it used until then.
+//! Resource usage of the server processes. It is sampled every second, so the CPU time of a process that exits during a
+//! run still counts, up to its last sample.
 
 use std::time::Duration;
 

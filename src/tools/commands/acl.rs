@@ -1,7 +1,7 @@
 //! `mqcontainer acl`: edits the policies of users, explains decisions, and previews a migration from ACL 1.0.
 //!
 //! A policy entry allows or denies a user some actions on one resource. A command's `scope` selects the brokers to
-//! which it applies. `out.accept` unwraps a result from several brokers and warns about those that failed.
+//! which it applies.
 
 use std::net::IpAddr;
 use std::path::PathBuf;

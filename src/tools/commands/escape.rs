@@ -68,7 +68,7 @@ mod tests {
         }
 
         #[test]
-        fn json_is_safe_and_keeps_the_text(text in "[\\x00-\\xff\u{2026}-\u{2070}]*") {
+        fn json_has_no_unsafe_characters_and_round_trips(text in "[\\x00-\\xff\u{2026}-\u{2070}]*") {
             let mut json = Vec::new();
             text.serialize(&mut serde_json::Serializer::with_formatter(&mut json, SafeJson)).unwrap();
             prop_assert!(!str::from_utf8(&json).unwrap().contains(is_unsafe));

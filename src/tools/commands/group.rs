@@ -1,7 +1,7 @@
 //! `mqcontainer group`: lists, shows, creates, resets and deletes consumer groups.
 //!
-//! In table titles, a leading `>` aligns the column to the right. `out.accept` unwraps a result from several brokers
-//! and warns about those that failed. `print_applied` prints the outcome of a change on the brokers.
+//! In table titles, a leading `>` aligns the column to the right. `print_applied` prints the outcome of a change on the
+//! brokers.
 
 use std::cmp::Reverse;
 

@@ -55,11 +55,11 @@ pub struct Arguments {
     count: u64,
     /// Compress the body; consumers decompress it automatically
     #[arg(long, value_name = "FORMAT")]
-    compress: Option<Format>,
+    compress: Option<CompressionFormat>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Format {
+enum CompressionFormat {
     Zlib,
     Lz4,
     Zstd,
@@ -85,9 +85,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         None => body.map(OsString::into_vec),
     };
     let compression = compress.map(|format| match format {
-        Format::Zlib => Compression::Zlib,
-        Format::Lz4 => Compression::Lz4,
-        Format::Zstd => Compression::Zstd,
+        CompressionFormat::Zlib => Compression::Zlib,
+        CompressionFormat::Lz4 => Compression::Lz4,
+        CompressionFormat::Zstd => Compression::Zstd,
     });
     let message = NewMessage { body: Bytes::new(), tag, keys, properties, message_group, delay, compression };
     let producer = admin.producer(&topic).await?;

@@ -7,9 +7,9 @@
 //! ```
 //!
 //! The new log has the same start offset and file size as the old one. A record therefore never moves towards the end,
-//! and an ordinary commit log that precedes the entries is kept byte for byte. Besides PHYSICALOFFSET, two parts of a
-//! record depend on positions: the offset of a committed transaction's half message, and the CRC that
-//! `enabledAppendPropCRC` adds.
+//! and any ordinary commit log files from before the broker switched to DLedger are kept byte for byte. Besides
+//! PHYSICALOFFSET, two parts of a record depend on positions: the offset of a committed transaction's half message, and
+//! the CRC that `enabledAppendPropCRC` adds.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +80,7 @@ impl Relocator {
         self.missing_half_messages
     }
 
-    /// Records that the preceding ordinary commit log was copied unchanged up to `end`.
+    /// Records that the ordinary commit log from before the switch to DLedger was copied unchanged up to `end`.
     pub(super) fn mark_copied_up_to(&mut self, end: PhysicalOffset) {
         (self.end, self.unmoved_below) = (end, end);
     }
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_position_changes() {
+    fn relocation_changes_only_the_physical_offset_field() {
         let mut relocator = Relocator::new(PhysicalOffset(2048), SEGMENT);
         let message = Message { properties: "a\u{1}b\u{2}", ..Message::default() };
         let first = record(2048 + 48, &message);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_and_a_blank_must_fit_into_the_file() {
+    fn a_record_moves_to_the_next_file_unless_a_blank_marker_fits_after_it() {
         let empty_record_bytes = record(0, &Message { body: b"", ..Message::default() }).len();
         for (body, blank) in
             [(SEGMENT as usize - 8 - empty_record_bytes, false), (SEGMENT as usize - 7 - empty_record_bytes, true)]

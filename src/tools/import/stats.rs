@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn prepared_messages_and_timers_are_counted_separately() {
+    fn all_records_count_as_messages_and_only_future_timers_as_pending() {
         let prepared = Message { sys_flag: sys_flag::TRANSACTION_PREPARED, queue_offset: 0, ..Message::default() };
         let timer = |due| Message { topic: topic_name::WHEEL_TIMER, properties: due, ..Message::default() };
         let stats = stats_of(&[

@@ -2,7 +2,7 @@
 //! other requests.
 //!
 //! - `admin.rs` responds to the admin requests for users and policies (codes 3001 to 3010).
-//! - `role.rs` follows the broker's role, and delays the clients of a new master until its users are current.
+//! - `role.rs` tracks the broker's role, and delays client requests to a new master until it has the latest users.
 //! - `master.rs` and `slave.rs` replicate users with `own::SYNC_USERS`, a request that only mqcontainer has.
 
 mod admin;
@@ -32,8 +32,8 @@ use crate::remoting::{Client, Request};
 use role::Session;
 pub(crate) use role::{RoleSources, group_view};
 
-/// Maximum number of queued or running I/O pool jobs. One runs at a time, but the next may be submitted just before it
-/// ends.
+/// Maximum number of queued or running I/O pool jobs. Only one job runs at a time, but the limit must be higher because
+/// the next may be submitted just before the previous one ends.
 const POOL_JOBS_MAX: usize = 4;
 /// How long a master holds a slave's request while both have the same users and policies.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,7 +64,8 @@ pub(crate) struct Users {
     synced_master: watch::Sender<Option<String>>,
 }
 
-/// Reads the broker's users on the I/O pool and publishes them. The caller holds the store's lock.
+/// Reads the broker's users on the I/O pool and publishes them to access control through `context.table`. The caller
+/// holds the store's lock.
 pub(crate) async fn load(
     config: &Arc<Broker>,
     (env, device): (&Env, &Device),
@@ -78,7 +79,8 @@ pub(crate) async fn load(
 }
 
 impl Users {
-    /// Starts to follow the broker's role. `env` holds the task group that ends with the broker.
+    /// Starts the task that replicates users according to the broker's role. `env` holds the task group that ends with
+    /// the broker.
     pub(crate) fn start(
         (config, context): (Arc<Broker>, AccessContext),
         (env, owner): (Env, Arc<str>),
@@ -120,20 +122,20 @@ impl Users {
         });
     }
 
-    /// Rejects an UPDATE_BROKER_CONFIG that names a key that holds an address, unless a super user signed
-    /// it or there are no credentials to protect. Its sender could otherwise have signed requests sent to a host of its
-    /// own, and replay them. Other requests pass.
+    /// Rejects an UPDATE_BROKER_CONFIG that sets an address, such as `namesrvAddr`, unless a super user signed it or
+    /// there are no credentials to protect. An attacker could otherwise point the broker at their own host, capture the
+    /// broker's signed requests there, and replay them. Other requests pass.
     pub(crate) fn authorize_address_change(&self, command: &Command) -> Result<(), Error> {
         if command.code != request::UPDATE_BROKER_CONFIG {
             return Ok(());
         }
-        let containers = &self.context.container_credentials;
+        let container_credentials = &self.context.container_credentials;
         // ACL 1.0 is left out of this condition because it has no super users. Its own check has already limited this
         // request to admin accounts.
         let has_credentials = self.config.access.authenticates || self.context.credentials.is_some();
         let is_denied = has_credentials
             && names_address_key(&String::from_utf8_lossy(&command.body.to_bytes()))
-            && !Caller::identify(command, &self.storage.snapshot().table, containers).is_super();
+            && !Caller::identify(command, &self.storage.snapshot().table, container_credentials).is_super();
         if is_denied { Err(Error::SuperUserRequired) } else { Ok(()) }
     }
 

@@ -1,7 +1,7 @@
 //! HEART_BEAT (34), versions 1 and 2, with which a client joins its producer and consumer groups and stays in them.
 //!
 //! A connection's heartbeats and UNREGISTER_CLIENT requests take effect in order of arrival. While a large heartbeat is
-//! decoded outside the actor, the later ones therefore wait in a `MembershipQueue`.
+//! decoded outside the actor, the connection's later requests of these two kinds therefore wait in a `MembershipQueue`.
 //!
 //! `Core` is the state of the whole broker. `catalogue` holds the topic and group tables, and `turn` is the context
 //! that all handlers share: time, configuration and role.
@@ -55,14 +55,16 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
     let mut queue = core.clients.membership_queues.remove(&client.connection).unwrap_or_default();
     let response = match decoded.content {
         Ok(heartbeat) if !queue.is_closed => register(core, &client, &command, heartbeat),
-        // A member without a connection would keep its share of the queues until its heartbeat times out.
+        // The connection closed during decoding, so do not register the client. Rebalancing would otherwise assign
+        // queues to it until its heartbeat times out.
         Ok(_) => ok(),
         Err(error) => error.to_response(),
     };
     actions.push(Action::Reply { to: request_id, response });
     while let Some((request_id, command)) = queue.waiting.pop_front() {
         if command.code == request::HEART_BEAT && !queue.is_closed {
-            // Small heartbeats take this path too, because together they could exceed the budget of a turn.
+            // Even a small heartbeat is decoded outside the actor here, because many may be waiting, and together they
+            // could exceed a turn's limit on JSON parsing.
             core.clients.membership_queues.insert(client.connection, queue);
             return actions.push(Action::Compute(LargeHeartbeat { request_id, client, command }.decode()));
         }
@@ -79,20 +81,23 @@ fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Hear
     let Core { turn, metadata: catalogue, clients, .. } = core;
     let member = Member {
         client_id: heartbeat.client_id,
-        // Trust the access key field only with access control, where it is present only if the signature was verified.
+        // With access control, a request that gets here has an access key only if its signature was verified. Without
+        // access control, the key is unverified and is ignored.
         user: command.ext.get(ACCESS_KEY_FIELD).filter(|_| turn.config.access.is_enabled()).map(Arc::from),
         language: command.language,
         version: command.version,
         remote: client.remote,
         last_heartbeat: turn.time,
     };
-    // A version 1 heartbeat has fingerprint 0 and always counts as changed.
+    // The fingerprint is a hash of the subscriptions. A version 1 heartbeat has fingerprint 0 and always counts as
+    // changed.
     let mut subscriptions_changed = heartbeat.fingerprint == 0;
     for group_heartbeat in heartbeat.consumer_groups {
         let (group, settings) = match catalogue.require_group(turn, &group_heartbeat.data.group_name) {
             Ok(found) => found,
             Err(error) => {
-                // The client must keep sending its subscriptions until there is memory for the group.
+                // If the group could not be created for lack of memory, report a change, so that the client sends its
+                // full subscriptions again in its next heartbeat.
                 subscriptions_changed |= matches!(error, Error::LowMemory(_));
                 continue;
             }

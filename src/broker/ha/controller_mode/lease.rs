@@ -1,8 +1,9 @@
 //! The master's lease: the time during which no other replica can be master.
 //!
 //! The Controller elects no other replica while the lease lasts. If the lease is not renewed, the master repeatedly
-//! asks every electable slave for a promise not to lead for a short time. The group therefore stays writable even if
-//! all Controllers are down. The master measures both leases and promises from the time at which it sent the request.
+//! asks every electable slave for a promise not to become master for a short time, and may keep writing while it holds
+//! all their promises. The group therefore stays writable even if all Controllers are down. The master measures both
+//! leases and promises from the time at which it sent the request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,8 @@ pub(super) const PROMISE_MILLIS: i64 = 1_000;
 const PROMISE_REQUEST_ADVANCE_MILLIS: i64 = 500;
 const PROMISE_REQUEST_INTERVAL_MILLIS: i64 = 200;
 
-/// The share of a lease or promise that the master relies on, because the other side's clock may run faster.
+/// The master relies on only this percentage of the duration of a lease or promise, because the grantor's clock may run
+/// faster than its own.
 const SAFE_DURATION_PERCENT: i64 = 90;
 
 /// The lease that the Controller granted to a master, and the promises of its slaves.
@@ -49,8 +51,8 @@ impl MasterLease {
         now < self.expires_at || !self.elects_unclean && electable.all(has_promised)
     }
 
-    /// Returns whether the master can no longer rely on any promise, including those whose responses are still in
-    /// flight.
+    /// Returns whether every promise that the master has requested has expired, including any whose response has not
+    /// arrived yet.
     pub fn has_no_promises(&self, now: Moment) -> bool {
         self.last_request_at.is_none_or(|requested_at| now >= safe_expiry(requested_at, PROMISE_MILLIS))
     }
@@ -72,8 +74,8 @@ impl MasterLease {
     }
 
     /// Returns whether a promise request may be sent to this slave, and marks it as in flight. Only one request is in
-    /// flight per slave. Otherwise a master that receives no responses would keep blocking its successor with new
-    /// promises.
+    /// flight per slave. Otherwise a master that can send but not receive would keep making the slave renew its
+    /// promise, and the slave could never take over.
     pub fn try_begin_request(&mut self, slave: BrokerId) -> bool {
         self.pending_requests.insert(slave)
     }

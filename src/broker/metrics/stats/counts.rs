@@ -37,7 +37,7 @@ impl MessageKind {
     }
 }
 
-/// Upper bounds of the buckets of `rocketmq_message_size` in bytes; a last bucket is above them.
+/// Upper bounds of the buckets of `rocketmq_message_size` in bytes; an overflow bucket counts larger sizes.
 pub const SIZE_BOUNDS: [u64; 6] = [1 << 10, 4 << 10, 512 << 10, 1 << 20, 2 << 20, 4 << 20];
 
 /// Histogram of message sizes. Each put counts once, with the mean size of its messages.
@@ -93,13 +93,14 @@ pub struct TopicStats {
 }
 
 impl TopicStats {
-    /// Returns whether the topic has its own series in the metrics.
+    /// Returns whether the topic has its own series in the metrics. Topics beyond the series limit are reported
+    /// together.
     #[must_use]
     pub fn has_own_series(&self) -> bool {
         self.has_own_series
     }
 
-    /// Returns the messages and the bytes that were recently stored per second.
+    /// Returns the recent put rates: messages per second and bytes per second.
     #[must_use]
     pub fn recent_rates(&self, now: Moment) -> (f64, f64) {
         (self.put_nums.recent_rate(now), self.put_size.recent_rate(now))
@@ -123,7 +124,7 @@ pub struct GroupTotals {
     pub sent_back: u64,
     /// Messages that went to the dead letter queue.
     pub dead_lettered: u64,
-    /// Checkpoints of popped messages that were written.
+    /// POP checkpoints written.
     pub checkpoints: u64,
     /// Popped messages that were acknowledged or whose invisible time was changed.
     pub acks: u64,
@@ -157,7 +158,7 @@ pub struct GroupStats {
 }
 
 impl GroupStats {
-    /// Returns whether the pair has its own series in the metrics.
+    /// Returns whether the pair has its own series in the metrics. Pairs beyond the series limit are reported together.
     #[must_use]
     pub fn has_own_series(&self) -> bool {
         self.has_own_series
@@ -169,7 +170,7 @@ impl GroupStats {
         self.totals
     }
 
-    /// Returns the messages that were recently delivered per second.
+    /// Returns the recent delivery rate in messages per second.
     #[must_use]
     pub fn recent_rate(&self, now: Moment) -> f64 {
         self.get_nums.recent_rate(now)

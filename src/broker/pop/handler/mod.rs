@@ -1,5 +1,5 @@
 //! The interface between POP and the rest of the broker. The broker's role decides whether the POP service runs, and
-//! POP responses wait for durability like all others.
+//! POP responses wait for durability like other responses.
 //!
 //! A *turn* is one batch of events processed by the broker's actor, and a *scan* is a store read that runs outside it.
 //! The service's `journal` collects the revive records and responses of a turn. Each start of the service is a new
@@ -144,6 +144,7 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
         (AppendPurpose::RetryCopy { id, lease, topic }, Some(service), result) => {
             service.on_retry_appended(id, lease, &topic, result, &mut cx)
         }
+        // An in-flight message was copied because retention is about to delete its commit log file.
         (AppendPurpose::KeptCopy { id, lease }, Some(service), result) => {
             service.on_kept_copy_appended(id, lease, result, &cx)
         }
@@ -154,9 +155,10 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
 /// Returns the lowest commit log offset that retention must keep for in-flight messages.
 pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
     let Some(service) = core.pop.service.as_ref().filter(|service| service.is_loaded) else {
-        // A slave that follows a master holds back no files, because the master copies the needed messages to the end
-        // of the log. Any other broker may serve consumers next, and does not know yet which messages it needs, so it
-        // keeps the whole log while the revive topic has unfinished records.
+        // Without a loaded POP service, this broker does not know which messages are in flight. A slave that follows a
+        // master need not keep any files, because the master copies in-flight messages to the end of the log before
+        // their file expires. Any other broker may serve consumers next, so it keeps the whole log while the revive
+        // topic has unfinished records.
         let may_serve = core.ha.is_delivering(&core.turn) || core.ha.links.leader_address.is_none();
         let has_unfinished_revive_records =
             || ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets);
@@ -207,8 +209,9 @@ fn response_durability(core: &Core) -> Durability {
     let is_within_gap = |replicated_end: PhysicalOffset| {
         replicated_end.0 > 0 && core.turn.view.log_range().1 - replicated_end < gap_max
     };
+    let wait_store_ok = true;
     core.ha
-        .required_durability(&core.turn, true)
+        .required_durability(&core.turn, wait_store_ok)
         .ok()
         .filter(|durability| is_within_gap(core.ha.replicated_offset(durability.replicas)))
         .unwrap_or(local_only)

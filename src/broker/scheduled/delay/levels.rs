@@ -7,14 +7,14 @@
 //!
 //! The queue id of a level is its number minus 1. A message is delivered by appending a copy to its real topic. The
 //! offset in the file never passes a message whose copy is not flushed or that is still being delivered. After a crash,
-//! a message may therefore be delivered twice but is never lost (Java writes the file ahead of the flush). An *acting
-//! slave* (a slave acting as master) forwards its messages to other masters instead. These *escapes* may complete in
-//! any order.
+//! a message may therefore be delivered twice but is never lost (Java, in contrast, may save the offset before the copy
+//! is flushed). An *acting slave* (a slave acting as master) forwards its messages to other masters instead. These
+//! *escapes* may complete in any order.
 //!
 //! The master records a message's due time by the wall clock, which may be adjusted later. A message is therefore
-//! delivered as soon as it is due by either the wall clock or the steady (monotonic) clock. By the steady clock it
-//! waits for the time that remained when it arrived, and never longer than its level's delay. This also holds if it was
-//! stored using another broker's clock, or before this broker's clock was set back.
+//! delivered as soon as it is due by either the wall clock or the steady (monotonic) clock. Its steady due time is its
+//! arrival time plus the delay that remained at that point, capped at its level's delay. The cap matters if the due
+//! time came from another broker's clock, or if this broker's clock has since been set back.
 //!
 //! A message that retention has deleted on an acting slave may still exist on its master, so the slave never saves an
 //! offset past a missing message. The same applies to a DLedger leader with a corrupt commit log: it saves no offset
@@ -59,7 +59,7 @@ struct Level {
     next: QueueOffset,
     /// The queue's max offset, cached because it is needed after every batch of events.
     max_offset: QueueOffset,
-    /// The first message whose copy may be lost in a crash.
+    /// The offset to save in the file. All earlier messages are delivered, and their copies survive a crash.
     durable: QueueOffset,
     /// The first message that is missing locally and that another replica may have.
     first_missing: Option<QueueOffset>,
@@ -133,12 +133,12 @@ impl Level {
         }
     }
 
-    /// Advances `durable` to `next`, but not past a missing message.
-    fn advance_durable(&mut self, next: QueueOffset) {
-        self.durable = self.first_missing.map_or(next, |first_missing| first_missing.min(next));
+    /// Advances `durable` to `offset`, but not past a missing message.
+    fn advance_durable(&mut self, offset: QueueOffset) {
+        self.durable = self.first_missing.map_or(offset, |first_missing| first_missing.min(offset));
     }
 
-    /// Counts one delivery as finished. After the last one, the level returns to the first failed delivery, if any.
+    /// Counts one delivery as finished. Once none is in flight, rewinds `next` to the first failed delivery, if any.
     fn finish_delivery(&mut self, now: Now) {
         assert!(self.deliveries_in_flight > 0, "a delivery ends once");
         self.deliveries_in_flight -= 1;
@@ -273,22 +273,29 @@ impl Delays {
     }
 
     /// Starts delivering from offsets received from another broker, clamped to each local queue's (min, max) offsets as
-    /// given by `range`. `is_acting` means that another broker may have messages that are missing here: the master of
-    /// an acting slave, or the DLedger member that will take over from a leader with a corrupt log.
-    pub fn resume(&mut self, now: Now, is_acting: bool, range: impl Fn(QueueId) -> (QueueOffset, QueueOffset)) {
+    /// given by `range`. `others_may_have_more` means that another broker may have messages that are missing here: the
+    /// master of an acting slave, or the DLedger member that will take over from a leader with a corrupt log.
+    pub fn resume(
+        &mut self,
+        now: Now,
+        others_may_have_more: bool,
+        range: impl Fn(QueueId) -> (QueueOffset, QueueOffset),
+    ) {
         for (index, level) in self.levels.iter_mut().enumerate() {
             let (min, max) = range(queue_of(index + 1));
             level.next = level.next.clamp(min, max.max(min));
             level.durable = level.durable.min(level.next);
             let expired = level.pending_deliveries.is_empty() && level.durable < level.next;
-            level.first_missing = expired.then_some(level.durable).or(level.first_missing).filter(|_| is_acting);
+            level.first_missing =
+                expired.then_some(level.durable).or(level.first_missing).filter(|_| others_may_have_more);
             level.max_offset = max;
             level.due = now;
         }
     }
 
-    /// Moves each level back to its durable offset. The deliveries after it may be lost in a failover, or were never
-    /// written by this broker. Reads and deliveries in progress still complete.
+    /// Moves each idle level back to its durable offset when this broker becomes master or steps down. Later messages
+    /// must be delivered again, because their copies may be lost in the failover or may never have been written here.
+    /// Reads and deliveries in progress still complete.
     pub fn rewind_to_durable(&mut self) {
         for level in &mut self.levels {
             level.pending_deliveries.clear();
@@ -346,7 +353,7 @@ impl Delays {
         self.to_json()
     }
 
-    /// How many levels messages may choose from.
+    /// Returns the number of configured levels.
     #[must_use]
     pub fn level_count(&self) -> usize {
         self.configured_count
@@ -402,8 +409,8 @@ impl Delays {
     /// Decides whether the message at `offset` is due. `due` is the time in the tags code of its consume queue entry.
     ///
     /// A due time further away than the level's delay means that the clock was set back before this broker started, or
-    /// that the level used to be longer. Java delivers such a message immediately, which after a start with a wrong
-    /// clock affects every message. Here it waits for its level's delay.
+    /// that the level used to be longer. Java delivers such a message immediately, so starting it with a clock that is
+    /// far behind delivers every message early. Here the message waits for its level's delay.
     #[must_use]
     pub fn due(&self, now: Now, level: usize, offset: QueueOffset, due: Millis) -> Due {
         let Some(level) = level.checked_sub(1).and_then(|index| self.levels.get(index)) else { return Due::Now };
@@ -557,7 +564,7 @@ mod tests {
             let mut delays = delays(r#"{"offsetTable":{}}"#);
             delays.start_due_reads(at(0));
             delays.on_read_done(1, QueueOffset(3), &[0, 1, 2].map(QueueOffset), None);
-            let end = |(offset, is_stored): &(i64, bool)| {
+            let complete = |(offset, is_stored): &(i64, bool)| {
                 let offset = QueueOffset(*offset);
                 if *is_stored {
                     delays.on_escaped(at(5), 1, offset)
@@ -566,7 +573,7 @@ mod tests {
                 }
                 delays.levels[0].durable.0
             };
-            assert_eq!(ended.iter().map(end).collect::<Vec<_>>(), expected, "{ended:?}");
+            assert_eq!(ended.iter().map(complete).collect::<Vec<_>>(), expected, "{ended:?}");
         };
         check(&[(0, true), (1, true), (2, true)], &[1, 2, 3]);
         check(&[(2, true), (0, true), (1, true)], &[0, 1, 3]);
@@ -580,9 +587,9 @@ mod tests {
         let delays = delays(r#"{"offsetTable":{}}"#);
         let due = |now: i64, due: i64| delays.due(at(now), 1, QueueOffset(0), Millis(due));
         assert_eq!([99, 100, 101].map(|time| due(100, time)), [Due::Now, Due::Now, Due::At(at(101))]);
-        // The clock was an hour ahead when it was stored.
-        let hour = Now { wall: Millis(3_600_000), steady: Moment(1_000) };
-        assert_eq!([100, 999, 1_000].map(|now| due(now, 3_600_000)), [Due::At(hour), Due::At(hour), Due::Now]);
+        // The wall clock was an hour ahead when the message was stored.
+        let capped = Now { wall: Millis(3_600_000), steady: Moment(1_000) };
+        assert_eq!([100, 999, 1_000].map(|now| due(now, 3_600_000)), [Due::At(capped), Due::At(capped), Due::Now]);
     }
 
     #[test]
@@ -609,12 +616,12 @@ mod tests {
 
     #[test]
     fn acting_slave_does_not_skip_messages_its_master_may_have() {
-        let check = |is_acting: bool, expected: i64| {
+        let check = |others_may_have_more: bool, expected: i64| {
             let mut delays = Delays::new(at(0), &[1_000]);
             let range =
                 |queue: QueueId| if queue.0 == 0 { (QueueOffset(3), QueueOffset(9)) } else { Default::default() };
             delays.load(at(0), Some(br#"{"offsetTable":{1:1}}"#), range).unwrap();
-            delays.resume(at(0), is_acting, range);
+            delays.resume(at(0), others_may_have_more, range);
             assert_eq!(delays.start_due_reads(at(0)), [(1, QueueOffset(3))]);
             delays.on_read_done(1, QueueOffset(4), &[QueueOffset(3)], None);
             delays.on_escaped(at(0), 1, QueueOffset(3));
@@ -625,7 +632,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrival_at_the_head_sets_the_due_time() {
+    fn only_the_first_waiting_message_sets_the_levels_due_time() {
         let mut delays = delays(r#"{"offsetTable":{"1":3}}"#);
         delays.on_arrival(at(0), QueueId(0), QueueOffset(3), Millis(1_000));
         delays.on_arrival(at(0), QueueId(0), QueueOffset(4), Millis(1_500));
@@ -665,7 +672,7 @@ mod tests {
                 }
                 delays.on_read_done(2, QueueOffset(3) + next, &[], wait);
             }
-            assert_eq!(delivered_at, expected, "set by {step} ms");
+            assert_eq!(delivered_at, expected, "the wall clock jumped by {step} ms");
         };
         check(0, [5_000, 6_000]);
         check(-2_000, [5_000, 6_000]);

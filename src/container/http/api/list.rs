@@ -18,7 +18,8 @@ pub(super) type SortOrder<R> = (&'static str, fn(&R) -> f64);
 
 /// An item of a list.
 pub(super) trait Row: Serialize + Sized + 'static {
-    /// The sort orders other than by name. The first is the default; without any, the default is by name.
+    /// The sort orders that the list offers besides `name`. The first is the default. If there are none, the default is
+    /// `name`.
     const SORT_ORDERS: &'static [SortOrder<Self>];
 
     /// Returns the texts that are searched for the value of the query parameter `q`.
@@ -30,7 +31,7 @@ pub(super) trait Row: Serialize + Sized + 'static {
     }
 }
 
-/// A collected list, in name order.
+/// All items of a list, as collected from the brokers, in name order.
 pub(super) struct Rows<R> {
     pub(super) rows: Vec<R>,
     /// False if a broker did not respond in time or a limit was reached.

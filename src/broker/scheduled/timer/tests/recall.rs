@@ -12,7 +12,7 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::properties::key;
 
-const RECALL: &str = "recallMessageEnable = true";
+const ENABLE_RECALL: &str = "recallMessageEnable = true";
 
 /// Sends a timer with a delay of `millis`, and returns the request that recalls it.
 fn send_timer(broker: &mut TestBroker, body: &str, millis: &str) -> Command {
@@ -29,7 +29,7 @@ fn response_codes(broker: &mut TestBroker, requests: &[&Command]) -> Vec<i32> {
 
 #[test]
 fn a_repeated_recall_is_not_stored_or_counted_again() {
-    let mut broker = broker_with_topic(RECALL);
+    let mut broker = broker_with_topic(ENABLE_RECALL);
     let [recall, ..] = ["a", "b", "c"].map(|body| send_timer(&mut broker, body, "20000"));
     assert_eq!(response_codes(&mut broker, &[&recall, &recall]), [0, 0]);
     let end = broker.machine.store.written();
@@ -50,7 +50,7 @@ fn a_repeated_recall_is_not_stored_or_counted_again() {
 
 #[test]
 fn a_recall_finds_its_timer_after_the_precision_has_changed() {
-    let mut broker = broker_with_topic(&format!("{RECALL}\ntimerPrecisionMs = 100"));
+    let mut broker = broker_with_topic(&format!("{ENABLE_RECALL}\ntimerPrecisionMs = 100"));
     let [recall, _] = ["a", "b"].map(|body| send_timer(&mut broker, body, "5350"));
     Arc::make_mut(&mut broker.machine.core.turn.config).timers.precision_millis = 1_000;
     let mut broker = broker.crash_and_reopen();
@@ -61,7 +61,7 @@ fn a_recall_finds_its_timer_after_the_precision_has_changed() {
 
 #[test]
 fn delivered_timer_cannot_be_recalled_after_the_clock_steps_back() {
-    let mut broker = broker_with_topic(RECALL);
+    let mut broker = broker_with_topic(ENABLE_RECALL);
     let recall = send_timer(&mut broker, "a", "3000");
     advance_seconds(&mut broker, 4);
     broker.now.wall = broker.now.wall.plus(-4_000);
