@@ -1,7 +1,6 @@
 //! Listing, creating, changing and deleting topics.
 //!
-//! The primary of a broker name is its master, or a slave if it has no master. Queries go to the primaries, and changes
-//! go only to masters.
+//! For each broker name, queries go to the master, or to a slave if there is no master. Changes go only to masters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +22,7 @@ use crate::protocol::topic_name;
 /// The number of queues per broker of a new topic. `mqadmin` uses the same.
 const DEFAULT_QUEUES: i32 = 8;
 
-/// How long a change waits to appear in the topic's route, and how often it checks.
+/// How long the client waits for a change to appear in the topic's route, and how often it checks.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -402,7 +401,8 @@ impl AdminClient {
         self.wait_for_route(topic, is_visible).await
     }
 
-    /// Waits until the route of `topic` satisfies `is_visible`. Brokers register a change after they have responded.
+    /// Waits until the route of `topic` satisfies `is_visible`. A broker reports a change to the NameServers only after
+    /// it has responded to the request.
     pub(crate) async fn wait_for_route(
         &self,
         topic: &str,
@@ -438,7 +438,8 @@ impl AdminClient {
         Ok(self.remove_topic_from(masters, topic, Some(cluster)).await)
     }
 
-    /// Deletes a topic from the masters even if a NameServer then refuses to delete its route.
+    /// Like `delete_topic`, but does not first check that the NameServers accept the credentials. The masters may
+    /// therefore delete the topic while its route remains.
     pub(super) async fn remove_topic(&self, topic: &str) -> Result<Partial<Vec<Applied>>, Error> {
         let brokers = self.brokers_to_query_for(topic, &Scope::default()).await?;
         Ok(self.remove_topic_from(brokers, topic, None).await)
@@ -470,9 +471,10 @@ impl AdminClient {
         Partial { value: applied, errors }
     }
 
-    /// Checks that every NameServer accepts the client's credentials, before the brokers delete any message. A
-    /// NameServer that requires authentication refuses even the brokers' super users. The check is a harmless query
-    /// that needs the same credentials as the deletion of a route.
+    /// Checks that every NameServer accepts the client's credentials, before the brokers delete any message.
+    /// Credentials that the brokers accept may not be enough: a NameServer that requires authentication accepts only
+    /// the container's own credentials. The check is a harmless query that needs the same credentials as the deletion
+    /// of a route.
     async fn ensure_route_can_be_deleted(&self) -> Result<(), Error> {
         let query = command(request::GET_NAMESRV_CONFIG, |_| {});
         let calls = self.namesrvs().iter().map(|address| self.call_namesrv(address, query.clone()));

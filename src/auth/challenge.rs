@@ -11,8 +11,8 @@ use subtle::ConstantTimeEq;
 use super::Credentials;
 use crate::env::Entropy;
 
-/// The start of the data that a proof signs. Its first byte is not valid UTF-8, so a proof never equals the signature
-/// of a request, which starts with a header field.
+/// The start of the data that a proof signs. Its first byte is not valid UTF-8, whereas the signed data of a request
+/// starts with the text of a header field. A proof therefore never equals a request's signature.
 const PREFIX: &[u8] = b"\xA7challenge 1";
 
 /// The random contribution of one side.
@@ -38,7 +38,8 @@ pub struct Transcript {
     /// The acceptor's nonce.
     pub acceptor_nonce: Nonce,
     /// A value that both ends derive from their connection, so that a proof cannot be relayed to another connection.
-    /// Controllers use a constant instead, which only makes their proofs differ from those of other kinds of links.
+    /// Controllers use a constant instead. That does not prevent relaying, but makes their proofs invalid on
+    /// replication and DLedger links.
     pub channel_binding: [u8; 32],
 }
 

@@ -28,10 +28,11 @@ use super::values::{Entry, Values};
 const ALWAYS_BLACKLISTED: [&str; 6] =
     ["configBlackList", "brokerConfigPath", "brokerConfigPaths", "rocketmqHome", "configStorePath", "kvConfigPath"];
 
-/// Broker keys that need a restart in DLedger and Controller mode. `flushDiskType` is fixed because a replica records
-/// at startup whether a power failure can lose its acknowledged data. `minInSyncReplicas` is fixed because a master
-/// agrees on its SyncStateSet with the Controller on the basis of that minimum size.
-const FIXED_IN_ELECTED_ROLES: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
+/// Broker keys that need a restart in DLedger and Controller mode. From `flushDiskType`, a replica records at startup
+/// whether a power failure can lose its acknowledged data; a later change would make that record wrong.
+/// `minInSyncReplicas` is the minimum size with which the master has negotiated its current SyncStateSet with the
+/// Controller.
+const FIXED_IN_FAILOVER_MODES: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
 
 /// The start of the remark that lists the changes that last only until the process exits.
 pub(super) const NOT_SAVED: &str = "in effect, but not saved for the next start";
@@ -77,7 +78,9 @@ impl Broker {
 }
 
 impl Container {
-    /// Returns the remark for `changes`, which are never saved. Only the users of a properties file expect otherwise.
+    /// Returns a response remark that warns that `changes` are not saved, as is always the case for container keys.
+    /// Returns `None` unless the container was started from a properties file, because only then does an operator
+    /// expect the file to be rewritten, as in Java.
     pub(crate) fn remark_on(&self, changes: &[Change]) -> Option<String> {
         let file = &self.values.location.file;
         let is_properties_file = file.as_os_str() != NO_FILE && file.extension().is_none_or(|it| it != "toml");
@@ -140,8 +143,8 @@ pub(crate) fn rewrite_content(content: &[u8], file: &Path, changes: &[Change]) -
     if content.starts_with(mark) { [mark, bytes.as_slice()].concat() } else { bytes }
 }
 
-/// Returns whether a request may not even name the key. That includes secrets, because the response would otherwise
-/// show whether a guess was right.
+/// Returns whether a request that names this key is rejected, whatever the value. That includes secrets: setting a key
+/// to its current value succeeds, which would let a caller confirm a guessed secret.
 pub(super) fn is_blacklisted(values: &Values, name: &str) -> bool {
     values.section.key(name).is_some_and(|key| key.kind == Kind::Secret)
         || ALWAYS_BLACKLISTED.contains(&name)
@@ -150,11 +153,11 @@ pub(super) fn is_blacklisted(values: &Values, name: &str) -> bool {
 
 /// Returns whether a change of `key` takes effect while the process runs.
 pub(super) fn is_live(values: &Values, key: &Key) -> bool {
-    let has_elected_role = || values.bool("enableDLegerCommitLog") || values.bool("enableControllerMode");
-    key.reloadable && !(FIXED_IN_ELECTED_ROLES.contains(&key.name) && has_elected_role())
+    let is_failover_mode = || values.bool("enableDLegerCommitLog") || values.bool("enableControllerMode");
+    key.reloadable && !(FIXED_IN_FAILOVER_MODES.contains(&key.name) && is_failover_mode())
 }
 
-/// Returns the error for a key that the operator has to change in `file`.
+/// Returns the error for a key that cannot change at run time, so that the operator has to edit `file` and restart.
 pub(super) fn needs_restart(key: &str, file: &Path) -> Error {
     let file =
         if file.as_os_str() == NO_FILE { "a file passed with -c".to_owned() } else { file.display().to_string() };
@@ -226,8 +229,9 @@ fn validate_change(
         return Err(needs_restart(name, conf_file.unwrap_or(&location.file)));
     }
     let set_at = old.and_then(|old| old.location.clone());
-    // A key that is set in container.toml is not written to the .conf file. A `[[broker]]` table would override the
-    // written value, and the written value would unexpectedly override `[defaults]`.
+    // A key that is set in container.toml is not written to the .conf file. If it is set in a `[[broker]]` table, that
+    // would override the written value at the next start. If it is set in `[defaults]`, the written value would
+    // silently override the operator's default.
     let is_unset_or_set_in_conf =
         |conf_file: &&Path| set_at.as_ref().is_none_or(|location| *location.file == **conf_file);
     let change = Change {

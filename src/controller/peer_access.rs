@@ -57,7 +57,8 @@ impl PeerAccess {
         self.security.raft.is_required && !self.security.raft.unsigned_addresses.contains(peer)
     }
 
-    /// Returns the response to a step of the challenge or to a refused peer message, or `None` for any other request.
+    /// Runs the acceptor's side. Returns the response if `command` is a step of the challenge, or a Raft message that
+    /// is refused because the connection is not authenticated. Returns `None` if the request may be handled normally.
     pub(super) fn intercept(&self, command: &Command, connection: &Connection) -> Option<Command> {
         if command.code != own::CONTROLLER_PEER {
             return None;

@@ -20,7 +20,7 @@
 //! ```
 //!
 //! Java: `DefaultHAClient`, `DefaultHAConnection`. A Java master mistakes the handshake for an offset and never
-//! responds with one. An mqcontainer slave that gets no handshake back therefore switches to Java's protocol.
+//! responds with a handshake. An mqcontainer slave that gets no handshake back therefore switches to Java's protocol.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
@@ -122,7 +122,7 @@ pub struct Hello {
     pub end: PhysicalOffset,
     /// The slave's remoting port; 0 if the slave does not report it.
     pub port: u16,
-    /// The DLedger term (in Controller mode, the master epoch) in which the sender follows.
+    /// The DLedger term (in Controller mode, the master epoch) of the leader that the sender follows.
     pub term: Option<Term>,
 }
 
@@ -305,8 +305,8 @@ impl LeaderInfo {
         let mut octets = [0; 16];
         octets.copy_from_slice(&bytes[6..]);
         let port = u16::from_be_bytes([bytes[4], bytes[5]]);
-        let requests = SocketAddr::new(Ipv6Addr::from(octets).to_canonical(), port);
-        LeaderInfo { term: Term(i32_at(bytes, 0)), requests }
+        let remoting_address = SocketAddr::new(Ipv6Addr::from(octets).to_canonical(), port);
+        LeaderInfo { term: Term(i32_at(bytes, 0)), requests: remoting_address }
     }
 }
 
@@ -470,8 +470,8 @@ mod tests {
             assert_eq!(Welcome::decode(header, leader, rest), welcome);
         };
         check(None);
-        for requests in ["127.0.0.1:10911", "[::1]:10911"] {
-            check(Some(LeaderInfo { term: Term(4), requests: requests.parse().unwrap() }));
+        for address in ["127.0.0.1:10911", "[::1]:10911"] {
+            check(Some(LeaderInfo { term: Term(4), requests: address.parse().unwrap() }));
         }
     }
 

@@ -1,7 +1,7 @@
 //! The Proxy's metrics. They are stored in the process-wide recorder (`ProcessMetrics`).
 //!
-//! A session is the Proxy's state for one gRPC client. A lease is its record of a message that a push consumer has not
-//! acknowledged yet.
+//! A session is the Proxy's state for one gRPC client. A lease is a session's record of a message that a push consumer
+//! has not acknowledged yet.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

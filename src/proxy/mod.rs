@@ -77,8 +77,8 @@ pub struct Proxy {
     remoting: Option<OpenPort>,
 }
 
-/// The state shared by all calls. `owner` is the Proxy's name in log lines, and `placements` holds the queue layouts
-/// over which ordering keys are hashed.
+/// The state shared by all calls. `owner` is the Proxy's name in log lines, and `placements` holds the queue lists from
+/// which a message group or lite topic gets its queue by hash.
 struct Shared {
     options: config::Proxy,
     owner: Arc<str>,
@@ -96,8 +96,8 @@ struct Shared {
     long_polls: Semaphore,
     request_budget: Arc<budget::Budget>,
     response_budget: Arc<budget::Budget>,
-    /// Limits the stored heartbeats of remoting clients. They stay as long as their clients, so sharing
-    /// `request_budget` could block large gRPC calls indefinitely.
+    /// Limits the memory for the stored heartbeats of remoting clients. A heartbeat is kept until its client
+    /// disconnects, so counting it against `request_budget` could block large gRPC calls indefinitely.
     heartbeat_budget: Arc<budget::Budget>,
     /// Decodes the large heartbeats of remoting clients.
     compute_queue: ComputeQueue,
@@ -180,8 +180,8 @@ impl Proxy {
         ProxyMetrics(Arc::clone(&self.shared))
     }
 
-    /// Stops accepting calls, ends long polls and streams, and completes the remaining calls. Consumers keep the
-    /// messages that they hold.
+    /// Stops accepting calls, ends long polls and streams, and completes the remaining calls. Unacknowledged messages
+    /// stay invisible, so that their consumers can still acknowledge them.
     pub async fn stop(self) {
         let serving_tasks = &self.shared.env.tasks;
         let _timed_out = tokio::time::timeout(SHUTDOWN_TIMEOUT, session::renew_before_shutdown(&self.shared)).await;

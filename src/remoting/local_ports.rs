@@ -17,8 +17,8 @@ pub(super) struct LocalPorts {
     aliases: Mutex<HashMap<SocketAddr, String>>,
 }
 
-/// Lets this process reach one of its own ports under an advertised address, until it is dropped. The address may work
-/// only elsewhere, such as on the other side of a port mapping.
+/// While this value exists, the process can reach one of its own ports under that port's advertised address. This
+/// matters if the advertised address works only from outside, for example through a port mapping.
 pub(crate) struct PortAlias {
     transport: Arc<Transport>,
     target: SocketAddr,

@@ -23,7 +23,7 @@ pub struct Transport {
     /// The limit on open connections, incoming and outgoing: [`Limits::connections`], or lower if the process may not
     /// open that many files.
     connection_limit: Arc<ConnectionLimit>,
-    /// Further incoming connections that only other servers and admin tools may keep.
+    /// Extra capacity for incoming connections above `connection_limit`, reserved for other servers and admin tools.
     server_reserve: Arc<ConnectionLimit>,
     /// The number of lanes that share the request budget; see `set_lane_count`.
     lane_count: AtomicUsize,
@@ -96,7 +96,7 @@ impl Transport {
         &self.limits
     }
 
-    /// Connections open now, both directions.
+    /// Returns the number of open connections, incoming and outgoing.
     #[must_use]
     pub fn open_connections(&self) -> u64 {
         self.connection_limit.in_use() + self.server_reserve.in_use()
@@ -128,8 +128,9 @@ impl Transport {
     /// (such as a broker or the NameServer), and has its own admission limit.
     ///
     /// A quarter of the bytes is divided equally among the lanes as their guaranteed minimum. A lane's limit is the
-    /// larger of that minimum and the unused part of the other three quarters. A single busy lane can thus take about
-    /// half of those three quarters, and stalled lanes never take everything.
+    /// larger of that minimum and the unused part of the other three quarters. That unused part shrinks as the lane
+    /// fills, so a single busy lane reaches its limit at about half of the three quarters, and stalled lanes never take
+    /// everything.
     pub fn set_lane_count(&self, lane_count: usize) {
         self.lane_count.store(lane_count.max(1), Ordering::SeqCst);
     }
@@ -184,7 +185,8 @@ impl Transport {
         is_trusted
     }
 
-    /// Wakes all connections that wait for budget; called periodically because wakeups are batched.
+    /// Wakes all connections that wait for budget. These budgets do not wake their waiters at every release, so this is
+    /// called periodically to keep any from waiting forever.
     pub(super) fn wake_waiters(&self) {
         self.partial_frame_budget.wake_waiters();
         self.outbound_budget.wake_waiters();

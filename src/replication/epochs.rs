@@ -18,15 +18,16 @@ use crate::protocol::ha::Epoch;
 use crate::protocol::ids::{Millis, PhysicalOffset};
 
 /// The Unix time of the start of 2020. For a master that is configured rather than elected, an epoch's number is
-/// normally the count of seconds from this time until the broker's start. A broker that has lost its newest epoch in a
-/// crash therefore does not use that epoch's number again.
+/// normally the count of seconds from this time until the broker's start. Unlike a counter, this number does not repeat
+/// if a crash has erased the record of the newest epoch.
 const BASE_UNIX_SECOND: i64 = 1_577_836_800;
 /// The first epoch of a log gets a random number up to this bound, which is below today's time-based numbers. A
-/// time-based number could repeat if a master's disk is replaced within a second, and the slave's old data would then
-/// be mistaken for the new master's.
+/// time-based number could repeat if a master restarted with an empty disk within the same second. Its slave would then
+/// assume that their different logs hold the same data.
 const FIRST_EPOCH_RANGE: u64 = 200_000_000;
-/// Bound of the random increment that is used when the clock is not ahead of the newest epoch. It keeps two
-/// runs of a broker that start from the same log from choosing the same number.
+/// If the time-based number is not greater than the newest epoch's, the next number is the newest one plus a random
+/// step up to this bound. The step is random so that two runs of a broker that start from the same log choose different
+/// numbers.
 const RANDOM_STEP_RANGE: u64 = 1_000;
 
 /// The start time and random value from which one incarnation (run) of a broker derives its epoch numbers.
@@ -144,8 +145,8 @@ impl Epochs {
         self.list.drain(..expired);
     }
 
-    /// Returns the offset up to which this follower's log matches the leader's, or `None` if the epochs do not show
-    /// one.
+    /// Returns the offset up to which this follower's log matches the leader's, or `None` if the epochs do not
+    /// determine such an offset. `end` and `leader_end` are the end offsets of the two logs.
     ///
     /// If the logs share no epoch and all of the leader's epochs are newer, the leader has rewritten everything from
     /// its oldest epoch on, and the logs match before that.
@@ -161,16 +162,17 @@ impl Epochs {
             return common;
         }
         let (own, other) = (self.list.first()?, leader.list.first()?);
-        let is_later = self.newest()?.number < other.number;
-        (is_later && own.start <= other.start && other.start <= end).then_some(other.start)
+        let is_leader_newer = self.newest()?.number < other.number;
+        (is_leader_newer && own.start <= other.start && other.start <= end).then_some(other.start)
     }
 
     /// Like [`Epochs::consistent_point`], but for an elected leader, whose log is authoritative regardless of the epoch
     /// numbers.
     ///
-    /// Logs that share no epoch but start at the same offset diverge at that offset. After two elections in an empty
-    /// group the follower may have the newer epoch number, but what it wrote was never committed. Logs that start at
-    /// different offsets cannot be compared; that member must be removed and added again.
+    /// Logs that share no epoch but start at the same offset diverge at that offset. This holds even if the follower
+    /// has the higher epoch number. It then was elected while its log was empty, and lost the leadership before any of
+    /// its writes were committed. Logs that share no epoch and start at different offsets cannot be compared; the
+    /// follower must then be removed from the group and added again.
     #[must_use]
     pub fn consistent_point_with_elected(
         &self,

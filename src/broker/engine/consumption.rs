@@ -1,7 +1,7 @@
 //! Consumption state: consumer offsets, suspended pulls, filters and request modes (pull or POP).
 //!
-//! The types in `Consumption` must not refer to other parts of the broker's state: connected clients, topics, delay
-//! levels, the broker's role, or responses that wait for anything other than a pull's messages.
+//! The types in `Consumption` must not refer to other parts of the broker's state, such as connected clients, topics,
+//! delay levels or the broker's role. The only waiting requests that they may hold are suspended pulls.
 
 use crate::broker::filter::sql::FilterCache;
 use crate::broker::offsets::ConsumerOffsets;
@@ -14,8 +14,8 @@ use crate::broker::pull::long_poll::PendingPulls;
 pub struct Consumption {
     /// The consumer offsets, saved in `consumerOffset.json`.
     pub offsets: ConsumerOffsets,
-    /// Recent resets, clones and deletions of offsets. They keep an earlier reset, whose store lookup is still running,
-    /// from taking effect after them.
+    /// Recent resets, clones and deletions of offsets. A reset first looks up its offsets in the store, which can be
+    /// slow. This list keeps it from overwriting a change that was requested later but finished first.
     pub recent_changes: RecentOffsetChanges,
     /// Pulls that wait for a message.
     pub pending_pulls: PendingPulls,

@@ -1,8 +1,8 @@
 //! Consumer groups and their settings (Java: `SubscriptionGroupManager`, `subscriptionGroup.json`).
 //!
 //! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. The commit log
-//! records of the changes are built from it. It also records updates that change nothing, so that these are appended
-//! and committed like any other.
+//! records of the changes are built from it. The undo log also records an update that changes nothing, so that its
+//! response waits for a committed record like any other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::protocol::topic_name;
 /// Maximum number of groups per broker. A limit is needed because clients choose the names.
 pub const GROUPS_MAX: usize = 200_000;
 
-/// The built-in groups of every broker, together with [`UNVERSIONED_SYSTEM_GROUPS`] (Java:
+/// These and [`UNVERSIONED_SYSTEM_GROUPS`] are the built-in groups of every broker (Java:
 /// `SubscriptionGroupManager.init`).
 const SYSTEM_GROUPS: [&str; 6] = [
     "TOOLS_CONSUMER",
@@ -194,7 +194,8 @@ impl Groups {
     /// Replaces this table with the master's and returns the groups that were removed. An empty table is ignored,
     /// because every broker has at least the system groups.
     ///
-    /// `known` may hold the result of an earlier comparison, which saves visiting every group.
+    /// If the differences between the two tables have already been computed, passing them as `known` avoids comparing
+    /// every group again.
     pub fn adopt_from_master(&mut self, master: &SubscriptionGroupTable, known: Option<Differences>) -> Vec<Arc<str>> {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = master;
         if subscription_group_table.is_empty() {

@@ -1,9 +1,10 @@
 //! Dispatch of all POP requests, including acks. Also validates POP_MESSAGE (200050), PEEK_MESSAGE (200052),
 //! NOTIFICATION (200054) and POLLING_INFO (200055), and builds their empty responses.
 //!
-//! A *poll* is a pop, notification or peek that may wait for messages. The *journal* holds a response until the records
-//! that it depends on are written to the revive topic. All checkpoints go to `DEFAULT_REVIVE_QUEUE`.
-//! `ORDERED_REVIVE_QUEUE` is only the id by which clients recognize an ordered pop.
+//! A *poll* is a pop, notification or peek that may wait for messages. The *journal* writes POP checkpoints and acks to
+//! the revive topic, and delays each response until its records are written. All checkpoints go to queue
+//! `DEFAULT_REVIVE_QUEUE` of that topic. `ORDERED_REVIVE_QUEUE` is not a real queue: a response carries this id to tell
+//! the client that the pop was ordered.
 //!
 //! `cx` holds the parts of the broker that POP borrows for a call.
 
@@ -35,8 +36,8 @@ use crate::protocol::sys_flag::perm;
 /// A poll is not held longer than this, whatever the client asks for.
 const HOLD_MILLIS_MAX: i64 = 120_000;
 
-/// A pop whose `pollTime` ran out more than this long before it arrived gets no messages, because its client has
-/// probably timed out (Java: `isTimeoutTooMuch`).
+/// A pop that arrives more than this long after its deadline (`bornTime` + `pollTime`) gets no messages, because its
+/// client has probably timed out (Java: `isTimeoutTooMuch`).
 const LATE_TOLERANCE_MILLIS: i64 = 500;
 
 /// Minimum interval between warnings about polls that arrive more than `LATE_TOLERANCE_MILLIS` after their `pollTime`
@@ -44,10 +45,11 @@ const LATE_TOLERANCE_MILLIS: i64 = 500;
 const LATE_WARNING_INTERVAL_MILLIS: i64 = 60_000;
 
 /// Maximum length of an `attemptId`. Clients use a UUID.
-const ATTEMPT_BYTES_MAX: usize = 128;
+const ATTEMPT_ID_BYTES_MAX: usize = 128;
 
-/// The soft limit of checkpoints. Once a broker has this many, it rejects the polls of groups with more than
-/// [`GROUP_INVISIBLE_MAX`] invisible messages in the topic. At twice this number it rejects all polls.
+/// The soft limit of checkpoints, that is, of pops that are not fully acknowledged. Once a broker has this many, it
+/// rejects the polls of groups with more than [`GROUP_INVISIBLE_MAX`] invisible messages in the topic. At twice this
+/// number it rejects all polls.
 const CHECKPOINTS_MAX: usize = 1_000_000;
 /// How many invisible messages a group may have in a topic once the broker has reached `CHECKPOINTS_MAX`.
 const GROUP_INVISIBLE_MAX: usize = 1_024;
@@ -123,8 +125,8 @@ impl PopService {
         if let Some(attempt_id) = &poll.attempt_id
             && self.polls.get(&topic_group).is_some_and(|poll_queue| poll_queue.has_attempt(attempt_id))
         {
-            // End any held poll with the same attempt id with an empty response. This request is its retry, so the
-            // client no longer awaits that response.
+            // A held poll with the same attempt id is an earlier try of this request, which the client has given up on.
+            // Send it an empty response.
             let superseded = self.polls.take(&topic_group, &|other| {
                 other.attempt_id == poll.attempt_id && (other.kind, other.queue) == (kind, queue)
             });
@@ -139,9 +141,9 @@ impl PopService {
             let reason = format!("maxMsgNums is {}, one pop takes {BATCH_MAX} messages at most", header.max_msg_nums);
             return Err(Error::InvalidParameter { reason });
         }
-        if header.attempt_id.is_some_and(|attempt_id| attempt_id.len() > ATTEMPT_BYTES_MAX) {
+        if header.attempt_id.is_some_and(|attempt_id| attempt_id.len() > ATTEMPT_ID_BYTES_MAX) {
             return Err(Error::InvalidParameter {
-                reason: format!("attemptId is longer than {ATTEMPT_BYTES_MAX} bytes"),
+                reason: format!("attemptId is longer than {ATTEMPT_ID_BYTES_MAX} bytes"),
             });
         }
         let checkpoints = self.leases.checkpoints().len();
@@ -171,8 +173,8 @@ impl PopService {
 
 /// Decodes a pop, notification or peek as a pop request. The last two are pops that consume nothing.
 ///
-/// `LeaseTime` is a header field that mqcontainer's Proxy adds if it will keep extending the messages' invisible time.
-/// It replaces `invisibleTime`, and a Java broker ignores it.
+/// `LeaseTime` is a header field that mqcontainer's Proxy adds if the Proxy will keep extending the messages' invisible
+/// time. The field overrides `invisibleTime` here, and a Java broker ignores it.
 fn decode_as_pop(command: &Command) -> Result<(PollKind, PopRequest<'_>), Error> {
     Ok(match command.code {
         request::NOTIFICATION => {

@@ -32,7 +32,8 @@ const RELEASES_PER_TURN_MAX: usize = 256;
 /// A pull with more tags than this is not indexed by tag, but checked for each new message in its queue.
 const INDEXED_TAGS_MAX: usize = 16;
 
-/// The pulls that wait on one queue, each under the codes of its tags or, if any tag may match, under `None`.
+/// The pulls that wait on one queue, indexed by the hash codes of their tags. A pull that accepts all tags, or has more
+/// than `INDEXED_TAGS_MAX`, is indexed under `None`.
 type PullsByTag = BTreeSet<(Option<i64>, RequestId)>;
 
 /// A validated pull, with everything needed to build its response.
@@ -59,7 +60,7 @@ pub struct Pull {
     /// Set when the topic is a retry topic of the group. It hides the retries of other groups that share the topic, and
     /// those that an offset reset or a deletion has discarded.
     pub retry_filter: Option<Arc<RetryFilter>>,
-    /// The long-poll deadline, or `None` if the pull may not be held, or not held again.
+    /// The long-poll deadline, or `None` if the pull must get a response even if it finds nothing.
     pub hold_until: Option<Moment>,
     /// `topicSysFlag` of the response.
     pub topic_sys_flag: i32,
@@ -126,8 +127,8 @@ impl PendingPulls {
         Ok(())
     }
 
-    /// Releases the pulls that wait on a new message's queue and match its tag. Beyond the limit of one turn,
-    /// they are left for [`PendingPulls::release_due`].
+    /// Releases the pulls that wait on a new message's queue and match its tag. Pulls beyond `RELEASES_PER_TURN_MAX`
+    /// are left for [`PendingPulls::release_due`].
     pub fn release_matching(
         &mut self,
         topic: &Arc<str>,
@@ -150,8 +151,8 @@ impl PendingPulls {
         ids.into_iter().filter_map(|id| self.release_on_arrival(id)).collect()
     }
 
-    /// Releases a pull because a message arrived. An SQL92 pull keeps its deadline, since the message may not match its
-    /// filter.
+    /// Releases a pull because a message arrived. An SQL92 pull keeps its deadline, so that it can be held again if the
+    /// message does not match its filter.
     fn release_on_arrival(&mut self, id: RequestId) -> Option<Pull> {
         let deadline = self.held.get(&id)?.hold_until;
         let pull = self.release(id)?;

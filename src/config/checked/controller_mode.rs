@@ -24,9 +24,9 @@ pub struct ControllerMode {
     pub slave_patience: Duration,
     /// `asyncLearner`: whether the broker replicates without joining the SyncStateSet, and so is never elected.
     pub is_learner: bool,
-    /// `brokerElectionPriority`.
+    /// `brokerElectionPriority`: among replicas with equal commit logs, the one with the smallest value is elected.
     pub election_priority: i32,
-    /// `storePathBrokerIdentity`.
+    /// `storePathBrokerIdentity`: the file that stores the broker id assigned by the Controller.
     pub identity_file: PathBuf,
     /// `storePathEpochFile`.
     pub epoch_file: PathBuf,

@@ -36,7 +36,7 @@ pub(crate) struct FdBudget {
 }
 
 /// Divides `limit` descriptors between the stores of `broker_count` brokers and at most `connections` connections. The
-/// reserve takes at most three quarters of the limit.
+/// descriptors reserved for the process and its brokers take at most three quarters of the limit.
 pub(crate) fn allocate(limit: Option<u64>, broker_count: usize, connections: usize) -> FdBudget {
     let (broker_count, connections) = (broker_count.max(1) as u64, connections as u64);
     let limit = limit.unwrap_or(u64::MAX);
@@ -62,7 +62,7 @@ pub(crate) fn limit() -> Option<u64> {
 /// Many systems keep the soft limit at 1024 for programs that use `select`. Every connection and every open store file
 /// needs one descriptor.
 pub(crate) fn raise_limit(broker_count: usize, connections: usize) {
-    // If the limit cannot be raised, the current limit is divided instead.
+    // A failure is not fatal: the budget is then based on the current limit.
     raise_file_limit();
     let file_limit = limit();
     let FdBudget { connections: connections_max, store_files, .. } = allocate(file_limit, broker_count, connections);
@@ -79,8 +79,7 @@ pub(crate) fn raise_limit(broker_count: usize, connections: usize) {
 mod tests {
     use super::*;
 
-    /// Checks the connections of clients and of servers, and the `store_files`, that result from `limit` descriptors and
-    /// this many `brokers`.
+    /// Asserts that `limit` descriptors and this many `brokers` yield the given connection limits and `store_files`.
     fn check(limit: Option<u64>, brokers: usize, (connections, server_connections): (u64, u64), store_files: usize) {
         let expected = FdBudget { connections, server_connections, store_files };
         assert_eq!(allocate(limit, brokers, 20_000), expected, "{limit:?}, {brokers}");

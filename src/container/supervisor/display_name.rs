@@ -1,8 +1,8 @@
 //! Broker names shown to operators, and lookup of the broker that an operator's request refers to.
 //!
-//! A member of a DLedger group has three identifiers. For example, the member named `n1` has the id 1 in its
-//! `BrokerIdentity`. The broker id that clients see is 0 while it is the leader, and otherwise its member number plus
-//! one, here 2.
+//! A member of a DLedger group has three identifiers: its member name, such as `n1`; the id in its `BrokerIdentity`,
+//! here 1; and the broker id that clients see. The last is 0 for the leader, and otherwise the member number plus one,
+//! here 2.
 
 use crate::config;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
@@ -27,9 +27,9 @@ pub(crate) fn member(broker: &config::Broker) -> Option<MemberId> {
 
 /// Finds the broker that a removal request refers to. A broker matches by the id in its identity. If it is the only
 /// member of its DLedger group in this container, it also matches by the id that clients see. With several local
-/// members that id is not accepted, because it changes with every election. A Controller-mode replica without a
-/// positive id also matches by the id that the Controller has assigned, because Java's `mqadmin` refuses to send a
-/// negative id.
+/// members that id is not accepted, because it changes with every election. In Controller mode, the configured id may
+/// be negative, and Java's `mqadmin` refuses to send such an id. A replica whose configured id is 0 or less therefore
+/// also matches by the id that the Controller has assigned.
 ///
 /// # Errors
 /// Returns an error if no broker in this container matches.
@@ -62,6 +62,7 @@ pub(crate) fn find_for_removal(
         .collect();
     match member_names.is_empty() {
         true => Err(Error::NotExist),
+        // This container hosts members of the group, but not the requested one.
         false => Err(Error::NotThatOne { wanted: requested.clone(), here: member_names.join(", ") }),
     }
 }

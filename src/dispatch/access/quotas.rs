@@ -61,7 +61,8 @@ impl Quotas {
         }
     }
 
-    /// Admits a remoting request. For a fetch under a quota, it returns what must be charged with the response.
+    /// Admits a remoting request. For a fetch that is subject to a quota, it returns a `FetchCharge`, to which the
+    /// caller must pass the response.
     ///
     /// # Errors
     /// A quota is used up. The error is the response: `SYSTEM_BUSY` for a send and `FLOW_CONTROL` for a fetch.

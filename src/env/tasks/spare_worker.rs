@@ -4,14 +4,15 @@
 //! runtime considers it busy and never wakes it. When a commit log append hangs, the watchdog returns the thread to the
 //! runtime.
 //!
-//! Invariant: the blocked thread holds no other task, and another worker has taken over sockets and timers. Before it
+//! Invariant: the blocked thread holds no other task, and another worker polls the sockets and timers. Before it
 //! blocks, the thread therefore hands its tasks over by letting the other workers steal them ([`try_hand_over_tasks`]).
 //! Tokio keeps a task that has yielded in a list from which other workers cannot steal, so the hand-over could miss it.
 //! Server code therefore never calls `yield_now`.
 //!
 //! Tokio also uses that list when a task has exhausted its cooperative budget (the number of operations allowed in one
-//! poll). The hand-over wakes such tasks, but not a nested future that is polled with its own waker. Server code
-//! therefore wraps those futures in tokio's `unconstrained`, which disables the budget.
+//! poll). The hand-over wakes such tasks, which moves them to the run queue. That does not help a nested future that
+//! has its own waker, as in `FuturesUnordered`, because its wake-up stays in the list. Server code therefore wraps such
+//! futures in tokio's `unconstrained`, which disables the budget.
 
 #![expect(clippy::disallowed_methods, reason = "these tasks have no owner and end with the runtime")]
 

@@ -82,7 +82,8 @@ pub struct MessageRequestModeTable {
     pub message_request_mode_map: BTreeMap<String, BTreeMap<String, SetMessageRequestMode>>,
 }
 
-/// A table of request modes with its size and hash, which let a broker adopt it without visiting its entries.
+/// A table of request modes with its precomputed size and hash. With these, a slave can compare its master's table with
+/// its own, and replace its own, without iterating over the entries.
 #[derive(Debug)]
 pub struct ParsedRequestModes {
     /// The request modes.

@@ -48,8 +48,8 @@ impl Signing {
 }
 
 impl Access {
-    /// Prepares a request that the Proxy has built: checks the grant against the users of `master`, applies the quotas,
-    /// and signs the request.
+    /// Prepares a request that the Proxy has built: checks that the user table of `master` allows it, applies the
+    /// quotas, and signs the request.
     pub(in crate::proxy) async fn prepare(
         &self,
         grant: &Grant,
@@ -106,7 +106,7 @@ impl Access {
 
     /// Decides how the requests of a remoting client are signed for `master`. For a closed local broker, they are
     /// signed with the client's credentials and sent over a connection that reports the client's address, so that the
-    /// broker can check them itself.
+    /// broker can apply its own access control to that client.
     pub(in crate::proxy) fn signing(&self, grant: &Grant, master: &Master) -> Signing {
         let as_client = || grant.user().map(|(name, secret)| Credentials::new(name, secret.clone()));
         let credentials = match self.local_broker(master) {
@@ -178,6 +178,8 @@ impl Access {
         let users = || match (&local, &client.remote) {
             (Some(broker), _) => users_of(broker),
             (None, Some(remote)) if !identity.is_container => remote.at_broker(&master.name, self.clock.monotonic()),
+            // An empty table suffices: the sender has no account to look up, or has signed with the container's own
+            // credentials (`is_container`), which carry all rights.
             (None, _) => Some(super::Users::Table(Default::default())),
         };
         if self.is_closed() {

@@ -16,8 +16,8 @@ use crate::proxy::api::{DeadLetterQueue, Digest, DigestType, Encoding, Message, 
 /// The maximum size of a decompressed body. A larger body is delivered as stored, still compressed.
 const INFLATED_BYTES_MAX: u64 = 16 << 20;
 
-/// The maximum size of a decompressed body for a client that keeps gRPC's default limit of 4 MiB for a response. The
-/// remainder is for the message's properties.
+/// The maximum size of a decompressed body for a client that keeps gRPC's default limit of 4 MiB for a response. 128
+/// KiB of that are left for the message's properties.
 const DEFAULT_GRPC_BODY_BYTES_MAX: usize = (4 << 20) - (128 << 10);
 
 /// Converts `record`, which must borrow from `response_body`, to a gRPC message without a receipt handle. The client's
@@ -116,8 +116,8 @@ fn decode_body(record: &RecordView<'_>, response_body: &Bytes, language: u8) -> 
     (zlib_to_gzip(&record.body[..record.body.len() - trailing_bytes], &inflated).into(), Encoding::Gzip)
 }
 
-/// Returns whether the client library of this language raises gRPC's limit for a response. With the others, a larger
-/// message fails the whole call, at every delivery attempt.
+/// Returns whether the client library of this language raises gRPC's limit for a response. In the other languages, a
+/// message above 4 MiB makes the whole receive call fail at every delivery attempt.
 fn accepts_large_responses(language: u8) -> bool {
     matches!(language, language::JAVA | language::GO | language::PYTHON | language::CPP)
 }

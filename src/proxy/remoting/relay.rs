@@ -31,10 +31,10 @@ use crate::remoting::{Client, Connection, ReplySlot};
 /// The maximum number of broker names that one client may use at a time.
 const LINKS_MAX: usize = 1024;
 
-/// The maximum number of requests that one client may have queued for one broker. Each is a job for the link's task.
-/// It exceeds what admission control lets one client have in flight, so that a burst of long polls leaves room for a
-/// heartbeat.
-const JOBS_MAX: usize = 100_000;
+/// The maximum number of requests that one client may have queued for one broker. The limit is higher than the number
+/// of requests that admission control lets one client have in flight, so that a heartbeat still fits after a burst of
+/// long polls.
+const QUEUED_MAX: usize = 100_000;
 
 /// The maximum number of entries in `State::queries`, which tracks a client's QUERY_MESSAGE requests until each has
 /// gone to every broker.
@@ -45,7 +45,7 @@ const QUERIES_MAX: usize = 256;
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the brokers of a consumer group are cached. Finding them takes a route lookup for each subscribed topic,
-/// and a rebalance sends one request that needs them for each topic.
+/// and a rebalancing client would trigger that search once per topic.
 const GROUP_BROKERS_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// Forwards the requests of one client. `client` is that client's connection, and `outgoing` opens the connections to
@@ -59,7 +59,8 @@ pub(super) struct Relay {
     backlog: Mutex<Option<Backlog>>,
 }
 
-/// What has arrived from a client while an earlier request of it is waiting.
+/// The requests and the disconnection that are deferred, to preserve their order, while an earlier request of the same
+/// client is still being prepared.
 #[derive(Default)]
 struct Backlog {
     /// The connection's limit on requests in flight bounds this queue.
@@ -133,8 +134,8 @@ impl Relay {
         next
     }
 
-    /// Checks a request and applies it to the stored heartbeat. It waits only to fetch a user or to decode a large
-    /// heartbeat.
+    /// Runs the access check for a request. For HEART_BEAT and UNREGISTER_CLIENT, it also updates the stored heartbeat.
+    /// It suspends only to fetch a user's account or to decode a large heartbeat.
     async fn prepare(&self, command: &Command, frame_bytes: usize) -> Result<Grant, Box<Command>> {
         let shared = &self.shared;
         let grant = match shared.access.is_closed() {
@@ -154,8 +155,8 @@ impl Relay {
         } else if command.code == request::UNREGISTER_CLIENT
             && let Some(last) = self.heartbeat()
         {
-            // A new link would rejoin the group by replaying the old heartbeat, so that is dropped even if the budget
-            // has no room for the edited one.
+            // Remove the unregistered groups from the stored heartbeat, because each new link replays it and would
+            // register them again. If the memory budget has no room for the edited heartbeat, none is kept.
             let edited = last.without_groups(shared, command).await;
             self.state().heartbeat = edited.map(Arc::new);
         }
@@ -172,7 +173,8 @@ impl Relay {
 
     /// Handles the client's disconnection. Its links complete their queued requests and then end.
     pub(super) fn close(&self) {
-        // The backlog needs the existing links to stay in order.
+        // Defer closing until the backlog is empty. Its requests must use the existing links, because on new links they
+        // could overtake earlier requests.
         if let Some(backlog) = &mut *locked(&self.backlog) {
             backlog.has_disconnected = true;
             return;
@@ -216,7 +218,7 @@ impl Relay {
         };
         let mut state = self.state();
         if !state.links.contains_key(broker) && state.links.len() < LINKS_MAX {
-            let (link, queued_requests) = mailbox::bounded(JOBS_MAX);
+            let (link, queued_requests) = mailbox::bounded(QUEUED_MAX);
             self.spawn(Link::new(self, broker).run(queued_requests));
             state.links.insert(broker.to_owned(), link);
         }
@@ -226,9 +228,10 @@ impl Relay {
         if let Err(full) = link.try_send(Box::new(forward_request)) {
             busy(
                 *full.into_inner(),
-                format!("this client already has {JOBS_MAX} requests waiting for broker {broker}"),
+                format!("this client already has {QUEUED_MAX} requests waiting for broker {broker}"),
             );
         }
+        // The client has disconnected, so let the link end once it has handled this request.
         if state.is_closed {
             state.links.clear();
         }
@@ -323,8 +326,8 @@ impl Relay {
         brokers
     }
 
-    /// Selects the broker for a query by key. A client sends the same query once for each broker of the topic, so each
-    /// repetition goes to the next broker.
+    /// Selects the broker for a query by key. A client sends the same query once for each broker of the topic, without
+    /// naming the broker. The Proxy therefore sends each repetition to the next broker.
     fn next_broker_for_query(&self, brokers: Vec<String>, query: &Command) -> Option<String> {
         let queries = &mut self.state().queries;
         let key = queries.hasher().hash_one((query.ext.get("topic"), query.ext.get("key")));
@@ -398,13 +401,13 @@ impl Relay {
     }
 }
 
-/// Returns the Proxy's address for use in routes: `access` (the setting `remotingAccessAddr`, with or without a port)
-/// if it is set, otherwise the local address of the client's connection.
-fn advertised_address(access: &str, local: SocketAddr) -> String {
-    match access.parse() {
+/// Returns the Proxy's address for use in routes: `configured` (the setting `remotingAccessAddr`, with or without a
+/// port) if it is set, otherwise the local address of the client's connection.
+fn advertised_address(configured: &str, local: SocketAddr) -> String {
+    match configured.parse() {
         Ok(ip) => SocketAddr::new(ip, local.port()).to_string(),
-        Err(_) if access.is_empty() => SocketAddr::new(local.ip().to_canonical(), local.port()).to_string(),
-        Err(_) if access.contains(':') => access.to_owned(),
-        Err(_) => format!("{access}:{}", local.port()),
+        Err(_) if configured.is_empty() => SocketAddr::new(local.ip().to_canonical(), local.port()).to_string(),
+        Err(_) if configured.contains(':') => configured.to_owned(),
+        Err(_) => format!("{configured}:{}", local.port()),
     }
 }

@@ -40,8 +40,8 @@ const RECORD_OVERHEAD_MAX: usize = 64 * 1024;
 pub(crate) struct Chunk {
     pub(crate) start: PhysicalOffset,
     pub(crate) bytes: Bytes,
-    /// The queues of the records, in log order, where known. With these, dispatch skips a queue table lookup, which is
-    /// a CPU cache miss with ten thousand topics.
+    /// The queues of the records, in log order, where known. With these, dispatch skips a lookup in the queue table,
+    /// which costs a CPU cache miss on a broker with ten thousand topics.
     pub(crate) assignments: VecDeque<QueueAssignment>,
     /// Precomputed tags codes and index key hashes, in log order. Dispatch does not need to parse the records listed
     /// here.
@@ -79,9 +79,9 @@ pub(crate) struct AppendOutcome {
     pub(crate) chunks: SmallVec<[Chunk; 1]>,
     /// The I/O error that kept part of the batch from being written.
     pub(crate) failure: Option<Error>,
-    /// End of the last record in which the part of the topic or properties that lies in one disk sector is all zeros.
-    /// Recovery could mistake such a record for a torn (incomplete) write, so the fsync that covers it also saves the
-    /// flushed offset in the store's file named `durable`.
+    /// End of the last record that has a *zero sector*: a disk sector in which all bytes of the record's topic or
+    /// properties are zero. A torn (incomplete) write looks the same, so recovery could discard the record. To prevent
+    /// that, the fsync that covers it also saves the flushed offset in the store's `durable` file.
     pub(crate) zero_sector_end: Option<PhysicalOffset>,
 }
 
@@ -105,8 +105,7 @@ struct PendingWrite {
     /// The assigned queue offsets, which are released if the write fails.
     assignments: Vec<QueueAssignment>,
     digested: Vec<DigestedRecord>,
-    /// Whether, in a record of the latest entry, the part of the topic or properties that lies in one disk sector is
-    /// all zeros (see `AppendOutcome::zero_sector_end`).
+    /// Whether a record of the entry that was encoded last has a zero sector (see `AppendOutcome::zero_sector_end`).
     has_zero_sector: bool,
 }
 
@@ -196,7 +195,7 @@ impl Writer {
                 }
             };
             if outcome.failure.is_none() && !self.fits(size) {
-                self.write_end_of_file_blank();
+                self.encode_end_of_file_blank();
                 self.write(&mut pending, &mut outcome, true);
             }
             if outcome.failure.is_some() {
@@ -238,8 +237,8 @@ impl Writer {
                 records += 1;
             });
         }
-        // The tail cache holds the previous write's buffer. Release it, so that `reserve` can reuse that memory while
-        // it is still in the CPU cache.
+        // The tail cache, which serves reads of the newest records, holds the previous write's buffer. Release it, so
+        // that `reserve` can reuse that memory while it is still in the CPU cache.
         self.shared.log.tail_cache.clear();
         self.buffer.reserve(bytes);
         PendingWrite {
@@ -293,11 +292,13 @@ impl Writer {
         i64::try_from(size + BLANK_SIZE).is_ok_and(|size| size <= self.remaining_in_file())
     }
 
-    fn write_end_of_file_blank(&mut self) {
+    fn encode_end_of_file_blank(&mut self) {
         let remaining = i32::try_from(self.remaining_in_file()).unwrap_or(i32::MAX);
         self.buffer.extend_from_slice(&record::blank(remaining));
     }
 
+    /// Assigns queue offsets to the messages and encodes them into the buffer. With `lists_lmqs`, a message also gets
+    /// an offset in each light message queue that its properties list.
     fn encode(&mut self, append: &Append, lists_lmqs: bool, now: Millis, pending: &mut PendingWrite) -> Appended {
         let mut physical = SmallVec::with_capacity(append.messages.len());
         let mut first_queue_offset = QueueOffset(0);

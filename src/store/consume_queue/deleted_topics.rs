@@ -18,8 +18,9 @@ use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::store::error::Error;
 use crate::store::files::layout;
 
-/// Maximum number of listed topics. Each takes about 60 bytes of a file that is rewritten in full. Beyond the limit the
-/// oldest are dropped, since their messages precede the offset at which recovery starts.
+/// Maximum number of listed topics. Each takes about 60 bytes of a file that is rewritten in full. Beyond the limit,
+/// the oldest deletions are dropped. Recovery normally replays only the recent part of the log, so it does not reach
+/// their messages.
 const TOPICS_MAX: usize = 10_000;
 
 /// The point in the log up to which a topic's messages are deleted.
@@ -72,7 +73,7 @@ impl DeletedTopics {
         deleted.is_some_and(|deleted| position < deleted.end && store_time <= deleted.newest_store_time)
     }
 
-    /// Returns the topics that were deleted when the log ended at or after `position`.
+    /// Returns the topics whose deletion point is at or after `position`.
     pub(crate) fn deleted_since(&self, position: PhysicalOffset) -> Vec<String> {
         let state = self.lock();
         let since = state.topics.iter().filter(|(_, deleted)| deleted.end >= position);

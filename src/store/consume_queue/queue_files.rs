@@ -45,8 +45,8 @@ pub(crate) enum FileSearch {
     ListAll,
     /// Assume that an LMQ has no other file if the first file of queue 0 is not full. This saves two thirds of the
     /// system calls. The assumption fails after a power loss, and for an ordinary topic whose name starts with `%LMQ%`.
-    /// Loading then overlooks entries, so the caller must be able to detect or restore them (`file_search` in
-    /// recovery).
+    /// Loading then overlooks entries, so recovery chooses this only if it would notice the missing entries or rebuilds
+    /// them anyway.
     AssumeSingleFile,
 }
 
@@ -62,8 +62,8 @@ pub(crate) struct StaleEntries {
 
 impl StaleEntries {
     /// Returns whether the queue has since received new entries at all these offsets. The next write of the queue then
-    /// overwrites the stale ones, so they need not be erased. The caller must not rely on this after a power loss,
-    /// because there may then be more stale entries after `end`, beyond a page that never reached the disk.
+    /// overwrites the stale ones, so they need not be erased. The caller must not rely on this after a power loss:
+    /// `end` may then be just a page that never reached the disk, with more stale entries after it.
     pub(crate) fn are_superseded(&self) -> bool {
         self.queue.truncations() == 0 && self.queue.range().max.0 >= self.end
     }
@@ -204,8 +204,8 @@ impl QueueTable {
         Ok(queues)
     }
 
-    /// Returns the bounds of a queue that has files that begin at `file_starts`. If the files hold stale entries after
-    /// the queue's end, it also returns the end of those entries.
+    /// Returns the bounds of a queue whose files begin at `file_starts`. If the files hold stale entries after the
+    /// queue's end, it also returns the end of those entries.
     fn find_bounds(
         &self,
         reader: &mut UnitPageReader<'_>,
@@ -268,8 +268,9 @@ impl QueueTable {
         Ok(files)
     }
 
-    /// Lists the queue's files with their byte offsets, in order. An empty file lost its length in a crash, so neither
-    /// it nor any later file was ever durable. Those files are deleted and later rebuilt from the log.
+    /// Lists the queue's files with their byte offsets, in order. Files are created at full size, so an empty one shows
+    /// that a crash happened before it or any later file was fsynced. Those files are deleted and later rebuilt from
+    /// the log.
     fn list_files_and_delete_incomplete(&self, disk: &dyn Disk, queue: &Queue) -> Result<Vec<(i64, DirEntry)>, Error> {
         let dir = self.queue_dir(queue);
         let entries = disk.list(&dir).map_err(Error::io("list", &dir))?;

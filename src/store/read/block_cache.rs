@@ -178,9 +178,9 @@ mod tests {
     /// compared as a string.
     const HIT: char = 'H';
     /// The block is worth loading.
-    const LOAD: char = 'W';
+    const LOAD: char = 'L';
     /// The block is left unloaded.
-    const BYPASS: char = 'L';
+    const BYPASS: char = 'B';
 
     /// Looks up a block and returns `HIT`, `LOAD` or `BYPASS`.
     fn lookup(cache: &BlockCache, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> char {
@@ -200,7 +200,7 @@ mod tests {
         assert_eq!(lookup(&cache, START, 0, BLOCK_READ_THRESHOLD - 1), LOAD, "one consumer requests enough records");
         let one_by_one: String = (0..BLOCK_READ_THRESHOLD).map(|_| lookup(&cache, START + BLOCK_BYTES, 0, 0)).collect();
         // Three lookups return `BYPASS`, and the fourth returns `LOAD`.
-        assert_eq!(one_by_one, "LLLW", "separate requests add up");
+        assert_eq!(one_by_one, "BBBL", "separate requests add up");
     }
 
     #[test]
@@ -222,7 +222,7 @@ mod tests {
         cache.insert(filled(START, 10, 1), 0);
         assert_eq!(lookup(&cache, START, 0, 0), HIT);
         cache.clear_if_idle();
-        assert_eq!(lookup(&cache, START, 0, 0), HIT, "it was in use");
+        assert_eq!(lookup(&cache, START, 0, 0), HIT, "a cache that is in use is not cleared");
         cache.clear_if_idle();
         cache.clear_if_idle();
         assert!(cache.lock().slots.is_empty());

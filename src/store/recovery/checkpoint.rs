@@ -43,8 +43,9 @@ pub(crate) struct Checkpoint {
     pub(crate) queues_position: PhysicalOffset,
     /// The mqcontainer extension; `None` if a Java broker wrote the file last.
     pub(crate) extension: Option<CheckpointExtension>,
-    /// Whether a release that built no light message queues has used the store since the queues were last rebuilt. Such
-    /// a release stored records that list these queues, but did not add the records to them.
+    /// Whether the light message queues (LMQs) may lack entries. That is so if an earlier release without LMQ support
+    /// has used the store since the queues were last rebuilt: it stored messages that name LMQs, but did not add them
+    /// to those queues.
     pub(crate) lacks_light_queues: bool,
 }
 
@@ -109,9 +110,9 @@ impl Checkpoint {
         }
     }
 
-    /// Returns a checkpoint that declares queues and log durable only below `position`. The queue timestamp is reset to
-    /// 0, because a timestamp cannot distinguish two records of the same millisecond. A recovery that goes by the
-    /// timestamp then starts at the oldest log file.
+    /// Returns a checkpoint that declares queues and log durable only below `position`. `queues_time` is reset to 0,
+    /// because no store time separates the records before `position` from later ones of the same millisecond. A
+    /// recovery that chooses its start by `queues_time` then starts at the oldest log file.
     pub(crate) fn lowered_to(self, position: PhysicalOffset) -> Checkpoint {
         Checkpoint {
             queues_position: self.queues_position.min(position),

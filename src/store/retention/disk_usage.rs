@@ -13,8 +13,8 @@ use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::Error;
 use crate::store::shared::Shared;
 
-/// Unresolved half messages and undelivered delayed messages, which the broker knows only by queue offset. The disk
-/// usage check resolves the offsets to log positions, because that may need disk I/O.
+/// The queue offsets of the oldest unresolved half message and undelivered delayed messages. Converting them to log
+/// positions may need disk I/O, so the broker leaves that to the disk usage check.
 #[derive(Clone, Debug, Default)]
 pub struct Backlog {
     /// Queue offset of the oldest half message whose transaction may be unresolved.
@@ -29,8 +29,8 @@ pub(crate) struct DiskCheckInput {
     pub(crate) started_at: Moment,
     /// The write position of the commit log.
     pub(crate) written: PhysicalOffset,
-    /// The number of queues that were created since the store was opened and already have their files. A queue gets its
-    /// files some time after its creation, so the measured inode usage includes only these new queues.
+    /// How many of the queues that were loaded or created since the store was opened have files on disk. The others get
+    /// their files at the next checkpoint, so the measured inode usage does not include them yet.
     pub(super) queues_with_files: u64,
     pub(super) backlog: Backlog,
 }
@@ -93,8 +93,8 @@ fn oldest_pending_position(
     queue: QueueId,
     offset: QueueOffset,
 ) -> Option<PhysicalOffset> {
-    // Read the dispatched offset before the queue's range, so that any message dispatched during the check lies after
-    // it.
+    // If the queue has no pending message, the bound is the dispatched offset. Read it before the queue's range, so
+    // that it is also a lower bound for a message that is dispatched between the two reads.
     let dispatched = shared.dispatched();
     let queue = shared.queues.get(topic, queue)?;
     let range = queue.range();

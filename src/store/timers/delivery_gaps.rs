@@ -1,9 +1,9 @@
 //! Time ranges in which the timer wheel's delivery progress (the set of timers that count as delivered) is not
 //! accurate. This module does no I/O.
 //!
-//! A Java broker records a single time up to which all timers are delivered. If a Java master continued from this
-//! slave's progress, that time could hide timers that the slave lacks or has skipped. This module records the affected
-//! ranges, and the ranges in which a timer could be delivered twice.
+//! A Java broker records a single time up to which all timers are delivered. If a Java master adopted that time from
+//! this slave, it would never deliver the earlier timers that the slave lacks or has skipped. This module records the
+//! affected ranges, and the ranges in which a timer could be delivered twice.
 //!
 //! A slot groups the timers that are due in the same interval. A gap is a range of slots that this broker counts as
 //! delivered although the master may still have undelivered timers in it.
@@ -15,8 +15,8 @@ use bytes::{Buf, BufMut};
 use super::progress::TimerProgress;
 use crate::protocol::ids::Millis;
 
-/// The time ranges that are exceptions to the delivery progress, which does not describe them correctly. They form the
-/// last section of `config/timercheck`. All ranges are ranges of slot times.
+/// The time ranges in which the delivery progress is not accurate. They form the last section of `config/timercheck`.
+/// All ranges are ranges of slot times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ProgressExceptions {
     /// Slots in which the master may have timers that this replica lacks.
@@ -27,9 +27,9 @@ pub(super) struct ProgressExceptions {
     /// Slots with timers that Java has rolled (appended again), so that one timer has several entries in the timer log.
     pub(super) rolled: Range<Millis>,
     /// The timers that this broker processed as acting master: it forwarded them to other masters (Java: escape),
-    /// except for the POP timers, which it skipped. When it is promoted to master, it rescans the slots of
-    /// `left_to_master`. Of the timers in this set, it then delivers only the POP timers, so that the forwarded ones
-    /// are not delivered twice.
+    /// except for the POP timers, which it skipped. If this broker is promoted to master, it rescans the slots of
+    /// `left_to_master` to deliver those POP timers. The rescan skips all other timers in this set, because they have
+    /// already been forwarded.
     pub(super) escaped: TimerProgress,
 }
 

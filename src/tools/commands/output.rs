@@ -89,8 +89,8 @@ impl Output {
         self.stdout.get_ref().is_terminal()
     }
 
-    /// Returns whether stdout is a regular file. Only then can a progress bar be shown safely while data is printed,
-    /// because even piped output may end up on the same terminal.
+    /// Returns whether stdout is a regular file. Only then is it safe to show a progress bar on stderr while data is
+    /// printed. Even piped data may end up on the terminal and garble the bar.
     pub fn is_file(&self) -> bool {
         rustix::fs::fstat(self.stdout.get_ref()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file())
     }

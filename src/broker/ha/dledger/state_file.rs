@@ -12,7 +12,8 @@ use crate::replication::epochs::Epochs;
 
 /// The gap between the newest epoch of a former master and the first term of its new DLedger group. An epoch is a
 /// numbered period in which one master writes the log. A master starts an epoch at every startup, and its slaves may
-/// not know the latest ones. Without the gap, a term could be mistaken for such an epoch with the same number.
+/// not know the latest ones. Without the gap, a former slave could start a term with the number of such an epoch, and
+/// different data would appear to belong to the same epoch.
 const TERM_GAP_AFTER_EPOCHS: i32 = 1_000;
 
 /// The kernel's id of the current boot. The page cache survives only as long as this id stays the same.
@@ -35,8 +36,8 @@ pub struct BootMarker {
 }
 
 impl BootMarker {
-    /// Checks how the previous incarnation ended. Must be called before the store is opened, because opening marks the
-    /// store as running.
+    /// Checks how the previous incarnation ended. Must be called before the store is opened, because opening creates
+    /// the `abort` file, whose presence indicates a crash.
     #[must_use]
     pub fn inspect(disk: &dyn Disk, config: &Broker) -> BootMarker {
         let path = config.store.root.join("raftLife");
@@ -75,8 +76,8 @@ pub fn is_log_discard_pending(disk: &dyn Disk, path: &Path) -> bool {
 }
 
 /// Discards the log of a member that cannot catch up, because its group has deleted the records that it needs next. The
-/// consume queues and the index are removed when the store is opened. The Raft state is kept and records the pending
-/// discard until then, so the discard is resumed after a crash.
+/// consume queues and the index are removed when the store is opened. The Raft state keeps the discard marked as
+/// pending until `open_state` runs, so a discard that a crash interrupts is repeated.
 ///
 /// # Errors
 /// Returns [`StateFileError::Io`] if the files cannot be removed.
@@ -124,8 +125,8 @@ pub fn open_state(
     };
     let newest = epochs.newest().map(|epoch| Term(epoch.number));
     let mut hard_state = initial_hard_state(saved.clone(), newest, config);
-    // The log of a member that ever had a leader has an epoch of that leader's term, so a log without epochs must have
-    // been emptied.
+    // A membership with a term above 0 was written by a leader, so this member's log once had an epoch of that leader.
+    // If it has no epochs now, it must have been emptied.
     let was_log_emptied = newest.is_none() && hard_state.membership.id.term > Term(0);
     let suspected_loss = if was_log_emptied || hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog) {
         Some(SuspectedLogLoss::Unknown)
@@ -143,8 +144,9 @@ pub fn open_state(
     Ok(hard_state)
 }
 
-/// Returns the Raft state to start with: the saved one or a new one, with its term raised above `newest_epoch` if a
-/// master wrote that epoch.
+/// Returns the Raft state to start with: the saved one or a new one, with a term that is at least `newest_epoch`. An
+/// epoch above the saved term was written in master-slave mode, so the term then starts `TERM_GAP_AFTER_EPOCHS` above
+/// it.
 fn initial_hard_state(saved: Option<HardState>, newest_epoch: Option<Term>, config: &Dledger) -> HardState {
     let is_newer_than_saved_term = |newest_epoch: &Term| saved.as_ref().is_none_or(|saved| saved.term < *newest_epoch);
     let first_term = newest_epoch
@@ -218,7 +220,7 @@ mod tests {
         check(None, Some(7), new(1_007));
         check(Some(saved(7, Some(1))), Some(7), saved(7, Some(1)));
         check(Some(saved(7, Some(1))), None, saved(7, Some(1)));
-        // A master has written to the store since the state was saved.
+        // The store has been used in master-slave mode since the state was saved.
         check(Some(saved(7, Some(1))), Some(9), saved(1_009, None));
     }
 

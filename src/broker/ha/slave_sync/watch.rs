@@ -36,7 +36,8 @@ pub(super) struct TableWatch {
     incarnation: Millis,
     reported: TableRevisions,
     /// The revisions of the fetched topics and groups, or -1 if the table must be fetched again. Each watch request
-    /// reports them, so that the master can release the responses that wait until this slave has a change.
+    /// sends them to the master, because a master may delay its response to a topic or group change until its slaves
+    /// have fetched that change.
     fetched: TableRevisions,
     /// Whether the last watch request succeeded.
     is_active: bool,
@@ -62,7 +63,7 @@ impl TableWatch {
     }
 
     /// Returns when the next watch request is due. Returns `None` until the reported topic and group revisions have
-    /// been fetched, because the master would respond at once.
+    /// been fetched, because until then the master would only report the same change again at once.
     pub(super) fn due(&self) -> Option<Duration> {
         let is_fetched = (self.reported.topics, self.reported.groups) == (self.fetched.topics, self.fetched.groups);
         is_fetched.then_some(self.due)

@@ -42,8 +42,8 @@ use crate::store::{Appended, Arrival, LITE_QUEUE};
 /// The longest time for which a long poll is suspended.
 const POLL_MILLIS_MAX: i64 = 120_000;
 
-/// Returns the lite topic state and the other broker state that it needs. If the broker has started or stopped serving
-/// consumers since the last call, the lite topic state is reset first.
+/// Returns the lite topic state, and a context that borrows the other parts of the broker that lite topics use. If the
+/// broker has started or stopped serving consumers since the last call, the lite topic state is reset first.
 pub(super) fn lite_and_context<'a>(
     core: &'a mut Core,
     actions: &'a mut Vec<Action>,
@@ -158,20 +158,21 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     if !core.ha.is_delivering(&core.turn) {
         return;
     }
-    // A consumer offset that is higher than the offset of a new message is left over from an expired queue or from a
-    // commit log that was truncated, so it is moved back. The exception is a message that an earlier master wrote and
-    // that this one dispatches late. Groups may already have consumed it, so in that case only offsets beyond the end
-    // of the queue are moved back.
+    // No group can have consumed a new message, so a consumer offset beyond it is stale: the queue has expired or the
+    // commit log was truncated. Move such offsets back to the message. However, groups may already have consumed a
+    // message that an earlier master wrote and that this broker dispatches only now. For such a message, only offsets
+    // beyond the end of the queue are stale.
     let epoch = core.ha.log.epoch_log.epochs().newest();
     let is_from_earlier_master = epoch.is_some_and(|epoch| arrival.physical < epoch.start);
-    let limit = if is_from_earlier_master {
+    let max_valid = if is_from_earlier_master {
         core.turn.view.next_queue_offset(&arrival.topic, LITE_QUEUE)
     } else {
         arrival.queue_offset
     };
+    // The empty group name sorts before all groups of this queue.
     let first = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
     let pairs = core.consumption.offsets.iter_after(Some(&first)).take_while(|(pair, ..)| pair.topic == arrival.topic);
-    let ahead = pairs.filter(|(_, offsets, _)| offsets.get(&LITE_QUEUE) > Some(&limit));
+    let ahead = pairs.filter(|(_, offsets, _)| offsets.get(&LITE_QUEUE) > Some(&max_valid));
     for pair in ahead.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
         core.consumption.offsets.commit(
             core.turn.time.wall,
@@ -194,6 +195,7 @@ pub(in crate::broker) fn on_read_result(
     let (lite, context) = &mut lite_and_context(core, actions);
     match read_outcome {
         ReadOutcome::Popped(popped) => lite.on_pop_result(context, popped),
+        // An ack is inherited if its receipt handle was issued before a restart or failover.
         ReadOutcome::InheritedAck(ack, is_same_message) => lite.acknowledge_inherited(context, ack, is_same_message),
         ReadOutcome::Response(to, response) => context.effects.push(LiteEffect::Reply { to, response: *response }),
         ReadOutcome::Subscription(request) if lite.is_serving => lite.subscribe(context, request),
@@ -249,8 +251,8 @@ pub(in crate::broker) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
     lite.serve_polls(context);
 }
 
-/// Releases the waiting requests of a closed connection. `None` releases all of them, because the broker is shutting
-/// down.
+/// Releases the waiting requests of a closed connection. At shutdown, `connection` is `None`, which releases the
+/// requests of all connections.
 pub(in crate::broker) fn on_connection_closed(
     core: &mut Core,
     connection: Option<ConnectionId>,

@@ -4,8 +4,8 @@
 //! `a`. A reset to time -1 skips to the end. The flag of `restart_keeping_offsets_if` says whether the saved consumer
 //! offsets survive. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 //!
-//! `broker` takes configuration lines and the bodies to send to queue 0 of topic `t`. `reset` resets the offset of
-//! group `g` in that queue.
+//! `broker(config_lines, bodies)` creates a broker and sends the bodies to queue 0 of topic `t`. `reset` resets the
+//! offset of group `g` in that queue.
 
 use super::*;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};
@@ -68,22 +68,24 @@ pub(super) fn send_back(broker: &mut TestBroker, group: &str, (topic, queue): (&
 }
 
 /// Returns a broker at which group `g` has one retry in flight (body `retried`), one retry waiting (`waits`), and one
-/// first delivery in flight (`hidden`).
+/// first delivery in flight (`hidden`). The first two were sent to queue 0 and `hidden` to queue 1. `waits` has already
+/// been delivered twice.
 fn with_pending_work(config_lines: &str) -> TestBroker {
     let mut test_broker = broker(config_lines, &["retried", "waits"]);
     pop(&mut test_broker, &[]);
     test_broker.advance_millis(INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(&mut test_broker, &[("maxMsgNums", "1")])), "retried'");
     test_broker.produce("t", 1, "hidden", "");
-    let first = pop(&mut test_broker, &[("maxMsgNums", "2")]);
+    let popped = pop(&mut test_broker, &[("maxMsgNums", "2")]);
     assert_eq!(
-        change_invisible_time(&mut test_broker, first.iter().find(|got| got.body == "waits").unwrap(), 0, &[]),
+        change_invisible_time(&mut test_broker, popped.iter().find(|got| got.body == "waits").unwrap(), 0, &[]),
         0
     );
     test_broker
 }
 
-/// Lets all invisible times end, then pops and acknowledges the available messages. Returns their sorted summary.
+/// Lets all invisible times end, then pops and acknowledges the available messages. Returns their sorted bodies, with
+/// an apostrophe for each earlier delivery.
 fn drain(broker: &mut TestBroker) -> String {
     wait(broker, 2 * INVISIBLE_MILLIS);
     let mut popped = pop(broker, &[]);
@@ -110,7 +112,7 @@ fn a_group_that_becomes_ordered_gets_its_waiting_retries_first() {
 }
 
 #[test]
-fn skipping_discards_retries_and_a_backward_reset_keeps_them() {
+fn a_reset_to_the_end_discards_retries_and_a_backward_reset_keeps_them() {
     let between_sends = crate::broker::testing::START.0 + 1;
     let now = between_sends + INVISIBLE_MILLIS;
     // `between_sends` is after the sends to queue 0 and before the send to queue 1. A backward reset to it replays
@@ -132,7 +134,8 @@ fn skipping_discards_retries_and_a_backward_reset_keeps_them() {
 fn repeated_backward_reset_keeps_older_messages_in_flight() {
     for restarts in [false, true] {
         let test_broker = &mut broker("", &["acked", "older", "replayed"]);
-        // The committed offset does not reflect this pop yet.
+        // The pop advances the group to offset 3, so the resets to 2 go backward, although the committed offset has not
+        // moved yet.
         let popped = pop(test_broker, &[]);
         reset(test_broker, "2");
         reset(test_broker, "2");
@@ -146,7 +149,7 @@ fn repeated_backward_reset_keeps_older_messages_in_flight() {
 }
 
 #[test]
-fn a_reset_forwards_discards_older_messages_in_flight_and_retries() {
+fn a_forward_reset_discards_retries_and_older_messages_in_flight() {
     let broker = &mut with_pending_work("");
     ["skipped", "next"].iter().for_each(|body| drop(broker.produce("t", 0, body, "")));
     reset(broker, "3");

@@ -2,14 +2,14 @@
 //! after a delay, or goes to %DLQ%group after too many attempts (Java:
 //! `AbstractSendMessageProcessor.consumerSendMsgBack`).
 //!
-//! As in Java, the response is sent as soon as the message is in the commit log. A client that got a flush or slave
-//! timeout, or no response in time, would send the message back again and receive it twice. Only DLedger and Controller
+//! As in Java, the response is sent as soon as the message is in the commit log. Waiting for a flush or a slave could
+//! time out, and the client would then send the message back again and receive it twice. Only DLedger and Controller
 //! mode wait for replication, because a failover could still lose the message. A slave stores nothing itself: the
 //! message "escapes", that is, it is forwarded to another master.
 //!
 //! A broker that is being drained (its write permission was removed) rejects retries, which clients then send to
-//! another broker. It does store dead letters: an ordered consumer cannot advance past a message until its dead letter
-//! is stored, so the broker would never become empty.
+//! another broker. It still stores dead letters. An ordered consumer cannot advance past a message until its dead
+//! letter is stored, so rejecting those would keep the broker's queues from ever being consumed to the end.
 //!
 //! `turn` is the context that all handlers share (time, configuration and role), `catalogue` holds the topic and group
 //! tables, and `leadership` is the broker's replication state.
@@ -69,15 +69,15 @@ impl SendBack {
     /// Returns whether access control allows the client to send this record back.
     ///
     /// Before retention deletes a popped message that is still in flight, the broker copies it to the internal topic
-    /// `POP_KEPT`. That copy does not name its original topic, so it is allowed only while the group has it in flight
-    /// from the topic that the request names. `leases` holds the in-flight POP messages.
+    /// `POP_KEPT`. That copy does not name its original topic. The client may therefore send it back only if the group
+    /// has a lease on it under the topic that the request is authorized for. `leases` holds the in-flight POP messages.
     pub(in crate::broker) fn may_reach(&self, record: &[u8], leases: Option<&LeaseTable>) -> bool {
         if self.scope.contains_record(record) {
             return true;
         }
         let (Ok(record), Some(leases)) = (RecordView::parse(record, BodyCrc::Trust), leases) else { return false };
-        // The copy is identified by its queue offset, because a lease's commit log offset is only a lower bound after a
-        // restart.
+        // Match the lease by the copy's queue offset in `POP_KEPT` (`kept_offset`). The lease's commit log offset
+        // cannot be used, because a restart restores only a lower bound for it.
         record.topic == topic_name::POP_KEPT
             && leases.checkpoints().values().any(|checkpoint| {
                 let topic_group = &checkpoint.key.queue.topic_group;
@@ -231,7 +231,7 @@ pub(in crate::broker) fn on_send_back_record(
     }
     // In DLedger and Controller mode, wait for replication. After the response, the consumer commits an offset beyond
     // the message. If that offset reached the next master and this copy did not, the message would never be retried.
-    // `replica()` is set only in Controller mode.
+    // The second argument requests the wait in Controller mode; a DLedger group always waits.
     let durability = leadership.required_durability(turn, leadership.replica().is_some())?;
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });

@@ -69,9 +69,9 @@ impl ActorHost {
     }
 }
 
-/// Returns whether to reset the client's connection state after a failed call. Only calls in Controller mode do so.
-/// They are retried on their own schedule, and the client's reconnect backoff of several seconds would delay the retry
-/// and stall producers for that long.
+/// Returns whether to close the connection and clear its reconnect backoff after a failed call. This applies only to
+/// the calls of Controller mode, which have their own retry schedule. The backoff of several seconds would delay their
+/// retries, and producers would stall for that long.
 fn should_reset_connection(then: &AfterCall, error: &CallError) -> bool {
     let AfterCall::ControllerMode(request) = then else { return false };
     match error {

@@ -27,7 +27,8 @@ const WRITE_NANOS_PER_BYTE: u64 = 100;
 #[derive(Debug, Default)]
 pub(super) struct WriteStalls {
     stalls: VecDeque<(Duration, Duration)>,
-    /// The time that the next write may take because of the size of its largest send.
+    /// The part of the next write's duration that does not count as a stall. It is proportional to the size of the
+    /// largest request in that write.
     size_allowance: Duration,
 }
 
@@ -70,7 +71,8 @@ pub(in crate::broker) fn is_send(code: i32) -> bool {
 }
 
 impl ActorHost {
-    /// Returns the rejection for a send that has waited too long, or `None` for any other request.
+    /// Returns the rejection for a send that has waited too long, or `None` for any other request. Also notes the size
+    /// of the request for the next write.
     pub(super) fn fast_failure_response(&mut self, request: &Request, send_wait_limit: Duration) -> Option<Command> {
         self.write_stalls.expect_request(request.reply.request_bytes());
         if self.write_stalls.stalls.is_empty() || !is_send(request.command.code) {
@@ -121,7 +123,7 @@ mod tests {
         check(300, 70);
         check(360, 20);
         check(420, 0);
-        // The previous call cleared the stalls, since all earlier requests had been handled.
+        // The previous call forgot all stalls, because they had all ended by 420 ms.
         check(0, 0);
     }
 }

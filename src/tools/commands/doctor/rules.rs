@@ -15,7 +15,8 @@ const USED_PERCENT_MAX: u64 = 80;
 /// A problem is reported if a broker's clock differs from this machine's by at least this much. Smaller differences
 /// hardly matter, because timer messages and the invisible time of POP messages have a precision of one second.
 const CLOCK_SKEW_MILLIS_MAX: i64 = 2_000;
-/// A problem is reported if a group's oldest unconsumed message has reached this percentage of the retention time.
+/// A problem is reported if the age of a group's oldest unconsumed message has reached this percentage of the retention
+/// time.
 const RETENTION_PERCENT_MAX: i64 = 75;
 /// RocketMQ's default of `diskMaxUsedSpaceRatio`.
 const DISK_PERCENT_DEFAULT: f64 = 75.0;
@@ -150,6 +151,7 @@ fn broker_time(BrokerFacts { runtime, .. }: &BrokerFacts) -> Option<(i64, i64)> 
 }
 
 fn check_clock(facts: &BrokerFacts, report: &mut Report) {
+    // `before` and `after` are this machine's times at the start and end of the query.
     let (broker, (before, after)) = (&facts.broker, facts.queried_between);
     let Some((earliest, latest)) = broker_time(facts) else {
         return report.add_not_checked(

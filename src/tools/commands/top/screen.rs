@@ -110,7 +110,7 @@ fn is_quit(key: KeyEvent) -> bool {
 }
 
 impl Screen {
-    /// Shows the result of a query. After a failure the old rows remain, with their time.
+    /// Shows the result of a query. After a failure, the old rows and `updated_at` stay unchanged.
     fn update(&mut self, result: Result<Partial<Snapshot>, admin::Error>, now: i64) {
         let problems = match result {
             Ok(Partial { value, errors }) => {

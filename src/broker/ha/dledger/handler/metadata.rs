@@ -9,18 +9,18 @@
 //! - At startup, each table is loaded from its file, and the records after its position are replayed.
 //!
 //! The position of a table is a commit log offset, saved as the state version in its file. The table contains every
-//! committed change before that offset, and none after it. The age of the file therefore does not matter as long as the
-//! log still has the later records. The commit log files that contain them are retained (`Store::retain_from`).
+//! committed change before that offset, and none after it. An outdated file can therefore be brought up to date as long
+//! as the log still has the later records, and retention keeps those records (`Store::retain_from`).
 //!
 //! Members also fetch whole tables from the leader, because two things are not in the log: the tables of a store
-//! converted from master-slave mode (position 0), and changes whose records retention has deleted. An empty member
-//! accepts a log that starts at a nonzero offset only after it has fetched the tables.
+//! converted from master-slave mode (position 0), and changes whose records retention has deleted. A member with an
+//! empty log must fetch the tables before it may start to replicate at a nonzero offset.
 //!
-//! A member adopts a fetched table only if its position is at or after that of the local table. Because the fetched
-//! table wins a tie, all members end up with the tables of the elected member. After a conversion from master-slave
-//! mode, the group therefore has the topics and groups in the first leader's files, plus any missing topics that this
-//! leader recreates from its messages. A fetched table contains no pending changes, so it has nothing uncommitted, even
-//! if it comes from an outdated leader.
+//! A member adopts a fetched table only if its position is at or after that of the local table. Equal positions matter
+//! after a conversion from master-slave mode, when the members' tables may differ although all are at position 0. The
+//! group then ends up with the topics and groups in the first leader's files, plus any missing topics that this leader
+//! recreates from its messages. A fetched table contains no pending changes, so it has nothing uncommitted, even if it
+//! comes from an outdated leader.
 //!
 //! Each member removes the queues of a deleted topic when it dispatches the record, also during recovery. Until then
 //! the leader accepts no message for the topic, because the message would get a queue offset from a queue that is about
@@ -133,6 +133,7 @@ impl Core {
             commit_change(&mut self.metadata, now, (*start, end), change, is_pending);
             if let Some(topic) = deleted_topic {
                 tracing::info!(broker = %self.turn.identity, %topic, "topic deleted");
+                // Remove the topic's consumer offsets, unless `adopt_undispatched_changes` has already done so.
                 if !self.metadata.uncommitted.adopted_deletions.remove(start) {
                     self.consumption.offsets.on_topic_deleted(now, *start, &topic);
                 }
@@ -144,7 +145,7 @@ impl Core {
     }
 
     /// Turns the undispatched changes in the log into pending changes, as if this member had written them. Called when
-    /// the member is promoted and writes the log from `end` on.
+    /// the member becomes leader. `end` is the end of the log at that time.
     pub fn adopt_undispatched_changes(
         &mut self,
         now: Millis,
@@ -158,9 +159,9 @@ impl Core {
             }
             let Some((_, change)) = parse_change(&self.turn, *start, bytes) else { continue };
             if let Some(topic) = change.deleted_topic() {
-                // The old leader may have recreated the topic after this deletion and stored messages for it. Their
-                // queue offsets were counted in the queue that is about to be removed, so the topic accepts no messages
-                // until the log is dispatched up to `end`.
+                // The old leader may have recreated the topic after this deletion and stored messages for it. Until
+                // they are dispatched, the topic's next queue offsets still come from the queues that are about to be
+                // removed. The topic therefore accepts no messages until the log is dispatched up to `end`.
                 self.metadata.uncommitted.being_deleted.insert(Arc::clone(topic), end);
                 // Later offset records may belong to a recreated topic, so the deleted topic's consumer offsets are
                 // removed now, before those records are applied.
@@ -237,11 +238,11 @@ pub(in crate::broker) fn append_metadata_changes(
         return actions.extend(responses.into_iter().map(|(to, response)| Action::Reply { to, response }));
     }
     let topic_count = topics.len();
-    let topics = topics.into_iter().map(|step| {
-        let config = step.after.map(|topic| (*topic).clone());
-        MetadataChange::Topic { name: step.name, config }
+    let topics = topics.into_iter().map(|edit| {
+        let config = edit.after.map(|topic| (*topic).clone());
+        MetadataChange::Topic { name: edit.name, config }
     });
-    let groups = groups.into_iter().map(|step| MetadataChange::Group { name: step.name, entry: step.after });
+    let groups = groups.into_iter().map(|edit| MetadataChange::Group { name: edit.name, entry: edit.after });
     let changes: Vec<(MetadataChange, Vec<u8>)> = topics
         .chain(groups)
         .map(|change| {
@@ -251,7 +252,8 @@ pub(in crate::broker) fn append_metadata_changes(
         .collect();
     let limit = RECORD_BYTES_MAX.min(turn.config.store.max_message_bytes);
     if let Some((_, body)) = changes.iter().find(|(_, body)| body.len() > limit) {
-        // Only an admin request can produce such a large record, so no other action depends on the undone changes.
+        // Undoing is safe: only an admin request can produce such a large record, so there is no send in `actions` that
+        // relies on a topic created by these changes.
         (0..topic_count).for_each(|_| catalogue.topics.undo(now));
         (topic_count..changes.len()).for_each(|_| catalogue.groups.undo(now));
         let reason =
@@ -361,7 +363,7 @@ pub(in crate::broker) fn reopen_deleted_topics(catalogue: &mut Catalogue, turn: 
 }
 
 /// Recreates missing topics from their consume queues. A store that was just converted from master-slave mode may
-/// contain messages of topics that this member never synced.
+/// contain messages of topics whose configuration this member, as a slave, never fetched from its master.
 pub(super) fn recreate_topics_from_queues(catalogue: &mut Catalogue, turn: &Turn, now: Millis) {
     let is_converted_store =
         catalogue.topics.committed_position() == PhysicalOffset(0) && catalogue.topics.is_fully_committed();
@@ -416,10 +418,10 @@ pub(in crate::broker) fn replay_metadata(
     let end = turn.view.log_range().1;
     catalogue.topics.enable_undo_log(end);
     catalogue.groups.enable_undo_log(end);
-    let offsets = init_offsets_position(consumption, end);
-    let tables = catalogue.topics.committed_position().min(catalogue.groups.committed_position());
-    let mut records = record_offsets_from(turn, topic_name::DLEDGER_TABLES, tables)?;
-    records.extend(record_offsets_from(turn, topic_name::DLEDGER_OFFSETS, offsets)?);
+    let offsets_position = init_offsets_position(consumption, end);
+    let tables_position = catalogue.topics.committed_position().min(catalogue.groups.committed_position());
+    let mut records = record_offsets_from(turn, topic_name::DLEDGER_TABLES, tables_position)?;
+    records.extend(record_offsets_from(turn, topic_name::DLEDGER_OFFSETS, offsets_position)?);
     records.sort();
     for start in records {
         let Some(record) = turn.view.record_at(start, ReadMode::Blocking)? else { continue };

@@ -3,8 +3,8 @@
 //! A master appends the messages to its commit log between two *progress records*, which say which timers have been
 //! delivered before and after the batch. A slave acting as master forwards the messages to other masters, which
 //! RocketMQ calls an *escape*. A timer is *requeued* if it is appended to the timer topic again to keep waiting, so
-//! that retention can delete its old file. `leadership` is the broker's replication state, and `turn` is the context
-//! that all handlers share.
+//! that retention can delete the commit log file with its old record. `leadership` is the broker's replication state,
+//! and `turn` is the context that all handlers share.
 
 use std::sync::Arc;
 
@@ -37,7 +37,9 @@ impl Core {
         if update_delivery_mode(&mut self.schedule, &self.ha, &self.turn) != Some(due.delivery) {
             return;
         }
-        // A DLedger leader that has lost timers first waits for a member with an intact log to take over.
+        // If timers are corrupt in a DLedger leader's log, the leader pauses for a limited time, so that a member with
+        // an intact log can take over. Otherwise its progress record would mark the lost timers as delivered on every
+        // member.
         if let Some(member) = &mut self.ha.log.member {
             if due.has_lost_timers {
                 member.mark_message_missing();
@@ -51,7 +53,8 @@ impl Core {
         let messages: Vec<_> =
             due.timers.iter().map(|timer| timer_message(&self.metadata, &self.turn, timer)).collect();
         // Disk space is checked here for the whole batch, since its progress record must not be stored without its
-        // messages. A batch that only requeues timers may exceed that space, because it lets retention delete a file.
+        // messages. A batch that only requeues timers is exempt while retention waits for it to delete a file. The last
+        // timer is not counted, because an append only has to start within the available space.
         let frees_file =
             self.turn.view.expiring_before().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
         let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
@@ -94,8 +97,8 @@ pub(crate) fn update_delivery_mode(schedule: &mut Schedule, leadership: &Leaders
     schedule.timers.set_mode_and_check_ready(turn, mode)
 }
 
-/// Sends pending escapes, including retries, and queries the master's timer progress, which a Java master does not
-/// record in its commit log.
+/// Forwards the due timers that wait to escape to another master, including those whose forwarding has failed before. A
+/// slave also queries its master's timer checkpoint, because a Java master writes no progress records.
 pub(crate) fn maintain_timers(
     catalogue: &Catalogue,
     schedule: &mut Schedule,
@@ -103,8 +106,9 @@ pub(crate) fn maintain_timers(
     turn: &Turn,
     actions: &mut Vec<Action>,
 ) {
-    // A broker in Controller mode (`replica()` is set) or in a DLedger group relies on the commit log where possible,
-    // because the master's checkpoint may be ahead of the log that survives a failover.
+    // In Controller mode (`replica()` is set) and in a DLedger group, the master's checkpoint may count deliveries that
+    // a failover then removes from the log. These slaves therefore rely on the progress records, unless the master is a
+    // Java broker.
     let needs_checkpoint = leadership
         .replica()
         .map_or(leadership.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
@@ -157,8 +161,8 @@ fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result
     let is_allowed = |topic: &str| !topic_name::is_forbidden_to_send(topic) && topic != topic_name::WHEEL_TIMER;
     let mut message = match due_message(catalogue, turn, &timer.record) {
         Ok(message) if is_allowed(&message.topic) => message,
-        // A recall (a timer that cancels another timer) stays in effect until its slot has passed, even if its topic is
-        // deleted.
+        // A recall (a timer that cancels another timer) must be kept until its due time has passed. It is therefore
+        // requeued even if its topic was deleted, which is what `Cancelled` means here.
         Err(UndeliveredReason::Cancelled)
             if timer.should_requeue && record.property(key::TIMER_DEL_UNIQKEY).is_some() =>
         {
@@ -222,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn corrupt_timer_is_left_to_the_next_leader() {
+    fn a_corrupt_timer_pauses_a_dledger_leader_but_is_skipped_by_a_lone_broker() {
         assert_eq!([true, false].map(deliver_after_corruption), [(0, false), (1, true)]);
     }
 }
