@@ -28,7 +28,7 @@ use crate::tools::{bench, commands, import, mqadmin, secure};
 /// check and output that could not be written.
 const EXIT_CONFIG: u8 = 1;
 /// The process could not start, none of its brokers could start, or a command failed.
-const EXIT_START: u8 = 2;
+const EXIT_FAILED: u8 = 2;
 /// The process shut down on request, but some data could not be saved.
 const EXIT_UNSAVED: u8 = 3;
 /// A shell command did only part of its work, usually because a broker is down.
@@ -146,7 +146,7 @@ fn ignored_config_option() -> Arg {
     config_option().id(IGNORED_CONFIG).hide(true)
 }
 
-/// Runs a shell command. If it is given no NameServer, it uses the one of the local configuration.
+/// Runs a shell command. If its arguments name no NameServer, it uses the NameServer from the local configuration.
 fn run_shell_command(command: commands::Command, file: Option<&Path>, log: Option<&str>) -> ExitCode {
     if let Some(log) = log
         && let Err(error) = logs::start_with_file(None, Some(log), None)
@@ -186,7 +186,7 @@ fn shell_exit_code(result: Result<commands::Outcome, commands::Error>) -> ExitCo
         Ok(commands::Outcome::Incomplete) => ExitCode::from(EXIT_INCOMPLETE),
         Ok(commands::Outcome::Unhealthy) => ExitCode::from(EXIT_UNHEALTHY),
         Err(error @ commands::Error::Output(_)) => fail(&error, EXIT_CONFIG),
-        Err(error) => fail(&commands::escape(&error.to_string()), EXIT_START),
+        Err(error) => fail(&commands::escape(&error.to_string()), EXIT_FAILED),
     };
     logs::flush();
     code
@@ -207,7 +207,7 @@ fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log: Option<&
     }
     let code = match bench::run(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => fail(&error, EXIT_START),
+        Err(error) => fail(&error, EXIT_FAILED),
     };
     logs::flush();
     code
@@ -233,7 +233,7 @@ fn import(arguments: &import::Arguments) -> ExitCode {
     let mut context = import::ImportContext { disk: Arc::new(SystemDisk), host_env: &host_env, now, log: &mut report };
     match import::run(arguments, &mut context) {
         Ok(summary) => print(&summary),
-        Err(error) => fail(&error, EXIT_START),
+        Err(error) => fail(&error, EXIT_FAILED),
     }
 }
 
@@ -242,7 +242,7 @@ fn secure(arguments: &secure::Arguments) -> ExitCode {
     let now = Duration::from_millis(SystemClock::new().now_millis().unsigned_abs());
     match secure::run(arguments, container::host_env().local_address, now, &mut logs::print_stderr) {
         Ok(instructions) => print(&instructions),
-        Err(error) => fail(&error, EXIT_START),
+        Err(error) => fail(&error, EXIT_FAILED),
     }
 }
 
@@ -289,7 +289,7 @@ fn finish(outcome: Outcome) -> ExitCode {
     logs::flush();
     match outcome {
         Outcome::Clean => ExitCode::SUCCESS,
-        Outcome::NotStarted => ExitCode::from(EXIT_START),
+        Outcome::NotStarted => ExitCode::from(EXIT_FAILED),
         Outcome::Forced => ExitCode::from(EXIT_FORCED),
         _ => ExitCode::from(EXIT_UNSAVED),
     }

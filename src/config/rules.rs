@@ -1,6 +1,6 @@
 //! Validation rules that involve several keys: role and id, replica counts, and exclusive use of ports and directories.
-//! A broker's "neighbours" are the other brokers in the container. `member` parses a member id such as `n0` into its
-//! number.
+//! A broker's "neighbours" are the other brokers in the container. In an error, `place` is the location of the
+//! offending setting, and `first` is that of the earlier setting with which it conflicts.
 
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
@@ -471,7 +471,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_normalized_by_text() {
+    fn paths_are_normalized_lexically() {
         let cases = [("/a/./b/../c", "/a/c"), ("/../a", "/a"), ("../a/..", ".."), ("a//b/", "a/b")];
         for (path, expected) in cases {
             assert_eq!(normalize(Path::new(path)), PathBuf::from(expected));

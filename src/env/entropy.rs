@@ -14,7 +14,7 @@ impl SystemEntropy {
     /// Returns random bytes for a secret.
     ///
     /// # Errors
-    /// The kernel supplies none.
+    /// Fails if the kernel supplies no random bytes.
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
     pub fn secret_bytes<const N: usize>() -> std::io::Result<[u8; N]> {
         let mut bytes = [0; N];
@@ -25,7 +25,8 @@ impl SystemEntropy {
 
 impl Entropy for SystemEntropy {
     /// # Panics
-    /// Panics if the kernel supplies no random bytes, which only a sandbox can cause: early in boot, the call waits.
+    /// Panics if the kernel supplies no random bytes, which happens only if a sandbox blocks the system call. If the
+    /// kernel's generator is not yet seeded early in boot, the call waits instead of failing.
     fn next_u64(&self) -> u64 {
         number_or_panic(SystemEntropy::secret_bytes())
     }

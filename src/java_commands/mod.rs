@@ -42,7 +42,8 @@ pub(crate) enum Command {
     Mqshutdown(Words),
 }
 
-// clap passes these on unparsed, because it cannot express Java's options, such as `-pc`.
+// The arguments of a Java command. clap passes them on unparsed, because it cannot express Java's options, such as
+// `-pc`.
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
 pub(crate) struct Words {

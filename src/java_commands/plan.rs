@@ -1,8 +1,9 @@
 //! Combines the arguments, the system properties and the default files of a start command into the input for loading
 //! its configuration.
 //!
-//! A "mount" is a directory beside ROCKETMQ_HOME that is named after another RocketMQ version, and into whose `conf` a
-//! deployment mounts its files (`conf_dir.rs`).
+//! A deployment written for the official image mounts its files at a versioned path, such as
+//! `/home/rocketmq/rocketmq-5.3.1/conf`. If that versioned directory is not ROCKETMQ_HOME but a sibling of it, it is
+//! called the "mount", and its files take precedence (`conf_dir.rs`).
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +18,8 @@ use super::system_properties::{PROXY_CONFIG_PATH, SystemProperties, with_variabl
 /// The input for loading the configuration.
 pub(super) struct Plan {
     pub(super) options: JavaOptions,
-    /// The host environment, with its variables changed as the system properties and a mount require.
+    /// The host environment, with variables overridden by system properties, and with ROCKETMQ_HOME set to the mount if
+    /// there is one.
     pub(super) host_env: HostEnv,
     pub(super) warnings: Vec<String>,
 }
@@ -32,8 +34,8 @@ impl Plan {
     ) -> Result<Plan, SeveralMounts> {
         let properties = SystemProperties::from_environment(&host_env);
         let mut host_env = properties.override_variables(host_env);
-        let directory_in = |name| (host_env.var)(name).filter(|dir| !dir.is_empty()).map(PathBuf::from);
-        let (home, proxy_home) = (directory_in("ROCKETMQ_HOME"), directory_in("RMQ_PROXY_HOME"));
+        let dir_from_var = |name| (host_env.var)(name).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        let (home, proxy_home) = (dir_from_var("ROCKETMQ_HOME"), dir_from_var("RMQ_PROXY_HOME"));
         let conf = ConfDir::find(&host_env, directories)?;
 
         let mut options = JavaOptions {
@@ -48,7 +50,7 @@ impl Plan {
             options.overrides.extend(value.map(|value| Override { key, value, source }));
         };
         let locate = |file| conf.locate(file).display().to_string();
-        // Ignore `-n` for a NameServer or Controller. Java's accept it too, but do not use it.
+        // Ignore `-n` for a NameServer or Controller. In Java, these servers also accept the option without using it.
         if !matches!(server, JavaServer::NameServer | JavaServer::Controller) {
             set("namesrvAddr", arguments.value(NAMESRV).map(str::to_owned), "-n");
         }
@@ -59,10 +61,10 @@ impl Plan {
             set("proxyMode", mode.map(str::to_ascii_uppercase), "-pm");
             set("brokerConfigPath", arguments.value(CONFIG).or(arguments.value(BROKER_CONFIG)).map(locate), "-bc");
             let given = arguments.value(PROXY_CONFIG).or(properties.get(PROXY_CONFIG_PATH));
-            let in_proxy_home = proxy_home.filter(|dir| Some(dir) != home.as_ref());
+            let own_proxy_home = proxy_home.filter(|dir| Some(dir) != home.as_ref());
             options.file = given
                 .map(|file| conf.locate(file))
-                .or(in_proxy_home.map(|dir| dir.join("conf/rmq-proxy.json")).filter(|file| directories.exists(file)))
+                .or(own_proxy_home.map(|dir| dir.join("conf/rmq-proxy.json")).filter(|file| directories.exists(file)))
                 .or_else(|| conf.default_file(Path::new("rmq-proxy.json")));
         }
 

@@ -1,6 +1,6 @@
 //! Recording of metrics through the `metrics` crate: builds series keys from the list of all metrics (`catalogue.rs`),
 //! and holds a container's long-lived recorder. A family is all series with one metric name. A recorder stores series;
-//! "the exporter" is `metrics-exporter-prometheus`, which implements it.
+//! "the exporter" is `metrics-exporter-prometheus`, which provides the recorder used here.
 //!
 //! No recorder is installed globally, so several containers can share a process with each other and with an application
 //! that has its own metrics.
@@ -51,7 +51,7 @@ pub(super) fn describe(recorder: &PrometheusRecorder, family: &Family) {
 type LazyRecorder = LazyLock<PrometheusRecorder, Box<dyn FnOnce() -> PrometheusRecorder + Send>>;
 
 /// The series that live as long as the container. A series cannot be removed from a recorder, so label values must come
-/// from a fixed set, and a family that is recorded here must not also be added at scrape time (through `Exposition`),
+/// from a fixed set. A family that is recorded here must not also be added at scrape time (through `Exposition`),
 /// because it would then appear twice.
 ///
 /// The default value records nothing. It is for a container whose configuration has no `[http]` section.
@@ -82,8 +82,8 @@ impl ProcessMetrics {
         let (tasks, pool) = (env.tasks.clone(), env.pool.clone());
         let upkeep = async move {
             tokio::time::sleep(UPKEEP_INTERVAL).await;
-            // The clock calibration busy-waits, so it runs on the I/O pool. If the pool is full, `recorder.handle()`
-            // below runs it instead.
+            // The first use builds the recorder, whose clock calibration busy-waits, so it runs on the I/O pool. If the
+            // pool is full, `recorder.handle()` below calibrates in this task instead.
             let first_use = Arc::clone(&recorder);
             let _full = pool.share(1, 1).run(move || drop(first_use.handle())).await;
             let handle = recorder.handle();
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn without_an_endpoint_nothing_is_recorded() {
+    fn without_an_http_endpoint_nothing_is_recorded() {
         let metrics = ProcessMetrics::default();
         metrics.histogram(&catalogue::PROXY_CALL_SECONDS, &["SendMessage".into(), "OK".into()]).record(1.0);
         assert_eq!(metrics.render(), "");

@@ -34,7 +34,7 @@ pub struct Command {
     pub version: i32,
     /// Request id; a response repeats the request's.
     pub opaque: i32,
-    /// [`FLAG_RESPONSE`] and [`FLAG_ONEWAY`].
+    /// A bit set of [`FLAG_RESPONSE`], [`FLAG_ONEWAY`] and `FLAG_FROM_PROXY`.
     pub flag: i32,
     /// An optional human-readable remark.
     pub remark: Option<String>,
@@ -237,7 +237,8 @@ impl ExtFields {
 
     /// Starts a field with its name; [`ExtFields::finish_field`] supplies the value.
     ///
-    /// The two steps are needed because serde lends the name to the JSON parser only until it reads the value.
+    /// The two steps are needed for parsing JSON with serde, where the borrowed name is no longer valid when the value
+    /// is read.
     pub(super) fn begin_field(&mut self, name: &str) {
         let start = self.text.len();
         self.text.push_str(name);

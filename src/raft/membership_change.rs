@@ -109,7 +109,7 @@ impl Raft {
         let removed: Vec<MemberId> =
             leader_state.progress.keys().copied().filter(|member| !membership.contains(*member)).collect();
         for member in removed {
-            // Forget the member's progress, because it may rejoin with another disk.
+            // Forget the member's progress, because it may rejoin with a new disk that lacks the replicated data.
             leader_state.progress.remove(&member);
             leader_state.leaving.insert(member);
         }

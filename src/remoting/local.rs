@@ -36,14 +36,14 @@ pub(super) struct Endpoint {
     service: Arc<dyn Service>,
     /// Commands taken from this end's outbox for which the other end has no capacity yet.
     pending: VecDeque<Outgoing>,
-    /// The bytes of the commands delivered to the other end since the last outbox poll, which releases them from the
-    /// memory budget.
+    /// The bytes of the commands delivered to the other end since the last `poll_outbox`. Its next call releases these
+    /// bytes from the memory budget.
     delivered_bytes: usize,
     /// Whether this end has stopped accepting commands, because it is shutting down.
     draining: bool,
     /// Whether this end's service is handling a request, in which case a panic is attributed to this end.
     is_serving: bool,
-    /// This end's reservation for the other end's next command, if that is large.
+    /// The memory that this end must reserve before it receives a large command from the other end.
     reservation: ReservationState,
     _registration: OpenConnectionGuard,
 }
@@ -113,8 +113,8 @@ impl Endpoint {
         let delivered_bytes = std::mem::take(&mut self.delivered_bytes);
         let work = self.connection.poll_local(delivered_bytes, self.pending.is_empty(), context.waker());
         for grant in work.granted_reads {
-            // Each grant lets a throttled store read begin. The task that waits for it can be gone only if the process
-            // is stopping.
+            // Backpressure delays message reads for this connection until the peer has received earlier responses. Each
+            // grant lets one such read begin. The send fails only if the process is stopping.
             let _gone = grant.send(());
         }
         if work.drained {
@@ -164,7 +164,7 @@ impl Endpoint {
         if request_budget.is_exhausted() {
             request_budget.register_waiter(self.connection.id(), context.waker());
         }
-        // Bytes may have been released just before the waker was registered.
+        // Check again: bytes that were released just before the waker was registered cause no wakeup.
         !request_budget.is_exhausted()
     }
 }

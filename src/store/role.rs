@@ -48,9 +48,9 @@ impl Store {
                 let crc = if checks_crc { BodyCrc::Check } else { BodyCrc::Trust };
                 let stream = ReplicaStream::new(self.written(), self.shared.log.segment_bytes(), crc);
                 self.role = Role::Following { stream, promotion: Promotion::NotRequested };
-                // While this store was leader, a queue without local messages may have started at a max offset that
-                // another broker reported. Reset such queues to 0, or messages that are still to be replicated would
-                // appear expired.
+                // On a leader, a queue without local messages starts at the max offset that another broker reported for
+                // it (see `become_leader`). Move such queues back to 0. Otherwise, replicated messages with lower
+                // offsets would lie before the start of the queue and appear expired.
                 self.shared.queues.adopt_reported_ends(false);
             }
             Role::Following { promotion, .. } => *promotion = Promotion::NotRequested,
@@ -129,7 +129,8 @@ impl Store {
         assert_eq!(next_offsets.end, self.written(), "nothing is appended during the offset scan");
         let from = next_offsets.end;
         next_offsets.apply(&self.shared, self.reput.dispatched());
-        // Queues without local messages continue at the max offsets that another broker reported.
+        // Queues without local messages continue at the max offsets that another broker reported, so that the offsets
+        // of messages that this store never received are not used again.
         self.shared.queues.adopt_reported_ends(true);
         // The former master's records may include topic deletions (tombstones) that are not dispatched yet.
         self.shared.tombstones.set_inherited_end(from);

@@ -25,7 +25,7 @@ pub const GROUPS_MAX: usize = 100_000;
 pub struct Member {
     /// The client id, `ip@instance`.
     pub client_id: Arc<str>,
-    /// The user whose signature the heartbeat had, or `None` if none was verified.
+    /// The user who signed the heartbeat, or `None` if no signature was verified.
     pub user: Option<Arc<str>>,
     /// The client's `LanguageCode`.
     pub language: u8,
@@ -201,7 +201,7 @@ pub struct Consumers {
 /// The data that a heartbeat carries for one consumer group.
 #[derive(Clone, Debug)]
 pub struct GroupHeartbeat {
-    /// The group's name and settings. Its list of subscriptions is not used.
+    /// The group's name and settings. Its own list of subscriptions is ignored in favour of `subscriptions`.
     pub data: ConsumerData,
     /// The heartbeat's fingerprint, 0 for version 1.
     pub fingerprint: i32,
@@ -370,7 +370,8 @@ mod tests {
         }
     }
 
-    /// Registers a heartbeat for group `g` that lists these topics and versions. Returns whether it needs a rebalance.
+    /// Registers a heartbeat for group `g` that lists these topics and versions. Returns whether the group needs a
+    /// rebalance.
     fn heartbeat(consumers: &mut Consumers, connection: u64, member: Member, topics: &[(&str, i64)]) -> bool {
         let subscription = |(topic, version): &(&str, i64)| {
             ((*topic).to_owned(), SubscriptionData { sub_version: *version, ..SubscriptionData::default() })
@@ -381,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn joins_new_topics_and_leaves_change_a_group() {
+    fn a_group_reports_changes_of_its_members_and_subscribed_topics() {
         let mut consumers = Consumers::default();
         assert!(heartbeat(&mut consumers, 1, member(0), &[("t", 1)]));
         assert!(!heartbeat(&mut consumers, 1, member(1), &[("t", 2)]));

@@ -1,7 +1,7 @@
 //! Tests that SQL92 filtering is divided into short steps. They count reads and turns (batches of requests) instead of
 //! measuring time.
 //!
-//! Each message has a property `shop`, and the filters compare it with `TERMS` values. The `true` passed to
+//! Each message has a property `shop`, and the filters compare it with `SHOPS` different values. The `true` passed to
 //! `send_together` allows the send fast path. A "held" request is a long poll that was suspended before the messages
 //! arrived. Response code 23 is SUBSCRIPTION_PARSE_FAILED.
 
@@ -15,14 +15,14 @@ use crate::protocol::record::{BodyCrc, RecordView, records};
 use crate::protocol::sql92::Filter;
 use crate::store::{ReadError, ReadMode};
 
-const TERMS: usize = 3_000;
+const SHOPS: usize = 3_000;
 const NON_MATCHING_MESSAGES: usize = 200;
 /// The maximum number of comparisons that a read may evaluate on average.
 const READ_COMPARISONS_MAX: usize = 25_000;
 
-/// Builds an expression of about 48 KB: an OR of `TERMS` comparisons such as `shop='s0007'`, numbered from `first`.
+/// Builds an expression of about 48 KB: an OR of `SHOPS` comparisons such as `shop='s0007'`, numbered from `first`.
 fn shops_expression(first: usize) -> String {
-    (first..first + TERMS).map(|shop| format!("shop='s{shop:04}'")).collect::<Vec<_>>().join(" OR ")
+    (first..first + SHOPS).map(|shop| format!("shop='s{shop:04}'")).collect::<Vec<_>>().join(" OR ")
 }
 
 fn broker_with_sql_enabled() -> TestBroker {
@@ -75,7 +75,7 @@ fn a_long_expression_is_evaluated_in_many_short_reads() {
         for is_held in [false, true] {
             let mut broker = broker_with_sql_enabled();
             let held: Option<RequestId> = is_held.then(|| broker.send(consume_request(code, 0, &shops_expression(0))));
-            let reads = broker.reads;
+            let reads_before = broker.reads;
             produce(&mut broker, std::iter::repeat_n("other", NON_MATCHING_MESSAGES).chain(["s2999"]));
             let id = held.unwrap_or_else(|| broker.send(consume_request(code, 0, &shops_expression(0))));
 
@@ -84,9 +84,9 @@ fn a_long_expression_is_evaluated_in_many_short_reads() {
                 NOTIFICATION => assert_eq!(response.ext.get("hasMsg"), Some("true")),
                 _ => assert_eq!(offsets(&response), [NON_MATCHING_MESSAGES as i64]),
             }
-            let reads = broker.reads - reads;
+            let reads = broker.reads - reads_before;
             assert!(
-                NON_MATCHING_MESSAGES * TERMS / reads <= READ_COMPARISONS_MAX,
+                NON_MATCHING_MESSAGES * SHOPS / reads <= READ_COMPARISONS_MAX,
                 "code {code}, held {is_held}: {reads} reads"
             );
         }
@@ -94,7 +94,7 @@ fn a_long_expression_is_evaluated_in_many_short_reads() {
 }
 
 #[test]
-fn a_read_that_ends_within_a_batch_skips_and_repeats_nothing() {
+fn no_message_is_skipped_or_repeated_when_a_read_exhausts_its_filter_budget() {
     for code in [PULL_MESSAGE, POP_MESSAGE] {
         let mut broker = broker_with_sql_enabled();
         produce(&mut broker, ["s0001", "other", "s0002"].into_iter().cycle().take(60));
@@ -110,7 +110,7 @@ fn a_read_that_ends_within_a_batch_skips_and_repeats_nothing() {
 }
 
 #[test]
-fn a_message_that_exceeds_the_budget_alone_is_evaluated_on_the_io_pool() {
+fn a_single_message_that_exceeds_the_filter_budget_is_evaluated_on_the_io_pool() {
     let mut broker = broker_with_sql_enabled();
     produce(&mut broker, [&*"x".repeat(30_000)].into_iter());
     let bytes = broker.machine.store.view().record_at(PhysicalOffset(0), ReadMode::Blocking).unwrap().unwrap();
@@ -140,6 +140,6 @@ fn turn_parses_one_long_expression_and_defers_other_requests_in_order() {
         assert!(broker.replies.is_sorted_by_key(|(id, _)| *id));
 
         broker.send_together(&vec![consume_request(code, 0, &shops_expression(0)); REQUESTS], true);
-        assert_eq!(broker.yields, REQUESTS + 1, "a known expression is not parsed again");
+        assert_eq!(broker.yields, REQUESTS + 1, "a cached expression is not parsed again");
     }
 }

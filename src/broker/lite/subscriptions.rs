@@ -1,9 +1,9 @@
 //! Registry of lite topic subscriptions and of each client's ready queues, which are those that may have messages for
 //! it (Java: `LiteSubscriptionRegistry`, `LiteEventDispatcher`).
 //!
-//! A wildcard subscription covers all lite topics of a parent, and is stored as the name prefix that their queues
-//! share. The wildcard clients of a group share one set of ready queues, so an additional client or a repeated
-//! subscription causes no work per lite topic.
+//! Each lite topic belongs to a parent topic and is stored as one queue (an LMQ). A wildcard subscription covers all
+//! lite topics of a parent, and is stored as the name prefix that their queues share. The wildcard clients of a group
+//! share one set of ready queues, so an additional client or a repeated subscription causes no work per lite topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -59,8 +59,8 @@ pub(super) enum SubscriptionOrigin {
 pub(super) struct Subscriptions {
     pub(super) subscribers: BTreeMap<LiteConsumer, Subscriber>,
     by_queue: BTreeMap<(Arc<str>, LiteConsumer), SubscriptionOrigin>,
-    /// Ready queues by wildcard (in `topic`) and group. After its last client leaves, an entry stays until the next
-    /// call of `housekeeping`.
+    /// The ready queues of each group's wildcard subscription. The key's `topic` holds the wildcard's name prefix.
+    /// After its last client leaves, an entry stays until the next call of `housekeeping`.
     wildcards: BTreeMap<TopicGroup, ReadyQueues>,
     /// Wildcard subscriptions for which the parent's existing queues must still be read from the store and marked as
     /// ready.
@@ -217,7 +217,8 @@ impl Subscriptions {
         self.wildcards_to_list.extend(self.wildcards.keys().filter(|wildcard| *wildcard.group == *group).cloned());
     }
 
-    /// Marks the listed queues of a wildcard as ready and wakes its subscribers.
+    /// Handles the store's list of the queues that a wildcard covers: marks them as ready and wakes the wildcard's
+    /// subscribers.
     pub(super) fn on_wildcard_listed(&mut self, wildcard: &TopicGroup, queues: Queues) {
         if let Some(ready_queues) = self.wildcards.get_mut(wildcard) {
             ready_queues.add_all(queues);
@@ -247,7 +248,8 @@ impl Subscriptions {
         }
     }
 
-    /// Returns whether a consumer or a wildcard group has something new to check.
+    /// Returns whether a consumer or a wildcard group was woken by a new ready queue or poll, so that its polls must be
+    /// checked.
     pub(super) fn has_woken(&self) -> bool {
         !self.woken_consumers.is_empty() || !self.woken_wildcards.is_empty()
     }

@@ -36,8 +36,8 @@ pub struct UnsavedChanges {
 /// A DLedger member's bookkeeping for changes to the tables of topics and subscription groups.
 #[derive(Debug, Default)]
 pub struct UncommittedChanges {
-    /// Responses that wait for the commit of the changes made by the event (for example, a request) that the broker is
-    /// handling now.
+    /// Responses to the event, such as a request, that the broker is handling now. They are held until the changes made
+    /// by that event are committed.
     pub(in crate::broker) responses: Vec<(RequestId, Command)>,
     pub(in crate::broker) next_sequence: u64,
     /// Changes that are not committed, in log order.
@@ -46,10 +46,12 @@ pub struct UncommittedChanges {
     pub(in crate::broker) being_deleted: BTreeMap<Arc<str>, PhysicalOffset>,
     /// The commit log offsets of topic deletions that an earlier leader wrote and that were still undispatched when
     /// this member became leader. The member removed the consumer offsets of those topics at that time. It must not
-    /// remove them again when the store dispatches the records, because they may belong to a recreated topic by then.
+    /// repeat that when the store dispatches the records, because the consumer offsets may belong to a recreated topic
+    /// by then.
     pub(in crate::broker) adopted_deletions: BTreeSet<PhysicalOffset>,
     /// If the store was converted from master-slave mode, the end of the log that was written before the conversion.
-    /// Messages before this offset may belong to topics that are missing from the topic table.
+    /// Messages before this offset may belong to topics that are missing from the topic table, and dispatching them
+    /// creates those topics.
     pub(in crate::broker) inherited_log_end: Option<PhysicalOffset>,
     /// Topics from before that conversion that have since been deleted. Dispatching their old messages must not
     /// recreate them.

@@ -3,8 +3,8 @@
 //! Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 16 NO_PERMISSION, 17 TOPIC_NOT_EXIST, 19 PULL_NOT_FOUND, 20
 //! PULL_RETRY_IMMEDIATELY, 21 PULL_OFFSET_MOVED, 22 QUERY_NOT_FOUND, 23 SUBSCRIPTION_PARSE_FAILED, 24
 //! SUBSCRIPTION_NOT_EXIST, 25 SUBSCRIPTION_NOT_LATEST, 27 FILTER_DATA_NOT_EXIST, 29 INVALID_PARAMETER. `forbiddenType`
-//! is 1 for the broker, 2 for the group and 5 for the subscription. In message properties, `\u{1}` ends a name and
-//! `\u{2}` ends a value.
+//! says what forbids the pull: 1 the broker, 2 the group, 5 the subscription. In message properties, `\u{1}` ends a
+//! name and `\u{2}` ends a value.
 
 use bytes::BytesMut;
 
@@ -83,6 +83,8 @@ fn pulls_are_validated_in_the_same_order_as_in_java() {
     check(&[("maxMsgNums", "x")], 1, None);
 }
 
+/// A pull may name a newer subscription version than the broker has. For 200 ms after a heartbeat, the broker rejects
+/// it and expects another heartbeat. After that, it serves a pull by tag without applying the outdated filter.
 #[test]
 fn a_newer_subscription_is_rejected_only_shortly_after_a_heartbeat() {
     let mut broker = broker_with_consumer();
@@ -218,6 +220,7 @@ fn an_sql_pull_skips_a_limited_number_of_messages() {
     for _ in 0..80 {
         batch::encode(&BatchMessage { flag: 0, body: b"", properties: b"" }, &mut messages).unwrap();
     }
+    // Header field `m` marks a batch.
     let fields = with_changed_fields(send_fields("t", "0", ""), &[("m", "true")]);
     for _ in 0..=sql::SKIPPED_MESSAGES_MAX / 80 {
         let id = broker.send(command(SEND_BATCH_MESSAGE, &fields, messages.clone()));
@@ -228,7 +231,7 @@ fn an_sql_pull_skips_a_limited_number_of_messages() {
 }
 
 #[test]
-fn a_subscription_with_a_wrong_or_unknown_expression_gets_nothing() {
+fn a_pull_is_rejected_if_its_expression_is_invalid_or_not_yet_registered() {
     let (mut broker, pull) = broker_with_sql_filter("a >");
     broker.produce("t", 0, "one", "a\u{1}5\u{2}");
     let id = pull(&mut broker, "0");
@@ -259,7 +262,8 @@ fn an_offset_reset_is_returned_to_a_held_pull() {
     let response = broker.take_response(id).unwrap();
     assert_eq!((response.code, response.ext.get("nextBeginOffset")), (21, Some("0")));
     let commit = [("consumerGroup", "g"), ("topic", "t"), ("queueId", "0"), ("commitOffset", "1")];
-    assert_eq!(broker.call(UPDATE_CONSUMER_OFFSET, &commit, "").remark, None, "commits are accepted again");
+    let response = broker.call(UPDATE_CONSUMER_OFFSET, &commit, "");
+    assert_eq!(response.remark, None, "commits are accepted once the client knows of the reset");
 }
 
 #[test]
@@ -302,7 +306,8 @@ fn a_new_group_starts_at_offset_zero_even_for_cold_messages() {
         (response.code, response.ext.get("offset").map(str::to_owned))
     };
     assert_eq!(query_offset("0"), (0, Some("0".to_owned())));
-    // An empty queue also yields 0, because its first message may arrive before the client queries the max offset.
+    // An empty queue also yields 0, because after QUERY_NOT_FOUND the client would query the max offset and start
+    // there, skipping any message that arrived in between.
     assert_eq!(query_offset("1"), (0, Some("0".to_owned())));
     assert_eq!(query_offset("2"), (22, None), "the topic has no such queue");
 }

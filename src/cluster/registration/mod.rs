@@ -7,10 +7,12 @@
 //! ```
 //!
 //! Invariants: per NameServer and broker, at most one registration, one heartbeat and one member query are in flight,
-//! and none waits for another. No NameServer delays another. When a connection closes, the NameServer drops its
-//! brokers, so they register again immediately. A pre-online broker (one that is still catching up) is not registered
-//! anywhere. Every body has all topics, because Java refuses a single-topic increment from an unknown broker. It is
-//! JSON, or in Java's compressed form if the JSON would exceed a frame.
+//! and none waits for another. No NameServer delays another. When a connection closes, the NameServer drops the brokers
+//! that registered over it, so they register again immediately. A pre-online broker (one that is still catching up) is
+//! not registered anywhere.
+//!
+//! Every registration lists all topics, because a Java NameServer refuses an incremental registration of one topic from
+//! a broker that it does not know. The body is JSON, or in Java's compressed form if the JSON would exceed a frame.
 
 mod calls;
 mod dns_lookup;
@@ -61,8 +63,8 @@ pub struct Registration {
     pub body: RegisterBrokerBody,
 }
 
-/// A new or changed registration. Its topics may be a snapshot of the broker's table, which is copied only if this
-/// update is sent before the next one replaces it.
+/// A new or changed registration. Its topics may be a snapshot of the broker's topic table. They are copied out of the
+/// snapshot only for sending, so an update that is superseded first costs no copy.
 #[derive(Clone, Debug)]
 pub struct RegistrationUpdate {
     pub(crate) registration: Registration,
@@ -98,8 +100,8 @@ pub struct ActingMasterOptions {
 pub struct DuplicateMaster {
     /// The NameServer's error text.
     pub reason: String,
-    /// Whether the refused master has a shorter commit log than the live one. If so, it must not take over when the
-    /// live master stops.
+    /// Whether the refused master has a shorter commit log than the live one. If so, the refused master may lack
+    /// messages and must not take over when the live master stops.
     pub has_shorter_log: bool,
 }
 

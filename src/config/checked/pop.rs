@@ -25,7 +25,7 @@ pub struct Pop {
     /// `enablePopMessageThreshold`: whether delivery from a queue pauses above `in_flight_threshold` unacknowledged
     /// messages.
     pub limits_in_flight: bool,
-    /// `popInflightMessageThreshold`.
+    /// `popInflightMessageThreshold`: the limit on unacknowledged messages that `limits_in_flight` enables.
     pub in_flight_threshold: usize,
     /// `enableRetryTopicV2`: whether retry topics are named `%RETRY%group+topic` instead of `%RETRY%group_topic` (v1).
     pub retry_v2: bool,

@@ -18,13 +18,13 @@ use crate::replication::link::tcp::Listener;
 use super::peers;
 use crate::cluster::dledger_transport::{DledgerTransport, GroupMember, HandoffSender, MemberSink, handoff};
 
-/// The additional state that the task that runs a broker (its lifecycle task) holds if the broker is a DLedger member.
+/// A broker's DLedger membership. It is owned by the broker's lifecycle task, which starts and stops the broker.
 pub(crate) struct DledgerMember {
     transport: DledgerTransport,
     /// The group's name and this member's id, which identify the member in the transport.
     group_member: GroupMember,
-    /// The member's DLedger port and the channel that forwards replication connections to the broker. `register` takes
-    /// both.
+    /// The member's DLedger port and the channel that forwards replication connections to the broker. `None` once
+    /// `register` has passed both to the transport.
     port: Option<(TcpListener, HandoffSender)>,
     /// Sends the broker its in-process replication links to the other members that run in this container.
     local_links: watch::Sender<LocalLinks>,

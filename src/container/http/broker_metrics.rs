@@ -1,11 +1,12 @@
 //! Conversion of a broker's metrics snapshot to series, with the names that a Java 5.5.0 broker exports.
 //!
 //! A `Source` is a callback that adds samples to the `/metrics` response. It is called once for each family (metric
-//! name). Each time, `out` collects only that family and ignores other samples; `out.wants` says which one it is. The
-//! `owner` of a sample is the set of labels that identifies its broker. In a snapshot, `incoming` counts stored
-//! messages by topic, and `outgoing` counts delivered messages by topic and group. Only a limited number of topics and
-//! groups get series of their own, and the rest are summed under the label value `OTHERS`. Held pulls are suspended
-//! long polls.
+//! name). Each time, `out` collects only that family and ignores other samples; `out.wants` tests which family that is.
+//! The `owner` of a sample is the set of labels that identifies its broker.
+//!
+//! In a snapshot, `incoming` counts stored messages by topic, and `outgoing` counts delivered messages by topic and
+//! group. Only a limited number of topics and groups get series of their own, and the rest are summed under the label
+//! value `OTHERS`. Held pulls are suspended long polls.
 //!
 //! A Java broker has several POP revive queues. mqcontainer reports all revive metrics under the `queue_id` label "0".
 //! The POP labels "CK" and "ACK" stand for checkpoint and acknowledgement, and "PUT_OK" is Java's status of a
@@ -156,7 +157,7 @@ fn add_incoming(out: &mut Exposition, owner: &OwnerLabels, topics: &[TopicCounts
         out.add(&series::MESSAGES_IN, Some(owner), &labels, to_sample(topic.messages));
         out.add(&series::THROUGHPUT_IN, Some(owner), &labels, to_sample(topic.bytes));
         let sizes = &topic.sizes;
-        // Skip unused topics: seven buckets for each of thousands of them would make up most of the response.
+        // Skip unused topics: there may be thousands, and their seven buckets each would make up most of the response.
         if topic.messages > 0 {
             let buckets = Buckets { bounds: &SIZE_BOUNDS, counts: &sizes.buckets, sum: to_sample(sizes.sum) };
             out.histogram(&series::MESSAGE_SIZE, Some(owner), &labels, buckets);

@@ -14,8 +14,8 @@
 //!
 //! A NameServer sends `NOTIFY_MIN_BROKER_ID_CHANGE` (905) when the broker's group changes. The gate handles it by
 //! having the registrar (the task that registers brokers) query all NameServers for the members. The notification may
-//! be late, lost or forged, so its content is ignored. A master also registers again, and so learns whether its name is
-//! routed to another master.
+//! be late, lost or forged, so its content is ignored. A master also registers again, and learns from the response
+//! whether another master has taken its broker name.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -75,7 +75,8 @@ impl Service for StartupGate {
             // because the guard otherwise responds to it.
             return request.reply.respond(explain_open_broker(&request.command, request.connection.remote().ip()));
         }
-        // One admin request can create thousands of topics, so it gets a measurement of its own.
+        // Reject requests that create resources while memory is short. Measure the memory anew for each, because one
+        // such request can create thousands of topics and so make a cached measurement obsolete.
         if Port::Broker.policy(request.command.code).is_some_and(|policy| policy.permission == Permission::Create)
             && let Some(shortage) = self.memory.current_shortage()
         {
@@ -108,7 +109,7 @@ pub(crate) struct BrokerPorts {
     main: OpenPort,
     fast: OpenPort,
     admission: Arc<Admission>,
-    /// The Proxy treats the broker as local for as long as its ports are open.
+    /// While this value lives, the Proxy treats the broker as running in this process.
     registration: LocalBrokerRegistration,
     /// Lets callers in this process reach the main port under the broker's advertised address.
     alias: PortAlias,
@@ -176,9 +177,11 @@ fn admission_limits(config: &config::Broker) -> AdmissionLimits {
     let requests = config.limits.inflight_requests;
     let bytes = config.limits.inflight_bytes;
     AdmissionLimits {
+        // `send_queue` and `pull_queue` are `sendThreadPoolQueueCapacity` and `pullThreadPoolQueueCapacity`.
         send: LaneLimits { requests: requests.min(config.requests.send_queue), bytes: bytes / 2 },
         fetch: LaneLimits { requests: config.requests.pull_queue, bytes: bytes / 4 },
         control: LaneLimits { requests, bytes: bytes / 4 },
+        // `page_cache_busy` is `osPageCacheBusyTimeOutMills`.
         stall_timeout: AdmissionLimits::default().stall_timeout.max(config.requests.page_cache_busy),
         has_keys: true,
     }

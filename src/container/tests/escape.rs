@@ -24,8 +24,8 @@ use crate::store::NewMessage;
 /// A minimal container for starting brokers. `brokers[0]` is the slave whose messages escape. It is not started, so
 /// `lifecycles[0]` belongs to `brokers[1]`, the first master.
 ///
-/// `start` takes extra TOML lines for the slave, and a name and extra TOML lines for each master. `message` builds a
-/// message for queue 2.
+/// `start` takes extra TOML lines for the slave, and a name and extra TOML lines for each master. The imported helper
+/// `message` addresses its message to queue 2.
 pub(super) struct Fixture {
     pub(super) shared: Arc<Shared>,
     pub(super) brokers: Vec<Arc<config::Broker>>,
@@ -167,9 +167,9 @@ async fn escape_without_an_accepting_master_fails_with_advice() {
 #[tokio::test]
 async fn remote_master_stores_the_message_when_remote_escape_is_enabled() {
     let dir = tempfile::tempdir().unwrap();
-    let (own, namesrv, remote_master_port) = (free_port(), free_port(), free_port());
+    let (container_port, namesrv, remote_master_port) = (free_port(), free_port(), free_port());
     let config = load(&format!(
-        "[container]\nlistenPort = {own}\n[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{}\"\n{}{}",
+        "[container]\nlistenPort = {container_port}\n[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{}\"\n{}{}",
         dir.path().join("kvConfig.json").display(),
         broker_toml(dir.path(), "b", remote_master_port, "autoCreateTopicEnable = true"),
         broker_toml(dir.path(), "x", free_port(), "brokerClusterName = \"other\"\nautoCreateTopicEnable = true"),

@@ -218,7 +218,8 @@ impl BrokerPolicy {
     }
 
     /// Decides on a request that failed authentication. It is allowed only if its code is whitelisted and it needs no
-    /// right. Java would instead authorize it with the rights of the unverified user that it names.
+    /// right. Java would instead authorize it with the rights of the user named in the request, without verifying the
+    /// signature.
     fn decide_unauthenticated<'a>(
         &self,
         error: AuthenticationError,
@@ -261,8 +262,8 @@ impl BrokerPolicy {
         }
     }
 
-    /// Returns whether a caller that has passed `recognizes` has `right`. The check assumes that the request is subject
-    /// to authorization.
+    /// Returns whether a caller that has passed `recognizes` has `right`. It does not check whether authorization is
+    /// enabled for the request (see `authorizes`).
     pub(super) fn permits(rules: &Rules, caller: &Caller, right: &Right<'_>, source: IpAddr) -> bool {
         match (caller, rules) {
             (Caller::Container | Caller::Proxy | Caller::ListedAddress { .. }, _) => true,
@@ -284,7 +285,7 @@ impl BrokerPolicy {
     }
 }
 
-/// Returns 128 random bits as text, or `None` if the generator has failed, which it reports as zero.
+/// Returns 128 random bits as text, or `None` if the generator returns zero, which suggests that it is broken.
 fn random_secret(entropy: &dyn Entropy) -> Option<String> {
     let [high, low] = [entropy.next_u64(), entropy.next_u64()];
     (high != 0 && low != 0).then(|| format!("{high:016x}{low:016x}"))

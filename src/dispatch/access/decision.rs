@@ -12,7 +12,8 @@ use crate::protocol::codes::response;
 pub(super) enum Caller {
     /// The request needs no signature.
     Anonymous,
-    /// The request comes from an address that needs no signature. With ACL 1.0, that can be the address of one account.
+    /// The request comes from a whitelisted address, which needs no signature. `account` is set if the address is in
+    /// the whitelist of an ACL 1.0 account.
     ListedAddress { account: Option<Box<str>> },
     /// The request is signed with the container's credentials.
     Container,
@@ -29,7 +30,7 @@ impl Caller {
         matches!(self, Caller::Container | Caller::Proxy | Caller::User { .. })
     }
 
-    /// Returns the user or account, to which user quotas apply.
+    /// Returns the name of the user or account whose quotas apply to the request.
     pub(super) fn user(&self) -> Option<&str> {
         match self {
             Caller::User { name, .. } => Some(name),

@@ -8,9 +8,10 @@
 //!
 //! Errors of `accept` are of two kinds. According to man 2 accept, a network error on the new connection removes that
 //! connection from the backlog, so the call can be retried at once. When file descriptors run out, the connection stays
-//! in the backlog and the next call would also fail immediately, so the retry is delayed. Tokio's `accept` waits while
-//! the backlog is empty and returns every other error, including a failure to register the socket with epoll, in which
-//! case it has closed the socket.
+//! in the backlog and the next call would also fail immediately, so the retry is delayed.
+//!
+//! Tokio's `accept` handles only `WouldBlock` itself and returns every other error. It also fails if it cannot register
+//! the new socket with epoll, and then closes that socket.
 
 mod backoff;
 mod limit;
@@ -94,7 +95,8 @@ impl Acceptor {
         Acceptor::with_source(Source::Handoff(connections), owner, limit)
     }
 
-    /// Makes a connection take its permit from `reserve` when the acceptor's own limit would close it.
+    /// Adds a fallback limit. A connection over the acceptor's own limit then takes a permit from `reserve`, if one is
+    /// free, instead of being closed.
     #[must_use]
     pub fn with_reserve(self, reserve: &Arc<ConnectionLimit>) -> Acceptor {
         Acceptor { reserve: Some(Arc::clone(reserve)), ..self }

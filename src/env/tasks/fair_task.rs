@@ -55,11 +55,11 @@ thread_local! {
 }
 
 /// Bound on `OUT_OF_BUDGET`. Tokio polls the sockets after at most 61 tasks, each of which may run three more from the
-/// LIFO slot.
+/// LIFO slot. Entries beyond the newest 61 * 4 therefore belong to tasks that tokio has already rescheduled.
 const OUT_OF_BUDGET_MAX: usize = 256;
 
-/// Wakes the tasks in `OUT_OF_BUDGET` before this thread blocks. Most have run since and get a harmless spurious
-/// wakeup.
+/// Wakes the tasks in `OUT_OF_BUDGET` before this thread blocks, so that other threads can steal them. Most have
+/// already run again and get a harmless spurious wakeup.
 pub(super) fn wake_out_of_budget_tasks() {
     while let Some(task) = OUT_OF_BUDGET.with_borrow_mut(VecDeque::pop_front) {
         task.wake();
@@ -175,9 +175,10 @@ impl<F: Future + Unpin> Future for FairTask<F> {
             tracker.on_poll(context.waker());
             return poll_task(task, waker);
         };
+        // If there is only one share, nothing competes with it, so its tasks are neither timed nor deferred.
         let (started_at, poll_count) = ((!share.is_alone()).then(monotonic_nanos), POLL_COUNT.get());
-        // If nothing else ran here since the deferral, the waiting tasks are queued on another thread. Deferring again
-        // would only leave this thread without useful work.
+        // A deferral lets the tasks of other shares go first. If no task has run on this thread since then, those tasks
+        // are queued on another thread. Deferring again would only leave this thread without useful work.
         let deferral_was_useless = *poll_count_at_deferral == Some(poll_count);
         if started_at.is_some_and(|now| !deferral_was_useless && !share.try_admit_task(now)) {
             *poll_count_at_deferral = Some(poll_count);
@@ -210,7 +211,7 @@ mod tests {
     use super::super::{TaskKind, Tasks};
     use super::*;
 
-    /// Forty busy tasks compete on one thread with four tasks of a share that has four times the weight.
+    /// Two shares compete for one thread: one with weight 1 and forty busy tasks, the other with weight 4 and four.
     #[tokio::test]
     async fn busy_tasks_share_a_thread_by_weight() {
         let (tasks, owner) = (Tasks::new(), Arc::from("test"));
@@ -232,8 +233,8 @@ mod tests {
         while high_weight_polls.load(Ordering::Relaxed) < 2_000 {
             requeue().await;
         }
-        let per_hundred = 100 * low_weight_polls.load(Ordering::Relaxed) / high_weight_polls.load(Ordering::Relaxed);
-        assert!((15..50).contains(&per_hundred), "{per_hundred}, not about 25");
+        let percent = 100 * low_weight_polls.load(Ordering::Relaxed) / high_weight_polls.load(Ordering::Relaxed);
+        assert!((15..50).contains(&percent), "the low weight got {percent}% as many polls, expected about 25%");
         tasks.cancel();
         tasks.ended().await;
     }

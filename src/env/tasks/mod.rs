@@ -46,8 +46,8 @@ pub enum TaskKind {
     /// Copies the metadata that is not in the commit log from the master to a slave. Cancel: ends. Error: logged and
     /// retried.
     Slave,
-    /// Serves or replicates a broker's users and policies. Cancel: ends after a running write. Error: that request
-    /// fails, or replication is retried.
+    /// Serves or replicates a broker's users and policies. Cancel: ends once any write in progress has finished. Error:
+    /// that request fails, or replication is retried.
     Users,
     /// Forwards an acting master's messages to other masters (Java: escape). Cancel: abandons the forwarding; the
     /// messages remain in the broker's store. Error: reported to the broker.
@@ -176,14 +176,15 @@ impl Tasks {
         &self.compute_pool
     }
 
-    /// Runs `work`, which may block on a disk, on the calling thread. Other tasks keep running however long it takes,
-    /// provided that `start_spare_worker` was called on this [`Tasks`] or an ancestor.
+    /// Runs `work`, which may block on a disk, on the calling thread. However long it blocks, other tasks keep running
+    /// on other threads, provided that `start_spare_worker` was called on this [`Tasks`] or an ancestor.
     pub fn run_disk_io<T>(&self, work: impl FnOnce() -> T) -> T {
         self.disk_watchdog.run(true, work)
     }
 
-    /// Like `run_disk_io`, but cheaper at low load. It wakes another thread only if a task waits in this thread's LIFO
-    /// slot, where tokio keeps the most recently woken task and no other thread can steal it.
+    /// Like `run_disk_io`, but cheaper at low load. `run_disk_io` always wakes another thread to take over the tasks of
+    /// this one. This variant does so only if a task waits in this thread's LIFO slot, where tokio keeps the most
+    /// recently woken task and no other thread can steal it.
     pub fn run_disk_io_at_low_load<T>(&self, work: impl FnOnce() -> T) -> T {
         self.disk_watchdog.run(false, work)
     }

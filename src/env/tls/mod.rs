@@ -3,7 +3,7 @@
 //! ```text
 //! options --> files (read, reload) --> pem (certificates, keys) --> server, client <-- verifier (the peer's chain)
 //!                                                                     ^
-//!                                       handshakes (deadline, cap, CPU share of accepted connections)
+//!                                       handshakes (limits on their duration, number and CPU time)
 //! ```
 //!
 //! The files are reloaded when they change. A reload replaces the configuration for new connections only, and only if

@@ -17,8 +17,8 @@ pub struct TopicRouteData {
     pub broker_datas: Vec<BrokerData>,
     /// Maps broker address to filter servers. That feature is obsolete, so the table is empty.
     pub filter_server_table: BTreeMap<String, Vec<String>>,
-    /// The ordered topic configuration, `broker:queues;...`. If there is none, the JSON field must be omitted rather
-    /// than be an empty string, because Java's handling of static topics relies on that.
+    /// The ordered topic configuration, `broker:queues;...`. If there is none, the JSON field must be omitted, not sent
+    /// as an empty string: Java's handling of static topics expects null.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order_topic_conf: Option<String>,
     /// Queues by broker.

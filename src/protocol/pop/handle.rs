@@ -1,5 +1,5 @@
 //! The receipt handle of a popped message, sent as `extraInfo` in requests and kept in the `POP_CK` property by
-//! clients. It refers to the checkpoint, the record in the revive topic that lists the messages of one pop.
+//! clients. It refers to a checkpoint, which is the record in the revive topic that lists the messages of one pop.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -114,7 +114,8 @@ impl<'a> Handle<'a> {
         Handle::parse_with_rest(text).map(|(handle, _)| handle)
     }
 
-    /// Like `parse`, but also returns the fields after the eighth, or `None` if there is no eighth field.
+    /// Like `parse`, but also returns an iterator over the fields that follow the offset. The iterator is `None` if the
+    /// offset itself is missing.
     pub(crate) fn parse_with_rest(
         text: &'a str,
     ) -> Result<(Handle<'a>, Option<impl Iterator<Item = &'a str>>), ReceiptError> {

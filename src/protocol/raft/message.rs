@@ -25,12 +25,12 @@ pub enum Message {
         term: Term,
         /// The term for which the pre-vote was requested.
         ///
-        /// Two special values mark a conditional grant. A member that may have lost acknowledged data cannot compare
-        /// logs reliably, so its grant counts only if all other voters grant too. It sends such a grant as a
-        /// `PreVoteAnswer` even for a real vote, and sets this field:
+        /// This field also marks a conditional grant. A member that may have lost acknowledged data cannot compare logs
+        /// reliably, so its grant counts only if all other voters grant too. It sends such a grant as a `PreVoteAnswer`
+        /// even for a real vote, and sets this field:
         ///
         /// - to 0, if it responds to a pre-vote;
-        /// - to [`Message::PreVoteAnswer::term`], if it responds to a real vote.
+        /// - to its own term ([`Message::PreVoteAnswer::term`]), if it responds to a real vote.
         ///
         /// Older releases of mqcontainer ignore such responses, so they never count one as an ordinary grant.
         asked: Term,

@@ -11,9 +11,10 @@
 //!
 //! - Properties are strings and are converted to the type of the other operand. `a > 1` is an error if `a` is `1.5` or
 //!   `3000000000`, and an error filters the message out, regardless of what follows an `OR`.
-//! - A bare property is never true, strings can only be compared for equality, and the literal `0.0` is a syntax error.
-//! - Input after a complete expression is ignored: `a LIKE 'x'` means `a`. [`Filter::ignored_from`] reports this so
-//!   that the caller can warn about it.
+//! - A property name without a comparison is never true, strings can only be compared for equality, and the literal
+//!   `0.0` is a syntax error.
+//! - Input after a complete expression is ignored: `LIKE` is not an operator, so `a LIKE 'x'` means `a`.
+//!   [`Filter::ignored_from`] reports this so that the caller can warn about it.
 //!
 //! Unlike in Java, non-ASCII digits and hexadecimal floats in properties are not numbers.
 

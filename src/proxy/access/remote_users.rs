@@ -1,8 +1,8 @@
 //! The users of brokers in other processes, fetched by name with AUTH_GET_USER (3004) and AUTH_GET_ACL (3009).
 //!
-//! A name is *known* once a broker has a user with it. Known names are refreshed in the background, so that an access
-//! check needs no I/O. Any other name is a *candidate*. Candidates have a small table of their own, so that made-up
-//! names can neither flood the brokers nor displace a known one.
+//! A name is *known* once some broker is found to have a user of that name. Known names are refreshed in the
+//! background, so that an access check needs no I/O. Any other name is a *candidate*. Candidates have a small table of
+//! their own, so that made-up names can neither flood the brokers nor displace a known one.
 //!
 //! An *account* is what one broker has stored for a user name: the password and the policies.
 
@@ -29,14 +29,14 @@ use crate::remoting::Client;
 /// The pause between two refreshes of all known names.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The timeout of a lookup without which a call cannot proceed. A lookup at several brokers uses `SHORT_TIMEOUT`, so
-/// that a hung broker does not make the call fail.
+/// The timeout of a lookup at a single broker, whose result the client's call cannot do without. A lookup at several
+/// brokers uses `SHORT_TIMEOUT`, so that one hung broker does not make the call fail.
 pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long an account is used while its broker does not respond, and how long an unused name stays known.
 const ACCOUNT_MAX_AGE: Duration = Duration::from_secs(60);
 
-/// How long a failed lookup, or one of an unknown name, is not repeated.
+/// The minimum time before a lookup is repeated if it failed or found no such user.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum number of known names, as in Java.
@@ -57,7 +57,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The accounts that the brokers have reported for one user name.
 pub(super) struct RemoteUser {
     name: Arc<str>,
-    /// Held during a lookup, so that concurrent calls share it.
+    /// Held during a lookup, so that concurrent calls wait for its result instead of repeating it.
     lookup: tokio::sync::Mutex<()>,
     /// The user's account at each broker, by broker name.
     accounts: Mutex<HashMap<Arc<str>, Account>>,
@@ -119,7 +119,7 @@ impl UserNames {
         Some(Arc::clone(user))
     }
 
-    /// Makes the name known, and returns its entry, which is `user` unless there already is one.
+    /// Adds `user` to the known names and returns it. If the name is already known, returns the existing entry instead.
     fn add_known(&mut self, user: Arc<RemoteUser>, now: Duration) -> Result<Arc<RemoteUser>, Error> {
         self.candidates.retain(|candidate| candidate.user.name != user.name);
         if self.known.len() >= KNOWN_NAMES_MAX && !self.known.contains_key(&user.name) {
@@ -161,7 +161,7 @@ impl UserNames {
 enum LookupError {
     /// The broker is unreachable or busy, so an earlier result stays in use for a while.
     Unavailable(String),
-    /// The broker's response makes an earlier result invalid.
+    /// The broker refused the lookup or sent an unusable response, so an earlier result is discarded.
     Rejected(String),
 }
 
@@ -191,7 +191,7 @@ impl RemoteUsers {
         locked(&self.names).add_known(RemoteUser::new(name), self.clock.monotonic())
     }
 
-    /// Looks up the name in a request from `source` that could not be authenticated.
+    /// Asks `masters` for the user `name`, after a request from `source` could not be authenticated under that name.
     pub async fn discover(&self, name: &str, source: IpAddr, masters: &[Master]) -> Result<Arc<RemoteUser>, Error> {
         let user = locked(&self.names).find_or_add_candidate(name, source, self.clock.monotonic())?;
         self.load(&user, masters).await;
@@ -233,7 +233,8 @@ impl RemoteUsers {
         for batch in users.chunks(CONCURRENT_REFRESHES_MAX) {
             let outcomes = join_all(batch.iter().map(|user| self.update(user, master, SHORT_TIMEOUT))).await;
             has_changed |= outcomes.contains(&Some(true));
-            // A hung broker must not delay the next refresh of the others.
+            // Give up on an unavailable broker: waiting for a timeout in each batch would delay the next refresh of all
+            // brokers.
             if outcomes.iter().all(Option::is_none) {
                 break;
             }
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_stays_known_while_a_grant_refers_to_it() {
+    fn a_known_name_does_not_expire_while_its_entry_is_referenced() {
         let mut names = UserNames::default();
         let _held = names.add_known(RemoteUser::new("ann"), Duration::ZERO).unwrap();
         names.add_known(RemoteUser::new("bob"), Duration::ZERO).unwrap();

@@ -87,12 +87,12 @@ pub async fn read_response(stream: &mut Stream) -> Result<HandshakeResponse, Lin
         return Ok(HandshakeResponse::Java(BytesMut::from(&header[..4])));
     }
     stream.read_exact(&mut header[4..]).await.map_err(to_link_error)?;
-    let (count, has_term) = Welcome::epochs_in(&header)?;
+    let (epoch_count, has_term) = Welcome::epochs_in(&header)?;
     let leader_info = match has_term {
         false => None,
         true => Some(read_array::<WELCOME_TERM_BYTES>(stream).await?),
     };
-    let mut epochs = vec![0; count * EPOCH_BYTES];
+    let mut epochs = vec![0; epoch_count * EPOCH_BYTES];
     stream.read_exact(&mut epochs).await.map_err(to_link_error)?;
     Ok(HandshakeResponse::Native(Welcome::decode(&header, leader_info.as_ref(), &epochs)))
 }
@@ -220,8 +220,8 @@ impl FrameSource {
                 Some(header) => size + header.length - self.buffer.len(),
                 None => size,
             };
-            // Do not allocate the announced length before the bytes arrive: grow the buffer by at most its current
-            // size, or by `FRAME_BUFFER_BYTES` if that is more.
+            // The peer could announce a huge frame and never send it, so do not allocate its whole length at once. Grow
+            // the buffer by at most its current size, or by `FRAME_BUFFER_BYTES` if that is more.
             self.buffer.reserve(missing.min(self.buffer.len()).max(FRAME_BUFFER_BYTES));
             if self.reader.read_buf(&mut self.buffer).await? == 0 {
                 return Err(LinkError::PeerClosed);

@@ -12,8 +12,8 @@ impl View {
     /// the last one stored at or before it for `Boundary::Upper`. The binary search assumes that store times increase
     /// along the queue, which holds unless the clock was set back.
     ///
-    /// Where Java returns 0 or the start of a file whose first messages have expired, this returns the queue's min
-    /// offset.
+    /// The result is never below the queue's min offset. Java can return a lower one: 0, or the start of a consume
+    /// queue file whose first messages have expired.
     ///
     /// # Errors
     /// As [`View::record_at`].

@@ -31,8 +31,8 @@ pub(crate) fn ages(entries: &[DirEntry]) -> Vec<SegmentAge> {
     ages
 }
 
-/// If the wall clock gains more than this on the monotonic clock between two checks, the clock was set or the machine
-/// was suspended.
+/// If, between two checks, the wall clock advances further than the monotonic clock by more than this, the wall clock
+/// was set or the machine was suspended.
 const CLOCK_JUMP_MILLIS: i64 = 60_000;
 
 /// Forward jumps of the wall clock since the store was opened, found by comparing it with the monotonic (steady) clock.
@@ -83,8 +83,8 @@ impl ClockJumps {
     }
 
     /// Returns a lower bound for the age of each file. A file dated in the future was written while the clock was
-    /// ahead, and gets the age of the next newer file with a plausible date. Past dates are used as they are and do not
-    /// affect other files, so a clock that was behind cannot make neighbouring files expire.
+    /// ahead, and gets the age of the next newer file with a plausible date. A file dated in the past always keeps its
+    /// own age, so it does not expire just because a newer file was written while the clock was behind.
     fn ages(&self, segments: &[SegmentAge], now: Millis) -> Vec<i64> {
         let mut newer_file_age = 0;
         let mut ages: Vec<i64> = Vec::with_capacity(segments.len());
@@ -130,12 +130,13 @@ impl RetentionDecision {
 /// Chooses the files to delete from their ages, the local hour and the disk usage. `is_manual` overrides `deleteWhen`
 /// when an operator requests deletion (request code 329).
 ///
-/// `active_base` is the start of the file being written. That file and later ones are never deleted. It cannot be
-/// inferred from file lengths, because a file being created has length 0.
+/// `active_base` is the start of the file being written. That file and later ones are never deleted. The caller must
+/// supply this position: the active file has length 0 while it is being created, so it cannot be identified from the
+/// lengths in `segments`.
 ///
-/// Above `diskSpaceCleanForciblyRatio`, only as many unexpired files are deleted as bring the disk below it, whereas
-/// Java deletes a full batch of ten. For a separate queue disk, the space freed per log file is not known in advance,
-/// so one file is deleted per check.
+/// Above `diskSpaceCleanForciblyRatio`, unexpired files are deleted only until the disk usage is back at that ratio,
+/// whereas Java deletes a full batch of ten. For a separate queue disk, the space freed per log file is not known in
+/// advance, so one file is deleted per check.
 pub(crate) fn decide(
     options: &Retention,
     segments: &[SegmentAge],
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn expired_files_are_deleted_at_the_hour_or_when_space_is_low() {
+    fn expired_files_are_deleted_at_the_configured_hour_on_request_or_when_space_is_low() {
         assert_deleted(Occasion::OtherHour, 50, &[]);
         assert_deleted(Occasion::DeleteWhenHour, 50, &[0, 100, 200]);
         assert_deleted(Occasion::OtherHour, 75, &[]);
@@ -299,7 +300,7 @@ mod tests {
         assert_eq!(decide(&segments(now.0), 75), (vec![], None));
         assert_eq!(decide(&segments(now.0), 76), (vec![0, 100, 200], None));
         assert_eq!(decide(&fresh, 85), (vec![], None));
-        assert_eq!(decide(&fresh, 86), (vec![0], None), "only the next check shows how much space was freed");
+        assert_eq!(decide(&fresh, 86), (vec![0], None), "a full queue disk deletes one file per check");
         assert_eq!(decide(&fresh, 91), (vec![0], Some("disk of the consume queues and the index")));
     }
 
@@ -340,7 +341,8 @@ mod tests {
         check_ages(&jumps, &[662, 5], &[12, 5]);
         advance(&mut jumps, 1, -600);
         check_ages(&jumps, &[63, 5], &[13, 5]);
-        // The rest of the first jump is now older than the retention period and is forgotten.
+        // The backward jumps cancelled all but 50 hours of the first jump. That remainder is forgotten once it is older
+        // than the retention period.
         advance(&mut jumps, 100, 0);
         assert_eq!(jumps.forward, []);
     }

@@ -10,14 +10,14 @@
 //!                                        env::Usage of the server processes
 //! ```
 //!
-//! A worker is a task that owns one connection, its pipeline, and handles all requests on it. A recorder collects the
-//! counts and latencies of its workers.
+//! A worker is a task that owns one connection (called its pipeline) and handles all requests on it. The connection has
+//! a fixed number of slots, each for one request in flight. A recorder collects the counts and latencies of its
+//! workers.
 //!
 //! Invariants:
 //! - In an open loop (a fixed request rate), latency is measured from the time a request was due, however long it
-//!   waited for a free slot, which is the right to have one request in flight. Otherwise the requests that a stalled
-//!   server delayed would be missing from the latencies (coordinated omission). Delay caused by the generator itself
-//!   while slots were free is not counted.
+//!   waited for a free slot. Otherwise the requests that a stalled server delayed would be missing from the latencies
+//!   (coordinated omission). Delay caused by the generator itself while slots were free is not counted.
 //! - The warm-up appears only in the progress output. Server CPU is read at the start and end of the measurement.
 //! - Memory does not grow with the number of messages: only histograms, counts by code and one sample per second are
 //!   kept.

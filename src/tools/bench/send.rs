@@ -39,7 +39,7 @@ struct Worker {
 
 /// A request in flight.
 struct SentRequest {
-    /// The time since the start of the load from which the latency is measured.
+    /// The time from which the latency is measured, relative to the start of the load.
     latency_start: Duration,
     /// The total size of the message bodies.
     bytes: u64,
@@ -274,7 +274,7 @@ impl Worker {
                 return;
             }
             self.pipeline.exchange(self.slots.time_until_due(now.elapsed)).await;
-            // There are no outcomes, but this consumes whatever the broker has sent.
+            // One-way requests get no responses. This only discards anything else that the broker has sent.
             while self.pipeline.next_outcome().is_some() {}
             // Yield, because a socket that always accepts more would starve the other workers on this thread.
             tokio::task::yield_now().await;

@@ -85,7 +85,7 @@ fn load_row(broker: &Broker, info: &RuntimeInfo, now: Millis) -> String {
     };
     let inbound = format!("{:9.2}({})", number("putTps"), backlog("send", ""));
     let outbound = format!("{:9.2}({}|{})", info.get_rate().unwrap_or(0.0), backlog("pull", ""), backlog("ack", "N"));
-    // The "w" stands for ten thousand.
+    // As in Java's output, the suffix "w" (Chinese "wan") stands for ten thousand.
     let timer = format!(
         "{}-{}({:.1}w, {:.1}, {:.1})",
         number("timerReadBehind"),

@@ -10,9 +10,10 @@ use crate::tools::commands::escape;
 
 /// Parses the words after `mqadmin`.
 pub(super) fn parse(words: &[String]) -> Result<Invocation, clap::Error> {
-    // Java ignores words that belong to no option, and scripts rely on that, as in `topicList -c DefaultCluster`.
-    let loose_words = Arg::new("loose_words").num_args(0..).action(clap::ArgAction::Append).hide(true);
-    let mut program = Invocation::command().infer_long_args(true).mut_subcommands(|command| command.arg(&loose_words));
+    // Java ignores words that belong to no option, and scripts rely on that, as in `topicList -c DefaultCluster`, where
+    // `-c` takes no value.
+    let ignored = Arg::new("loose_words").num_args(0..).action(clap::ArgAction::Append).hide(true);
+    let mut program = Invocation::command().infer_long_args(true).mut_subcommands(|command| command.arg(&ignored));
     program.build();
     let translated = match words {
         [] => vec!["--help".to_owned()],
@@ -43,8 +44,8 @@ fn find_option<'a>(command: &'a clap::Command, word: &'a str) -> Option<(&'a Arg
     Some((command.get_arguments().find(has_name)?, value))
 }
 
-/// Returns the command's name, followed by its options as `--name=value`. As in Java, values are trimmed and the first
-/// of several values counts. A value may start with `-` unless it names an option. Other words are left to clap.
+/// Returns the command's name, followed by its options as `--name=value`. As in Java, values are trimmed and a repeated
+/// option keeps its first value. A value may start with `-` unless it names an option. Other words are left to clap.
 fn translate(command: &clap::Command, words: &[String]) -> Vec<String> {
     let mut translated = vec![command.get_name().to_owned()];
     let (mut words, mut seen) = (words.iter().peekable(), BTreeSet::new());
@@ -64,7 +65,8 @@ fn translate(command: &clap::Command, words: &[String]) -> Vec<String> {
     translated
 }
 
-/// Removes double quotes that enclose the whole value and that no shell has removed, as Java does.
+/// Removes a pair of double quotes around the whole value, as Java does. They remain when no shell has parsed the
+/// command.
 fn unquote(value: &str) -> &str {
     let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     inner.filter(|inner| !inner.contains('"')).unwrap_or(value)
@@ -113,7 +115,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn no_options_cause_a_panic(options in prop::collection::vec("-{0,2}[abcnpt=\"é+,]{0,4}", 0..8)) {
+        fn arbitrary_options_never_cause_a_panic(options in prop::collection::vec("-{0,2}[abcnpt=\"é+,]{0,4}", 0..8)) {
             let _any_result = parse(&[vec!["updateTopic".to_owned()], options].concat());
         }
     }

@@ -39,8 +39,8 @@ fn open_link(test_broker: &mut TestBroker, session: u64, broker_id: i64) {
         acknowledged: end,
         term: None,
     };
-    let open_link = LinkEvent::FollowerOpened { session: SessionId(session), info, traffic: Arc::default() };
-    test_broker.handle_event(Event::Replication(open_link));
+    let opened = LinkEvent::FollowerOpened { session: SessionId(session), info, traffic: Arc::default() };
+    test_broker.handle_event(Event::Replication(opened));
 }
 
 /// Simulates the follower on link `session` acknowledging the log up to `end`.
@@ -166,7 +166,8 @@ fn a_metadata_change_succeeds_even_if_a_slow_slave_does_not_confirm_it() {
     let names = ["brokerId", "life", "topics", "groups", "consumerOffsets", "delayOffsets", "waitMillis"];
     let watch = names.map(|name| (name, if name == "brokerId" { "1" } else { "0" }));
     broker.send(command(crate::protocol::codes::own::WATCH_TABLES, &watch, ""));
-    // Sends a metadata change, and returns its response codes just before and just after a timeout of 3 s.
+    // Sends a metadata change, and returns its response codes just before and just after 3 s, the longest that such a
+    // change waits for slaves even with a higher `slaveTimeout`.
     let change = |broker: &mut TestBroker, request: i32, fields: &[(&str, &str)], body: &'static str| {
         let id = broker.send(command(request, fields, body));
         broker.advance_millis(2_999);
@@ -188,7 +189,7 @@ fn a_stopping_master_waits_briefly_for_in_sync_slaves() {
     send(&mut broker, "");
     let end = end(&broker);
     broker.machine.core.begin_ha_shutdown(broker.now);
-    assert!(!broker.machine.core.may_stop(), "the slave may be the next master");
+    assert!(!broker.machine.core.may_stop(), "the slave may become master, so it must catch up first");
     report_offset(&mut broker, 1, end);
     assert!(broker.machine.core.may_stop());
 

@@ -159,6 +159,7 @@ pub(crate) fn query_assignment(
         }
         None => (MessageRequestMode::Pull, 0),
     };
+    // `balances_load` is `serverLoadBalancerEnable`.
     let rule = match query.message_model == MessageModel::Broadcasting || !options.balances_load {
         true => AllocationRule::EveryQueue,
         false => subset_rule(
@@ -170,7 +171,8 @@ pub(crate) fn query_assignment(
     Ok(ClientAssignment { topic: query.topic, mode, rule })
 }
 
-/// Returns the allocation rule for a clustering consumer. `share_queue_num` is `None` for a client in pull mode.
+/// Returns the allocation rule for a clustering consumer. `share_queue_num` is the number of other members whose queues
+/// a POP client also reads, where 0 means all. It is `None` for a client in pull mode.
 fn subset_rule(clients: &Clients, query: &QueryAssignmentRequest, share_queue_num: Option<usize>) -> AllocationRule {
     let strategy = match &*query.strategy_name {
         "AVG" => Strategy::Average,
@@ -241,7 +243,7 @@ mod tests {
                 panic!("the broker did not query the route")
             };
             let queues = assignment.rule.select(vec![("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1)]);
-            queues.map_or("as before".to_owned(), |assigned| {
+            queues.map_or("unchanged".to_owned(), |assigned| {
                 assigned.iter().map(|(broker, id)| format!("{broker}{id}")).collect()
             })
         };
@@ -253,7 +255,7 @@ mod tests {
         assert_eq!(assignments(3, "AVG", None), ["a0a1", "a2b0", "b1"]);
         assert_eq!(assignments(3, "AVG_BY_CIRCLE", None), ["a0b0", "a1b1", "a2"]);
         assert_eq!(assignments(6, "AVG", None), ["a0", "a1", "a2", "b0", "b1", ""]);
-        assert_eq!(assignments(1, "MACHINE_ROOM", None), ["as before"]);
+        assert_eq!(assignments(1, "MACHINE_ROOM", None), ["unchanged"]);
         assert_eq!(assignments(2, "AVG", Some(0)), ["a-1b-1"; 2]);
         assert_eq!(assignments(3, "AVG", Some(1)), ["a0a1a2b0", "a2b0b1", "a0a1b1"]);
         assert_eq!(assignments(6, "AVG", Some(1)), ["a0", "a1", "a2", "b0", "b1", "a0"]);

@@ -27,7 +27,8 @@ pub(in crate::tools::commands) struct Facts {
     pub groups: Vec<Group>,
     /// Addresses of the NameServers that accept admin requests without credentials.
     pub(super) unprotected_namesrvs: Vec<String>,
-    /// For each group with several consumers, what each client id reports, or `None` if it does not respond.
+    /// For each group with several consumers, the subscriptions by client id; `None` for a client that does not
+    /// respond.
     pub(super) subscriptions: BTreeMap<String, BTreeMap<String, Option<Subscriptions>>>,
 }
 
@@ -43,7 +44,8 @@ pub(in crate::tools::commands) struct BrokerFacts {
     pub(super) queried_between: (i64, i64),
     /// Whether the broker accepts requests without credentials.
     pub(super) accepts_unsigned: bool,
-    /// The open files of the broker's process and the inodes of its store's file system, if it runs on this machine.
+    /// The open files of the broker's process and the inodes of its store's file system, if the broker runs on this
+    /// machine.
     pub(super) local: Option<(OpenFiles, Option<Inodes>)>,
 }
 
@@ -64,6 +66,7 @@ pub(in crate::tools::commands) async fn collect(
         queries.buffered(CONCURRENT_QUERIES_MAX).inspect(|_| out.progress().advance(1)).collect().await;
 
     let mut unprotected_namesrvs = Vec::new();
+    // `brokers` is `None` for a NameServer that did not respond.
     for namesrv in health.namesrvs.iter().filter(|namesrv| namesrv.brokers.is_some()) {
         let query = Command { code: request::GET_NAMESRV_CONFIG, ..Command::default() };
         if let Some(anonymous) = &anonymous

@@ -1,11 +1,13 @@
 //! Handling of queries for the max offsets of queues that arrive before a DLedger member knows those offsets.
 //!
 //! Right after startup, a member has not dispatched everything that its group has committed. Its max offsets are too
-//! low, and a new consumer group would start there. The NameServers may still list it as the leader from before the
-//! restart. Such queries therefore wait until the member has dispatched everything committed before the current term.
+//! low, and a new consumer group would start there. Clients can reach the member in this state, because the NameServers
+//! may still list it as the leader from before the restart. Such queries therefore wait until the member has dispatched
+//! everything committed before the current term.
 //!
 //! In DLedger and Controller mode, a master may also acknowledge a send before it is dispatched. An offset reset waits
-//! for that dispatch, because a reset to the end of the queue would otherwise fail to skip that message.
+//! for that dispatch. Otherwise, a reset to the end of the queue would land before the message, and the group would
+//! still receive it.
 //!
 //! A message is dispatched once it has been added to its consume queue. `Core` is the state of the whole broker, and
 //! `Leadership` is its HA state in any role: `replica()` is set only in Controller mode, and `log.member` only in
@@ -101,10 +103,10 @@ impl Leadership {
     }
 }
 
-/// Returns whether the request depends on a queue's max offset, which this broker may not know correctly yet. That can
-/// happen only in DLedger or Controller mode. `Requirement::Ends` marks queries for the offsets of queues.
-/// `Requirement::Position` marks consumer offset requests, which need the max offset only if the group has no committed
-/// offset.
+/// Returns whether the request must wait, because it depends on a queue's max offset and this broker's max offsets may
+/// still be too low. That can happen only in DLedger or Controller mode. `Requirement::Ends` marks queries for the min
+/// or max offsets of queues. `Requirement::Position` marks consumer offset requests, which need the max offset only if
+/// the group has no committed offset.
 pub(crate) fn must_defer_query(
     consumption: &Consumption,
     leadership: &Leadership,

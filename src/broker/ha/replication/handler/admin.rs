@@ -34,8 +34,8 @@ impl Leadership {
         .encode(&mut command.ext);
     }
 
-    /// Returns the epochs of the log and the HA address from which it can be fetched (1007). Java supports this request
-    /// only in Controller mode.
+    /// Returns the epochs of the log and the HA address from which the log can be replicated (1007). Java supports this
+    /// request only in Controller mode.
     pub(crate) fn epoch_cache(&self, turn: &Turn) -> Command {
         let (_, end) = turn.view.log_range();
         let epochs = self.log.epoch_log.epochs().list();

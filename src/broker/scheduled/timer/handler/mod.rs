@@ -20,8 +20,9 @@ const UNVERSIONED: DataVersion = DataVersion { counter: 0, state_version: -1, ti
 /// Handles GET_TIMER_CHECK_POINT.
 ///
 /// A returning Java master queries every member and stays offline until all respond with success, including members
-/// without a timer wheel. Such a member responds with `UNVERSIONED` so that the master does not adopt its checkpoint:
-/// the master's commit log may hold timers that have not been delivered.
+/// without a timer wheel. Such a member responds with a placeholder checkpoint at the current time. Adopting that
+/// checkpoint would make the master skip its undelivered timers. The version `UNVERSIONED` prevents this, because the
+/// master never adopts an older version than its own.
 pub(crate) fn checkpoint(turn: &Turn) -> Command {
     let without_wheel =
         || TimerCheckpoint { last_read: turn.time.wall, version: UNVERSIONED, ..TimerCheckpoint::default() }.encode();
