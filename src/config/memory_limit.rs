@@ -21,10 +21,12 @@ const BUDGET_KEYS: [&str; 5] = [
     "limits.response_bytes",
 ];
 
-/// Scales the budgets that are not set explicitly in proportion to the cgroup's memory limit, if that is small.
+/// Scales the budgets that are not set explicitly in proportion to the cgroup's memory limit, if that limit is below
+/// `FULL_BUDGETS_LIMIT`.
 pub(super) fn scale_default_budgets(values: &mut Values, host_env: &HostEnv) {
     let Some(limit) = memory_limit(host_env).filter(|limit| *limit < FULL_BUDGETS_LIMIT) else { return };
     for key in BUDGET_KEYS {
+        // An entry without a location in a configuration file holds the default value.
         let default = values.entries.get_mut(key).filter(|entry| entry.location.is_none());
         if let Some(Value::Int(bytes)) = default.map(|entry| &mut entry.value) {
             *bytes = (bytes.saturating_mul(limit) / FULL_BUDGETS_LIMIT).max(BUDGET_MIN);

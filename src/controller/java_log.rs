@@ -1,8 +1,9 @@
 //! Replay of the log left by a Java Controller, so that brokers keep their ids and master epochs keep increasing.
 //!
 //! The log is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. The constants
-//! below are the values of `kind` (Java: `EventType`). Uncommitted entries are replayed too, because the first Raft
-//! election among the Controllers compares their logs just as Java's next election would have.
+//! below are the values of `kind` (Java: `EventType`). Uncommitted entries are replayed too. That is safe, because the
+//! Controllers' first Raft election then compares the same log ends, and so keeps the same entries, as the next
+//! election of the Java Controllers would have.
 
 use std::io;
 use std::path::Path;
@@ -73,6 +74,7 @@ pub(super) fn replay(disk: &dyn Disk, data_dir: &Path) -> io::Result<Snapshot> {
         }
     }
     let term = Term(i32::try_from(last_entry_id.term).map_err(io::Error::other)?);
+    // A Controller's log position counts entries, not bytes.
     Ok(Snapshot::new(LogEnd { epoch: term, end: PhysicalOffset(last_entry_id.index + 1) }, &groups))
 }
 

@@ -1,6 +1,6 @@
 //! Replica liveness, as one Controller sees it from heartbeats. This state is in memory only and is not replicated.
 //!
-//! "Leader" means the Raft leader of the Controllers. A lease is a period, granted by the leader, during which a
+//! "Leader" means the Raft leader of the Controllers. A lease is a period, granted by the leader, during which an
 //! mqcontainer master may accept writes and no other master is elected.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// Maximum number of broker names whose heartbeats are kept. Heartbeats of unknown names must be kept too, because a
-/// follower may receive a heartbeat before its Raft log contains the name.
+/// follower Controller may receive a heartbeat before its Raft log contains the name.
 const BROKER_NAMES_MAX: usize = 16_384;
 
 /// Maximum heartbeat timeout that a replica may request.
@@ -82,8 +82,8 @@ pub(super) struct MasterState {
     pub(super) is_handover_requested: bool,
     /// Whether the master is being told to hand over. Its lease is not renewed meanwhile.
     pub(super) is_handing_over: bool,
-    /// The id of the in-sync replica that has a better election priority than the master, and since when it has been
-    /// preferred.
+    /// The id of the in-sync replica that should replace the master because it has a better election priority, and the
+    /// time since which that has been the case.
     pub(super) preferred_replica: Option<(i64, Moment)>,
     /// When the slaves of a killed master were asked for fresh heartbeats, so that the election compares their current
     /// log ends.
@@ -149,7 +149,8 @@ impl Liveness {
             return Err(Error::TooManyReplicas(REPLICAS_MAX, "replicas of one broker"));
         }
         // Ignore an outdated heartbeat. `spent_epoch` (the highest epoch that the replica has given up) and `stopping`
-        // only grow within one incarnation (`life`, one run of the broker), so smaller values identify it.
+        // only grow within one incarnation (`life`, one run of the broker), so a heartbeat with smaller values than the
+        // stored one was sent earlier.
         let progress = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
         let is_stored_one_newer = |stored: &Heartbeat| {
             stored.report_satisfies(|old| {
@@ -175,8 +176,8 @@ impl Liveness {
     }
 
     /// Resets the state when this Controller becomes leader. Every connection that is not open becomes `Closed`, so
-    /// that even a replica that was found dead is probed again. It may have restarted and contacted only other
-    /// Controllers.
+    /// that even a replica that was found dead is probed again. Such a replica may have restarted and contacted only
+    /// other Controllers.
     pub(super) fn begin_term(&mut self) {
         for liveness in self.groups.values_mut() {
             liveness.master_state = MasterState::default();

@@ -4,12 +4,12 @@
 //!
 //! ```text
 //! the lane's own limit       caps what one broker has in flight
-//! its share of the process   keeps brokers with hung disks from starving others (`Transport::set_lane_count`)
+//! its share of all memory    keeps brokers with hung disks from starving others (`Transport::set_lane_count`)
 //! a connection's share       keeps one client (peer) from starving the others in the lane
 //! ```
 //!
-//! A large request to a broker is not rejected for its size. Its connection waits for a reservation in the send lane
-//! before it receives the request (`large_requests`).
+//! A large request to a broker is not rejected for its size. Instead, its connection waits until memory is reserved for
+//! the request in the send lane, and only then reads it from the socket (`large_requests`).
 //!
 //! An admitted request gets a `Ticket`, which is attached to its reply slot. When the request is finished, the slot
 //! passes the ticket to `Gate::leave`, which releases the capacity and records the latency.
@@ -75,10 +75,11 @@ pub struct AdmissionLimits {
     /// Limits of the lane for all other requests. Java spreads them over several thread pools, whose queues hold 10000
     /// to 1000000 requests each.
     pub control: LaneLimits,
-    /// How long large requests wait while none of them is admitted. The default is below the 3 s after which a
-    /// producer gives up, so that it can still try another broker.
+    /// If no large request is admitted for this long, connections stop waiting for a reservation and read their large
+    /// requests, which may then be rejected. The default is below the 3 s after which a producer gives up, so that it
+    /// can still try another broker.
     pub stall_timeout: Duration,
-    /// Whether the limits come from a broker's configuration, whose keys a rejection then names.
+    /// Whether the limits come from a broker's configuration. If so, a rejection names the key that sets the limit.
     pub has_keys: bool,
 }
 
@@ -95,7 +96,8 @@ impl Default for AdmissionLimits {
     }
 }
 
-/// Returns the broker keys that set a lane's limits on the number of requests and on their bytes.
+/// Returns the text with which a rejection names the configuration keys that set a lane's limits on the number of
+/// requests and on their bytes.
 fn limit_keys(lane: Lane) -> (&'static str, &'static str) {
     match lane {
         Lane::Send => {
@@ -120,10 +122,12 @@ struct Candidate {
     has_reservation: bool,
 }
 
-/// Returns whether a lane that holds `memory` bytes has no room for `candidate` in its share of the process.
+/// Returns whether a lane that holds `memory` bytes has no room for `candidate` in its share of the process's memory
+/// budget.
 ///
-/// Polls are held for a long time, so a connection may hold only as many as it leaves room for, and may always have one
-/// of ordinary size. Greedy consumers thus cannot lock out the others.
+/// Polls (fetch requests) are held for a long time, so the polls of one connection may use only as much memory as
+/// remains free in the lane's share. A connection's first poll is exempt unless it is unusually large. Greedy consumers
+/// thus cannot lock out the others.
 fn exceeds_process_share(candidate: Candidate, memory: usize) -> bool {
     let Candidate { lane, bytes, peer_requests, share, .. } = candidate;
     match lane {
@@ -165,7 +169,7 @@ impl Admission {
         Admission::with_observer(port, limits, clock, None)
     }
 
-    /// Creates an admission control that reports latencies to `observer`, if given, instead of
+    /// Creates an admission control that passes latencies to `observer`, if given, instead of recording them in
     /// [`Admission::latencies`].
     #[must_use]
     pub fn with_observer(
@@ -298,6 +302,8 @@ impl Service for AdmissionService {
     fn request(&self, mut request: Request) {
         let (code, bytes, connection) = (request.command.code, request.reply.request_bytes(), &request.connection);
         let policy = self.admission.port.policy(code).unwrap_or_default();
+        // A connection on probation was accepted above the connection limit. It stays open only if its first request
+        // comes from another server, a Proxy or an admin tool.
         if connection.is_on_probation() {
             if !is_server_permission(policy.permission) && request.command.flag & FLAG_FROM_PROXY == 0 {
                 let reason = "the process has reached its limit of connections (limits.connections, or ulimit -n)";
@@ -329,7 +335,8 @@ impl Service for AdmissionService {
         self.service.closed(connection);
     }
 
-    /// The request's code is not known yet, but nearly all large requests to a broker are sends.
+    /// Reserves memory for a large request in the send lane. The request's code is not known yet, but nearly all large
+    /// requests to a broker are sends.
     fn reserve(&self, connection: &Connection, frame_bytes: usize) -> Option<PendingReservation> {
         if self.admission.port != Port::Broker {
             return None;
@@ -402,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_count_too_but_one_request_always_fits() {
+    fn the_byte_limit_applies_unless_the_lane_is_empty() {
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
         check(&admission, Lane::Send, 4000, Ok(()));
         let reason = |held| {

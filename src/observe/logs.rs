@@ -21,8 +21,8 @@ use crate::env::{Output, RotatedFile};
 /// The filter used when none is specified.
 const DEFAULT_FILTER: &str = "info";
 /// The default filter on a terminal, where the user needs only warnings, the table of brokers and the shutdown
-/// messages. The last two are info lines of `container::process`. Targets match by prefix, so its submodule
-/// `fd_budget`, which logs about the file descriptor limit, is excluded explicitly.
+/// messages. The table and the shutdown messages are info lines of `container::process`. Targets match by prefix, so
+/// the submodule `fd_budget`, which logs about the file descriptor limit, is set back to warn.
 const TERMINAL_FILTER: &str =
     "warn,mqcontainer::container::process=info,mqcontainer::container::process::fd_budget=warn";
 
@@ -66,8 +66,8 @@ pub fn start(filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error
 /// Starts logging like [`start`], but to `file` if one is given.
 ///
 /// # Errors
-/// The same as for [`start`]. An unwritable file is not an error: a warning goes to stderr, and each line retries the
-/// file.
+/// The same as for [`start`]. An unwritable file is not an error: a warning goes to stderr, and the writer
+/// tries to open the file again for each line.
 pub fn start_with_file(file: Option<&LogFile>, filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
     start_outputs(file, None, filter, env_filter)
 }
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_are_levels_and_targets() {
+    fn a_filter_selects_events_by_level_and_target() {
         let check = |filter: &str, level, is_logged| {
             let found = parse_filter(filter).unwrap().would_enable("mqcontainer::store::log", &level);
             assert_eq!(found, is_logged, "{filter:?} {level}");
@@ -220,7 +220,7 @@ mod tests {
         check("warn, mqcontainer::store=debug,", Level::DEBUG, true);
         check("debug,mqcontainer::store=error", Level::WARN, false);
         check(TERMINAL_FILTER, Level::INFO, false);
-        let wrong = parse_filter("info=store").unwrap_err().to_string();
-        assert!(wrong.starts_with("log filter \"info=store\": "), "{wrong}");
+        let error = parse_filter("info=store").unwrap_err().to_string();
+        assert!(error.starts_with("log filter \"info=store\": "), "{error}");
     }
 }

@@ -36,8 +36,8 @@ const POOL_SIZE: usize = 16;
 /// The maximum number of concurrent calls on one pooled connection.
 const CALLS_PER_CONNECTION: usize = 512;
 
-/// A request counts as one more call for each this many bytes of its body. Large messages thus spread over the pool
-/// instead of overflowing the first connection's queue.
+/// Toward `CALLS_PER_CONNECTION`, a request counts as `1 + body length / BODY_BYTES_PER_CALL` calls. Large messages
+/// thus spread over the pool instead of overflowing the first connection's queue.
 const BODY_BYTES_PER_CALL: usize = 64 * 1024;
 
 /// How long sends avoid a broker that has failed.
@@ -162,8 +162,8 @@ impl Brokers {
         mut command: Command,
         timeout: Duration,
     ) -> CallResult {
-        // `prepare` checks the rights and quotas, and signs the request. It returns the quotas to which fetched
-        // messages count. They are ignored here, because no pooled request fetches messages.
+        // `prepare` checks the rights and quotas, and signs the request. It returns the quotas that fetched messages
+        // would be charged to. That result is ignored here, because no pooled request fetches messages.
         self.access.prepare(grant, master, &mut command).await?;
         let permits = self.permits_for(master);
         let calls = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_CALL).unwrap_or(u32::MAX);

@@ -76,8 +76,8 @@ impl Budget {
         self.available() == 0
     }
 
-    /// Registers a waker for when bytes are released. The caller must retry afterwards, so that it misses no release
-    /// that happened in between.
+    /// Registers a waker for when bytes are released. The caller must then try to acquire again, because bytes may have
+    /// been released between its failed attempt and this call.
     pub(super) fn register_waiter(&self, connection: ConnectionId, waker: &Waker) {
         self.waiters.lock().unwrap_or_else(PoisonError::into_inner).insert(connection, waker.clone());
         self.has_waiters.store(true, Ordering::SeqCst);
@@ -119,8 +119,8 @@ impl Budget {
 /// port that holds nothing, which may take all available bytes at once.
 const PORT_SHARE_RATIO: usize = 7;
 
-/// One port's view of a budget, which keeps its connections from starving those of other ports. `port_used` counts the
-/// bytes that this port holds.
+/// One port's access to a budget. It limits the port's share, to keep the port's connections from starving those of
+/// other ports. `port_used` counts the bytes that this port holds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PortBudget<'b> {
     pub(super) budget: &'b Budget,

@@ -15,7 +15,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Creates a bar that counts items, whose plural is `unit`. Without a total, it shows only the count.
+    /// Creates a bar that counts items. `unit` is their name in the plural, such as "messages". Without a total, it
+    /// shows only the count.
     #[must_use]
     pub fn items(unit: &str, total: Option<u64>) -> Progress {
         let template = match total {

@@ -4,8 +4,8 @@
 //! delivered it already. Java instead refuses to create an existing user or to delete absent policies.
 //!
 //! The ledger holds the users and policies in a form that replicas can merge: each value has a stamp, which is the time
-//! of its last change. `Named` lists the values that a request sets explicitly. They get a new stamp even if they are
-//! unchanged here, so that they win against other values on other replicas.
+//! of its last change. `Named` lists the values that a request sets explicitly. They get a new stamp even if this
+//! replica already has the same values, so that a merge prefers them to differing values on other replicas.
 
 use serde::de::DeserializeOwned;
 
@@ -20,8 +20,8 @@ use crate::protocol::headers::access::{AclRequest, DeleteAclRequest, UserRequest
 use crate::protocol::ids::Millis;
 use crate::protocol::json;
 
-/// Applies a request that creates, updates or deletes a user or a policy to the ledger, whose current users are in
-/// `table`.
+/// Updates the ledger for a request that creates, updates or deletes a user or a policy. `table` holds the ledger's
+/// current users.
 pub(super) fn apply(
     command: &Command,
     (ledger, table): (&mut Ledger, &AccessTable),
@@ -36,6 +36,7 @@ pub(super) fn apply(
             let info = user_info(command)?;
             match edited.create_user(&info, is_super) {
                 Err(EditError::UserExists) if has_same_user(table, &info) => {}
+                // An anonymous caller may create only the first super user. Accept a repetition of that request.
                 Err(EditError::GrantsSuper) if caller == Caller::Anonymous && has_same_user(table, &info) => {}
                 result => result?,
             }
@@ -70,7 +71,7 @@ pub(super) fn apply(
                 AclRequest::decode(&command.ext)?.subject.clone_into(&mut acl.subject);
             }
             edited.put_acl(&acl)?;
-            (edited.subject(&acl.subject)?.name.to_string(), named_entries(&acl.policies))
+            (edited.subject(&acl.subject)?.name.to_string(), normalized_entries(&acl.policies))
         }
     };
     ledger.put(stamp, edited.user(&name).ok_or(EditError::UnknownUser)?);
@@ -90,11 +91,12 @@ fn deleted_entries(policy_type: Option<&str>, resource: Option<&str>) -> Option<
         resource: resource.to_owned(),
         source_ips: Vec::new(),
     };
-    named_entries(&[PolicyInfo { entries: vec![entry], policy_type: policy_type.map(str::to_owned) }])
+    normalized_entries(&[PolicyInfo { entries: vec![entry], policy_type: policy_type.map(str::to_owned) }])
 }
 
-/// Parses policies into a placeholder user, which gives their types and resources the spelling that the ledger uses.
-fn named_entries(policies: &[PolicyInfo]) -> Option<Named> {
+/// Returns the entries that `policies` set. They are imported into a placeholder user, because the import normalizes
+/// policy types and resources to the spelling that the ledger uses.
+fn normalized_entries(policies: &[PolicyInfo]) -> Option<Named> {
     let info =
         UserInfo { username: "placeholder".to_owned(), password: Some("unused".to_owned()), ..UserInfo::default() };
     let mut table = AccessTable::default();

@@ -8,8 +8,8 @@
 //! - `dledger/` applies when the role comes from a Raft election.
 //! - `controller_mode/` applies when the role comes from a Controller.
 //!
-//! [`Leadership`] holds the state of all these modules. Its methods are in their handlers. The modules share
-//! `member_group.rs`, `upstream.rs` and `state_error.rs`.
+//! [`Leadership`] holds the state of all these modules, and its methods are defined in the modules' handlers. The
+//! modules share `member_group.rs`, `upstream.rs` and `state_error.rs`.
 //!
 //! Invariant: only these handlers change the broker's role and identity (`Turn::role` and `Turn::identity`, in the
 //! context that every handler receives). `Leadership` knows nothing about clients, topics, offsets, delay levels or
@@ -42,7 +42,7 @@ pub struct Leadership {
     pub(super) group: GroupState,
     /// The replication state of the commit log. In DLedger mode it includes the Raft member.
     pub(super) log: ReplicatedLog,
-    /// The replica state in Controller mode.
+    /// The broker's role state machine in Controller mode, or `None` in any other mode.
     pub(super) replica: Option<Box<Replica>>,
     /// The replication links to the other brokers of this name.
     pub(super) links: ReplicationLinks,

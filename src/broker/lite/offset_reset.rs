@@ -100,8 +100,8 @@ impl Lite {
         }
     }
 
-    /// Resets one group's offsets in the lite topics, then starts the reset of the parent's own queues, which responds
-    /// once the offsets are on disk. Other groups are not affected.
+    /// Resets one group's offsets in the lite topics, then starts the reset of the parent's own queues, whose handler
+    /// responds to the request once the offsets are on disk. Other groups are not affected.
     pub(super) fn reset(
         &mut self,
         context: &mut LiteContext<'_>,

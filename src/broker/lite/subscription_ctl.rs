@@ -5,7 +5,8 @@
 //! sends periodically, and COMPLETE_REMOVE ends all its subscriptions. Each lite topic is stored as one queue.
 //!
 //! In an exclusive group, a new subscriber of a lite topic *evicts* the previous one. Evictions are recorded in the
-//! *journal*, an internal topic (`journal.rs`), so requests wait until it has been replayed.
+//! *journal*, an internal topic (`journal.rs`), so requests wait until the broker has restored the evictions by
+//! replaying the journal.
 //!
 //! A *wildcard* group receives all lite topics of its parent topic. A *lease* records a group's in-flight messages in
 //! one queue. A `Scan` is a store read that runs outside the broker's actor.
@@ -168,11 +169,11 @@ impl Lite {
     }
 
     /// Returns whether a client of an exclusive group gets a lite topic that appears in its periodic subscription list
-    /// (COMPLETE_ADD). An evicted client is refused and notified again.
+    /// (COMPLETE_ADD). A client that was evicted from the lite topic is refused, and is notified of its eviction again.
     ///
     /// Some client libraries subscribe only through that list, so the client may replace an owner that also subscribed
-    /// through its list. It never replaces an owner that subscribed explicitly (PARTIAL_ADD), because that subscription
-    /// is known to be recent.
+    /// through its list. It never replaces an owner that subscribed explicitly (PARTIAL_ADD), because an explicit
+    /// subscription is known to be recent, whereas the list may only repeat an old one.
     fn may_take_over_from_list(
         &self,
         context: &mut LiteContext<'_>,

@@ -1,8 +1,8 @@
 //! The topics of a broker (Java: `TopicConfigManager`, `topics.json`).
 //!
 //! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. The commit log
-//! records of the changes are built from it. It also records updates that change nothing, so these are appended and
-//! committed like any other.
+//! records of the changes are built from the undo log. Updates that change nothing also enter the undo log, so that
+//! they are appended and committed like any other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub struct Topics {
     table: TopicIndex,
     system_topic_names: Vec<Arc<str>>,
     versioning: VersionState<Arc<TopicConfig>>,
-    /// Whether the table is unchanged since it was last taken for registration with the NameServers.
+    /// Whether the table is unchanged since the last call of `take_needs_registration`.
     is_registered: bool,
     /// Whether the version comes from the master, in which case local changes do not advance it. The flag has no effect
     /// while the undo log is enabled (DLedger mode), because each member then advances its own version.
@@ -78,8 +78,8 @@ impl Topics {
         for topic in system_topics(config) {
             let name: Arc<str> = topic.topic_name.as_str().into();
             topics.system_topic_names.push(Arc::clone(&name));
-            // TBW102, the template for automatically created topics, follows the configuration. Every other topic stays
-            // as it was stored.
+            // TBW102, the template for automatically created topics, is always rebuilt from the configuration. Every
+            // other topic stays as it was stored.
             let follows_config = &*name == topic_name::AUTO_CREATE;
             if follows_config || !topics.table.contains_key(&name) {
                 topics.put_interned(name, topic, now);
@@ -98,8 +98,9 @@ impl Topics {
     #[must_use]
     pub fn registration(&self, broker_perm: i32) -> RegisteredTopics {
         let mut snapshot = self.snapshot();
-        // DLedger members report the state version 0. NameServers treat it as a term: if a broker id registers from
-        // another address with a smaller state version, they drop that registration.
+        // A DLedger member keeps a commit log offset in the state version, but reports 0, because NameServers treat the
+        // state version as a term: if a broker id registers from another address with a smaller state version, they
+        // drop that registration.
         if self.versioning.undo_log.is_enabled() {
             snapshot.version.state_version = 0;
         }
@@ -146,8 +147,8 @@ impl Topics {
         self.table.names_from(first)
     }
 
-    /// Returns the revision (change count) from which on the table has contained a topic's current settings, or `None`
-    /// if there is no such topic.
+    /// Returns the revision (change count) since which the table has contained a topic's current settings, or `None` if
+    /// there is no such topic.
     #[must_use]
     pub fn revision_of(&self, name: &str) -> Option<u64> {
         self.table.revision_of(name).map(|revision| revision.max(self.table_wide_revision))
@@ -159,7 +160,7 @@ impl Topics {
         revision <= self.saved_revision
     }
 
-    /// Returns whether a write of the file that contains this revision has begun.
+    /// Returns whether this revision is included in a write of the file that has already begun.
     #[must_use]
     pub fn has_begun_saving(&self, revision: u64) -> bool {
         revision <= self.versioning.changes.count_at_last_save()
@@ -281,14 +282,15 @@ impl Topics {
 
     /// Adopts the master's table and returns the topics that were removed. An empty table is ignored, because every
     /// broker has at least the system topics. If the master's table is older than this one, no topic is deleted,
-    /// because the master must have lost changes. `known` may hold the result of an earlier comparison, which saves visiting every topic.
+    /// because the master must have lost changes. `known` may hold the result of an earlier comparison of the two
+    /// tables, which saves visiting every topic.
     pub fn adopt_from_master(&mut self, master: &TopicConfigTable, known: Option<Differences>) -> Vec<Arc<str>> {
         let TopicConfigTable { data_version, topic_config_table } = master;
         if topic_config_table.is_empty() {
             return Vec::new();
         }
-        // In a DLedger group, the caller has already compared up to which commit log offset the two tables are
-        // committed. The rest of the version is local to each member and cannot be compared.
+        // Skip the version check in a DLedger group. There, the caller has already compared the commit log offsets up
+        // to which the two tables are committed, and the version's counter and timestamp are local to each member.
         let is_older = !self.versioning.undo_log.is_enabled() && *data_version < self.versioning.version;
         let mut removed = Vec::new();
         for name in self.snapshot().differing_names(topic_config_table, known) {

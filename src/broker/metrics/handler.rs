@@ -168,8 +168,8 @@ impl Core {
         for (pair, committed, delivered) in self.consumption.offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(pair.clone());
             let group = self.clients.consumers.last_known(&pair.group);
-            // A group that now subscribes only to other topics has left this one. An empty subscription list does not
-            // count, because a consumer with manually assigned queues subscribes to nothing.
+            // A group that now subscribes only to other topics has left the pair's topic. An empty subscription list
+            // does not mean that, because a consumer with manually assigned queues subscribes to nothing.
             let has_left = group.is_some_and(|group| {
                 let topic = Source::popped_topic(lite::topic_of(&pair.topic), &pair.group);
                 !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
@@ -223,8 +223,8 @@ impl Core {
             Some(group) if group.consume_type == ConsumeType::ConsumeActively => DefaultOffset::Delivered,
             _ => DefaultOffset::NewGroupStart,
         };
-        // Ignore the committed offsets of a broadcasting group. An offset reset may have left some on the broker, but
-        // its consumers never advance them.
+        // Ignore the committed offsets of a broadcasting group. An offset reset may have stored offsets for it on the
+        // broker, but the group's consumers never advance them.
         let committed = committed.filter(|_| default_offset != DefaultOffset::MaxOffset);
         let is_lite_topic = *name != pair.topic;
         let is_lite = is_lite_topic || group.is_some_and(|group| group.message_model == MessageModel::LiteSelective);
@@ -355,7 +355,8 @@ fn preregister_pairs(consumption: &Consumption, stats: &mut Stats, turn: &Turn, 
     }
 }
 
-/// Returns the usual message type of a topic, whose series are exported before the first message arrives.
+/// Returns the message type that a topic is expected to receive. The series for that type are exported before the first
+/// message arrives.
 fn expected_kind(topic: &str, config: &TopicConfig) -> Option<MessageKind> {
     if topic_name::is_system(topic) || topic_name::is_dlq(topic) {
         return None;

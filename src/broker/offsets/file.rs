@@ -131,8 +131,8 @@ impl ConsumerOffsets {
     }
 
     /// Returns whether this table is newer than another one written by the same broker. The data versions decide first.
-    /// Not every commit changes the version, so on a tie the table with more advanced offsets wins, and then the one
-    /// with more entries.
+    /// Not every commit changes the version, so on a tie the table that is ahead in more queues wins. If that is a tie
+    /// too, the table with more entries wins.
     #[must_use]
     pub fn is_newer_than(&self, other: &ConsumerOffsets) -> bool {
         // The timestamp is compared first because Java restarts the counter at 0 in a new file.
@@ -150,8 +150,8 @@ impl ConsumerOffsets {
             .is_gt()
     }
 
-    /// Advances the version of a table that was loaded from the other offsets file (the file name depends on
-    /// `enableLmq`), so that that file counts as older from now on.
+    /// Advances the version after `enableLmq` was switched. The name of the offsets file depends on that setting, so
+    /// the table was loaded from the file of the previous setting, which must count as older from now on.
     pub fn mark_migrated(&mut self, now: Millis) {
         self.version.next(now.max(Millis(self.version.timestamp + 1)), 0);
         self.changes.record_change();

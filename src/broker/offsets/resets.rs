@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use super::TopicGroup;
 use crate::protocol::ids::Millis;
 
-/// Number of newest rewinds kept when the map is trimmed, which happens above twice this size. A broker that misses
-/// more rewinds than this while it is offline may undo one when its table is merged.
+/// The number of newest rewinds that are kept when the map is trimmed, which happens once it holds more than twice as
+/// many. If a broker misses more rewinds than this while it is offline, merging its offset table may undo a rewind that
+/// has been forgotten.
 const REWINDS_RETAINED: usize = 500;
 
 /// The time of the last rewind or deletion of each topic-group pair.

@@ -51,8 +51,9 @@ const HOLD_MILLIS_MAX: i64 = 120_000;
 /// served without tag filtering, which is safe because clients filter by tag again.
 ///
 /// A Java broker rejects such pulls until the next heartbeat. However, Java clients skip the heartbeat after a
-/// rebalance if another one is in progress, and then receive nothing for 30 s (apache/rocketmq#3434). They start
-/// pulling 500 ms after a rebalance, so this shorter grace period has ended by then.
+/// rebalance if another one is in progress, and then receive nothing for 30 s (apache/rocketmq#3434). These clients
+/// start pulling 500 ms after a rebalance. The grace period is shorter than that, so their first pull is already
+/// served.
 const HEARTBEAT_GRACE_MILLIS: i64 = 200;
 
 /// Capacity preallocated for a response header: the number of fields, and the bytes for their names and typical values.
@@ -285,12 +286,12 @@ pub(in crate::broker) fn on_empty_pull(
         actions.push(Action::Reply { to: pull.to, response: pull_response(&pull, &read, Bytes::new()) });
         return;
     }
-    // A message may have arrived since the read. Its arrival would no longer wake the pull, so read again instead of
-    // holding.
+    // A message may have arrived since the read. The pull was not held yet and missed that wakeup, so read again
+    // instead of holding.
     let range = turn.view.queue_range(&pull.topic, pull.queue);
     if (range.min.0..range.max.0).contains(&pull.from.0) {
         // Clear the deadline, so that the pull is not held after this read. An SQL92 pull at the end of the queue keeps
-        // it, because the new message may not match.
+        // its deadline, because the new message may not match.
         pull.hold_until.take_if(|_| pull.sql_search.is_none() || !is_at_end);
         actions.push(Action::Pull { pull });
         return;
@@ -353,8 +354,8 @@ struct PullOutcome {
 impl PullOutcome {
     /// Derives the outcome from a read (Java: `PullMessageProcessor.composeResponseHeader`,
     /// `DefaultPullMessageResultHandler`, `nextOffsetCorrection`). While its master is online, a slave redirects the
-    /// consumer to it unless the read is cold. A slave does not correct consumer offsets unless `offsetCheckInSlave` is
-    /// set.
+    /// consumer to it unless the read is cold. A slave does not correct an out-of-range consumer offset unless
+    /// `offsetCheckInSlave` is set.
     fn from_read(pull: &Pull, read: &ReadResult) -> PullOutcome {
         let BrokerSuggestion { hot_read_broker: hot_broker, cold_read_broker: cold_broker, slave, may_lag } =
             pull.suggestion;
@@ -379,7 +380,7 @@ impl PullOutcome {
         }
         if outcome.code == response::PULL_OFFSET_MOVED && !slave.corrects_offsets {
             // Java always responds with PULL_RETRY_IMMEDIATELY here, which causes a busy loop while the master is
-            // offline. In that case this broker lets the consumer wait for a message.
+            // offline. In that case this broker uses PULL_NOT_FOUND, so that the pull can be held as a long poll.
             outcome.suggested_broker = hot_broker;
             outcome.code =
                 if slave.master_online { response::PULL_RETRY_IMMEDIATELY } else { response::PULL_NOT_FOUND };

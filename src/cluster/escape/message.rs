@@ -54,9 +54,9 @@ impl EscapeMessage {
         let is_dead_letter = retry_topic.is_some();
         topic = retry_topic.unwrap_or(topic);
         // A message that a consumer sent back (a dead letter or a delayed retry) keeps its property `WAIT=false`,
-        // because a send-back does not wait for the flush or replication. Any other message counts as delivered once
-        // the other master responds. Its `WAIT` property is removed, so that the other master waits for its usual flush
-        // and replication before it responds.
+        // because a send-back does not wait for the flush or replication. This broker treats any other message as
+        // delivered once the other master responds, so the message must be safely stored by then. Removing `WAIT` makes
+        // the other master wait for its usual flush and replication.
         if !is_dead_letter && *message.topic != *topic_name::SCHEDULE {
             properties::remove(&mut properties, key::WAIT_STORE_MSG_OK);
         }
@@ -85,8 +85,9 @@ impl EscapeMessage {
         let mut command =
             Command { code: request::SEND_MESSAGE_V2, body: self.body.clone().into(), ..Command::default() };
         // The retry limit was already checked at send-back, using the consumer's limit. Pass a limit explicitly,
-        // because the group's own may be lower and would turn a retry message into a dead letter. For a dead letter,
-        // pass a limit below its reconsume count, so that the master treats it as a dead letter again.
+        // because the master would otherwise use the group's configured limit, which may be lower and would turn a
+        // retry message into a dead letter. For a dead letter, pass a limit below its reconsume count, so that the
+        // master treats it as a dead letter again.
         let retry_limit = self.reconsume_times.saturating_sub(i32::from(self.is_dead_letter));
         let max_reconsume_times = topic_name::is_retry(&self.topic).then_some(retry_limit);
         let header = SendRequest {

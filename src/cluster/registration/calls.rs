@@ -31,7 +31,7 @@ pub(super) struct EncodedBody {
 }
 
 impl EncodedBody {
-    /// Encodes the body of a registration, with `topics` instead of its own if they are given.
+    /// Encodes the body of a registration, replacing its topic table with `topics` if that is given.
     ///
     /// The body is compressed only if it would exceed a frame, because the compressed form lacks `topicSysFlag`. It is
     /// never split, because a NameServer with `deleteTopicWithBrokerRegistration` would keep only the last part.
@@ -148,8 +148,8 @@ fn register(registration: &Registration, body: &EncodedBody) -> Command {
     command
 }
 
-/// Returns the broker's networks that the NameServer which accepted its registration does not define. A NameServer
-/// that does not support networks defines none.
+/// Returns the client networks for which the broker advertises an address but which the NameServer does not define,
+/// according to its `response` to a successful registration. A NameServer that does not support networks defines none.
 pub(super) fn undefined_networks(registration: &Registration, response: &Command) -> Vec<String> {
     let known = KnownNetworksResponse::decode(&response.ext).ok().and_then(|header| header.names).unwrap_or_default();
     let names = registration.network_addresses.names();
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_registers_under_the_id_of_its_role() {
+    fn requests_carry_the_current_broker_id_instead_of_the_configured_one() {
         let check = |id: i64| {
             let registration = Registration { id: BrokerId(id), ..registration(true) };
             let body = EncodedBody::new(&registration, None).unwrap();

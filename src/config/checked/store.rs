@@ -34,8 +34,8 @@ pub struct StoreOptions {
     /// `enableLmq`: whether light message queues (LMQs) and `%LMQ%` groups are served. Consumer offsets are then kept
     /// in `lmqConsumerOffset.json`, as in Java.
     pub lmq: bool,
-    /// Whether messages are added to the light message queues that they list. As in Java, that takes both
-    /// `enableMultiDispatch` and `enableLmq`.
+    /// Whether messages are added to the light message queues that their properties name. As in Java, that requires
+    /// both `enableMultiDispatch` and `enableLmq`.
     pub multi_dispatch: bool,
 }
 

@@ -11,7 +11,7 @@ fn load_json(text: &str) -> Result<(Config, Warnings), Errors> {
 }
 
 #[test]
-fn the_stock_file_runs_a_standalone_proxy() {
+fn rocketmqs_default_proxy_json_configures_a_standalone_proxy() {
     let (config, warnings) = load_json("{\n  \"rocketMQClusterName\": \"DefaultCluster\"\n}\n").unwrap();
     assert!(warnings.0.is_empty() && config.brokers.is_empty() && !config.container.ports.are_enabled());
     assert_eq!((config.proxy.unwrap().grpc_port, config.container.namesrv_addrs), (8081, vec!["n:9876".to_owned()]));
@@ -24,7 +24,7 @@ fn local_mode_runs_the_broker_too() {
 }
 
 #[test]
-fn the_table_wins_over_the_file_that_it_includes() {
+fn keys_of_the_proxy_table_override_the_included_file() {
     let host_env = fake_host(&[("p.json", r#"{"grpcServerPort": 1, "maxMessageSize": 2}"#)], &[]);
     let (config, _) = load("[namesrv]\n[proxy]\ninclude = \"p.json\"\ngrpcServerPort = 3", &host_env).unwrap();
     assert_eq!(config.proxy.map(|proxy| (proxy.grpc_port, proxy.body_bytes)), Some((3, 2)));

@@ -164,7 +164,8 @@ pub(crate) fn parse(
     }
 }
 
-/// Like `parse`, but does not validate the body. A Controller's entries do not hold commit log records.
+/// Like `parse`, but does not validate the body. It also suits a Java Controller's log, whose entries do not hold
+/// commit log records.
 pub(crate) fn parse_without_record_check(
     bytes: &[u8],
     position: PhysicalOffset,

@@ -10,8 +10,8 @@
 //!
 //! No Java release enforces `@CFNotNull`: a missing field stays null, or zero if its type is primitive. A field is
 //! therefore required here only if Java cannot serve the request without it, and all others have a default. A missing
-//! required field and a malformed number are errors that name the field. Java ignores a malformed number, which can
-//! for example widen an offset reset from one queue to all.
+//! required field and a malformed number are errors that name the field. Java instead ignores a malformed number, so
+//! that, for example, an offset reset with a malformed queue id applies to all queues.
 
 pub mod access;
 pub mod broker_admin;
@@ -144,7 +144,8 @@ impl<'a, T: FieldValue<'a>> HeaderField<'a> for T {
 }
 
 impl<'a, T: FieldValue<'a>> HeaderField<'a> for Option<T> {
-    /// An empty string counts as an absent number, because the binary codec cannot distinguish the two.
+    /// For a numeric field, an empty string counts as absent, because the binary header format cannot distinguish an
+    /// empty value from an absent one.
     fn decode_field(header: &'static str, field: &'static str, text: Option<&'a str>) -> Result<Self, HeaderError> {
         match text {
             None => Ok(None),

@@ -49,7 +49,8 @@ impl Access {
 
     async fn watch_local_users(&self) {
         loop {
-            // Subscribe first and report afterwards, so that no change is missed.
+            // Subscribe to the sources of changes before notifying the subscribers of `self.changes`, so that no change
+            // is missed.
             let mut changes: Vec<BoxFuture<'_, ()>> = vec![Box::pin(self.local_brokers.next_change())];
             if let Some(mut files) = self.acl_files.as_ref().map(|files| files.subscribe()) {
                 changes.push(Box::pin(async move { _ = files.changed().await }));

@@ -11,8 +11,8 @@
 //! rights   the access rights that each of these calls needs
 //! ```
 //!
-//! Invariant: a call reports OK only after the broker has done so. As in Java, the namespace of a topic or group is
-//! echoed back but otherwise ignored.
+//! Invariant: a call reports OK only after the broker has reported success. As in Java, the namespace of a topic or
+//! group is echoed back but otherwise ignored.
 
 mod ack;
 mod client;
@@ -127,8 +127,8 @@ fn prefixed_no_queue_error(shared: &Shared, topic: &str, kind: &str) -> Error {
     Error::Refused(Code::Forbidden, format!("{PROXY_EXCEPTION_PREFIX}{}", no_queue_error(shared, topic, kind)))
 }
 
-/// Prefixes a failure message with the name of its code. The Java Proxy uses that name as the message when it
-/// summarizes failed entries.
+/// Prefixes a failure message with the name of its code. This matches the Java Proxy, which uses that name as the
+/// message in the overall status of a failed batch call.
 fn with_code_prefix(status: Status) -> Status {
     match status.code() {
         Code::Ok | Code::MultipleResults => status,

@@ -20,12 +20,12 @@ use crate::auth::challenge::{Side, Transcript, nonce};
 use crate::env::{Entropy, Stream};
 
 /// The first byte of a challenge. A port that requires credentials also sends this single byte to a peer that has not
-/// started a challenge, to ask it for one. No other protocol on these ports starts with it, and one byte is too short
-/// for an older release to mistake for a response.
+/// started a challenge, to ask the peer to start one. No other protocol on these ports starts with this byte, and one
+/// byte is too short for an older release to mistake for a response.
 pub const MARKER: u8 = 0xA7;
 
-/// The first message of each side. It is harmless to a master that does not support the challenge, which reads it as a
-/// slave's report of a negative offset.
+/// The first message of each side. A master that does not support the challenge reads it as a slave's report of a
+/// negative offset, which is harmless.
 const OPENING: [u8; 8] = [MARKER, b'M', b'Q', b'A', b'U', b'T', b'H', 1];
 
 /// Runs the dialer's side.

@@ -69,7 +69,8 @@ impl fmt::Display for LiteDeletion<'_> {
 /// and the number of entries that it held in memory. The caller must schedule the deletion of their files.
 ///
 /// `offset_source` says which broker assigned the record's queue offset. If this broker is the master, it may already
-/// have assigned offsets to later messages of a removed queue. That queue is then recreated to continue with them.
+/// have assigned offsets to later messages of a removed queue. That queue is then recreated, and continues with those
+/// offsets instead of restarting at 0.
 pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
     if record.topic != topic_name::LITE_JOURNAL || record.queue_id != LITE_DELETIONS || corruption::is_lost(record) {
         return Vec::new();
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_lite_topics_can_be_named_and_unknown_lines_are_skipped() {
+    fn parsing_skips_unknown_lines_and_expiries_of_non_lite_topics() {
         let known = [LiteDeletion::Expired { queue: "%LMQ%$t$a b", end: QueueOffset(3) }, LiteDeletion::Parent("t")];
         let body = format!("{}\nexpired 3 orders\nexpired x %LMQ%$t$a\nrenamed a b\n{}\n", known[0], known[1]);
         assert_eq!(LiteDeletion::parse_all(body.as_bytes()).collect::<Vec<_>>(), known);

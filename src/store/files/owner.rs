@@ -210,7 +210,7 @@ pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Resu
 }
 
 /// Claims the store for `opener` by marking each directory that is unmarked or was copied. The store must be locked.
-/// `new_copy_id` identifies a new replica.
+/// `new_copy_id` becomes the copy id of those directories.
 ///
 /// # Errors
 /// [`Error::ForeignStore`], or an I/O error if a marker cannot be written.
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_may_switch_between_master_and_member_but_not_between_members() {
+    fn a_store_may_enter_and_leave_dledger_mode_but_not_change_its_member_number() {
         let member = |number| owner("c", "a", Some(number));
         let broker_a = || owner("c", "a", None);
         assert_attempts(

@@ -26,7 +26,7 @@ const QUERY_RECORDS_MAX: usize = 64;
 /// Size of the first read of a record of unknown length. Most records are shorter, and longer ones need a second read.
 const FIRST_READ_BYTES: usize = 4096;
 
-/// The store time ends within this many bytes from the start of a record, even with an IPv6 born host.
+/// The STORETIMESTAMP field ends within this many bytes from the start of a record, even with an IPv6 born host.
 const STORE_TIME_END_BYTES: usize = 76;
 
 /// A handle for reading. Clones are cheap.
@@ -272,7 +272,7 @@ impl View {
         Ok(store_time_of(&bytes))
     }
 
-    /// Returns the newest records with a key, at most 64.
+    /// Returns the newest records that have the queried key, at most 64.
     ///
     /// Java returns every record whose key has the same hash. This returns only records that have the key itself. It
     /// may block, so call it on the I/O pool.

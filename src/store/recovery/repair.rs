@@ -2,11 +2,14 @@
 //! offset is the position up to which the log is known to be fsynced.
 //!
 //! ```text
-//! position                  valid data follows     nothing valid follows
+//! position of invalid data  valid data follows     nothing valid follows
 //! below the durable offset  repair and continue    repair if the length is known, else end of log (logs an error)
-//! above it, process crash   repair and continue    end of log
-//! above it, power loss      end of log if a sector is missing, since unsynced writes reach the disk in any order
+//! above it, process crash   repair and continue    repair if the length is known, else end of log
+//! above it, power loss      see below              end of log
 //! ```
+//!
+//! Unsynced writes reach the disk in any order, so after a power loss valid data can follow a partly written record.
+//! If the invalid record has a sector of only zeros, the log therefore ends there. Otherwise the record is repaired.
 //!
 //! No CRC covers the queue offset of a record. An out-of-sequence offset is accepted if the next record of the queue
 //! continues from it.
@@ -39,8 +42,8 @@ const LOOK_AHEAD_BYTES: i64 = 16 << 20;
 /// The result of checking an out-of-sequence queue offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OffsetCheck {
-    /// The master or an earlier run of this broker assigned the offset. Queue entries are missing, or the topic was
-    /// recreated.
+    /// The offset is not corrupt: the master or an earlier run of this broker really assigned it. It is out of sequence
+    /// because queue entries are missing or the topic was recreated.
     Valid,
     /// The record was corrupt and has been rewritten. The caller must read it again.
     Repaired,
@@ -52,9 +55,9 @@ pub(super) enum OffsetCheck {
 pub(super) type ExpectedOffsets = BTreeMap<(String, QueueId), (i64, bool)>;
 
 impl Recovery<'_> {
-    /// Checks the queue offset of a record that the DLedger group is not known to have committed. When the record is
-    /// added to its queue later, its offset is trusted, and a corrupt one would make the queue drop all its older
-    /// messages.
+    /// Checks the queue offset of a record that the DLedger group is not known to have committed. Such a record is
+    /// added to its queue only after recovery, without any further check, and a corrupt offset would then make the
+    /// queue drop all its older messages.
     pub(super) fn check_and_repair_uncommitted_offset(
         &mut self,
         record: &RecordView<'_>,
@@ -99,8 +102,8 @@ impl Recovery<'_> {
     }
 
     /// Returns whether a filler record, which replaces unreadable messages of unknown queues, lies between the queue's
-    /// last message and `position`. A member that replicated the filler from another member has no `lostMessages` entry
-    /// for it.
+    /// last message and `position`. The `lostMessages` file is not enough to tell, because it has no entry for a filler
+    /// that was replicated from another member.
     fn has_filler_record(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let queues = &self.shared.queues;
         let last = queues.get(&gap.topic, gap.queue).map(|queue| queues.last_position(&queue)).transpose()?.flatten();
@@ -134,7 +137,7 @@ impl Recovery<'_> {
             Some(next) if next == gap.expected || next == gap.expected + 1 => false,
             _ if self.is_bit_flip(gap, position)? => false,
             // There is no evidence either way. Accept only a forward jump that is small enough to be filled with blank
-            // entries. Any other offset would cost the queue its existing entries.
+            // entries. Any other offset would make the queue drop its existing entries and restart at that offset.
             _ => found > gap.expected && found - gap.expected <= GAP_UNITS_MAX,
         };
         if is_valid {
@@ -155,8 +158,9 @@ impl Recovery<'_> {
     }
 
     /// Hides a record whose topic is not a valid directory name, by marking it as a rolled-back transaction. No broker
-    /// accepts such a topic, so it must be corrupt. The loss is recorded here because it leaves no offset gap if the
-    /// message was the first of its queue. Returns `true` if the record was rewritten and must be read again.
+    /// accepts such a topic, so it must be corrupt. The loss is recorded here because it may not be detectable later:
+    /// losing the first message of a queue leaves no gap in the queue's offsets. Returns `true` if the record was
+    /// rewritten and must be read again.
     pub(super) fn repair_invalid_topic(&mut self, record: &RecordView<'_>) -> Result<bool, Error> {
         let is_rolled_back = sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK;
         if is_rolled_back || layout::check_topic(record.topic).is_ok() {

@@ -4,7 +4,7 @@
 //! request as soon as it has the previous response. In an open loop, the rate is fixed: request `n` is due `n / rate`
 //! seconds after the start, whichever slot sends it. Slots take request numbers in order. When all slots are waiting
 //! for responses, further requests become due without being sent, and that delay counts as latency. Measuring only from
-//! the time of sending would omit exactly the requests that a stalled server delayed.
+//! the time of sending would hide the time that requests spent waiting for a slot while the server was stalled.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -110,9 +110,10 @@ pub(super) struct DueRequest {
 /// caller releases it. All times are measured from the start of the load.
 #[derive(Debug)]
 pub(super) struct Slots {
-    /// Request numbers end here if `--messages` is given.
+    /// The limit that follows from `--messages`: requests with this number or a higher one are not sent.
     requests_max: Option<u64>,
-    /// The number of slots that have not yet reached `requests_max`.
+    /// The number of slots that are not retired. A slot retires when it takes a request number of at least
+    /// `requests_max`.
     active: u32,
     free: u32,
     /// The number and due time of the requests that are not due yet, earliest first.
@@ -192,13 +193,14 @@ mod tests {
         assert_eq!(taken, [(1, Some(ms(1))), (3, Some(ms(3))), (5, Some(ms(5)))]);
         assert_eq!(schedules[0].take(), (0, Some(ms(0))));
         assert_eq!(schedules[0].overdue(ms(1)), None);
-        assert_eq!(schedules[0].overdue(ms(12)), Some(Overdue { requests: 5, oldest_age: ms(10) }), "2, 4, 6, 8, 10");
+        // Requests 2, 4, 6, 8 and 10 are overdue.
+        assert_eq!(schedules[0].overdue(ms(12)), Some(Overdue { requests: 5, oldest_age: ms(10) }));
         assert_eq!(schedules[1].overdue(ms(6)), None);
         assert_eq!(Schedule::new(None, 0, 1).overdue(ms(99)), None, "nothing is due in a closed loop");
     }
 
     #[test]
-    fn latency_counts_from_the_due_time_unless_the_generator_was_late() {
+    fn latency_counts_from_the_due_time_unless_the_slot_was_idle() {
         let check = |slept, now, latency_start, is_late| {
             assert_eq!(SendTiming::new(ms(100), slept, now), SendTiming { latency_start, is_late });
         };
@@ -245,7 +247,7 @@ mod tests {
     /// Measured from sending, only one request of 200 would be slow. Measured from the due time, every request that was
     /// due during the stall is slow.
     #[test]
-    fn a_stall_shows_in_all_requests_that_were_due_in_it() {
+    fn a_server_stall_adds_latency_to_all_requests_due_during_it() {
         let schedule = Schedule::new(Some(100.0), 0, 1);
         let (mut slot_free_at, mut slow_count) = (ms(0), 0);
         for _ in 0..200 {

@@ -35,7 +35,7 @@ pub(super) struct Arguments {
 #[derive(Default)]
 struct Progress {
     /// Messages delivered per second.
-    get_rate: f64,
+    consume_tps: f64,
     offsets: BTreeMap<MessageQueue, OffsetWrapper>,
     consumers: Option<ConsumerConnection>,
 }
@@ -49,11 +49,11 @@ impl Progress {
     ) -> Result<Progress, admin::Error> {
         let (stats, consumers) =
             tokio::try_join!(admin.group_stats(broker, group, topic), admin.consumers(broker, group))?;
-        Ok(Progress { get_rate: stats.consume_tps, offsets: stats.offset_table, consumers })
+        Ok(Progress { consume_tps: stats.consume_tps, offsets: stats.offset_table, consumers })
     }
 
     fn add(&mut self, other: Progress) {
-        self.get_rate += other.get_rate;
+        self.consume_tps += other.consume_tps;
         self.offsets.extend(other.offsets);
         self.consumers = self.consumers.take().or(other.consumers);
     }
@@ -75,6 +75,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let Some(group) = &arguments.group else { return print_all_groups(admin, out).await };
     let topic = arguments.topic.as_deref();
     let brokers = match (topic, &arguments.cluster) {
+        // `cluster` is looked up as a topic: it is either a parent topic or the topic named after the cluster.
         (Some(topic), Some(cluster)) if admin.route(topic).await?.is_none() => {
             brokers::with_topic(cluster, admin, out).await?
         }
@@ -152,7 +153,7 @@ fn print_queues(
         ))?;
     }
     out.line("")?;
-    out.line(format!("Consume TPS: {:.2}", progress.get_rate))?;
+    out.line(format!("Consume TPS: {:.2}", progress.consume_tps))?;
     out.line(format!("Consume Diff Total: {}", progress.total(lag)))?;
     out.line(format!("Consume Inflight Total: {}", progress.total(in_flight)))
 }
@@ -190,10 +191,10 @@ fn summarize(group: &str, progress: &Progress) -> String {
         Some((ConsumeType::ConsumePassively, MessageModel::Clustering)) => ("PUSH", "CLUSTERING"),
         Some(_) => ("PUSH", ""),
     };
-    let get_rate = progress.get_rate.trunc();
-    group_row(group, [&connections.len(), &oldest_version, &kind, &model, &get_rate, &progress.total(lag)])
+    let consume_tps = progress.consume_tps.trunc();
+    group_row(group, [&connections.len(), &oldest_version, &kind, &model, &consume_tps, &progress.total(lag)])
 }
 
-fn group_row(group: &str, [consumers, version, kind, model, get_rate, lag]: [&dyn Display; 6]) -> String {
-    format!("{group:64.64}  {consumers:<6}  {version:<24} {kind:<5}  {model:<14}  {get_rate:<7}  {lag}")
+fn group_row(group: &str, [consumers, version, kind, model, consume_tps, lag]: [&dyn Display; 6]) -> String {
+    format!("{group:64.64}  {consumers:<6}  {version:<24} {kind:<5}  {model:<14}  {consume_tps:<7}  {lag}")
 }

@@ -61,12 +61,12 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let updated =
         brokers::on_each(&masters, out, async |broker| admin.put_topic_config(broker, &config, &changes).await).await?;
     let updated: Vec<&Broker> = updated.into_iter().map(|(broker, ())| broker).collect();
-    // Nothing is printed until all changes are made, because a closed pipe ends the command.
+    // Nothing is printed until all changes are made, because printing to a closed pipe would end the command halfway.
     let mut lines: Vec<_> =
         updated.iter().map(|broker| format!("create topic to {} success.", broker.address)).collect();
     match &arguments.brokers.address {
-        Some(address) if config.order => lines.insert(0, order_one_broker(address, &config, admin, out).await?),
-        None if config.order => lines.push(order_cluster(&arguments.brokers, &config, admin, out).await?),
+        Some(address) if config.order => lines.insert(0, put_broker_order(address, &config, admin, out).await?),
+        None if config.order => lines.push(put_cluster_order(&arguments.brokers, &config, admin, out).await?),
         _ => {}
     }
     wait_for_route(&updated, &config, admin, out).await;
@@ -75,8 +75,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
 }
 
 /// Waits until the topic's route shows the update, because brokers register a change only after they have responded.
-/// Scripts expect their next command to find the topic. With Java's tool it does, because one JVM takes about a second
-/// to exit and the next to start.
+/// Scripts expect their next command to find the topic. Java's tool needs no such wait, because about a second passes
+/// while its JVM exits and the next one starts.
 async fn wait_for_route(updated: &[&Broker], config: &TopicConfig, admin: &AdminClient, out: &mut Output) {
     let shows_update = |broker: &Broker, queues: &QueueData| {
         // The name of a broker that was selected by its address is unknown.
@@ -96,7 +96,7 @@ async fn wait_for_route(updated: &[&Broker], config: &TopicConfig, admin: &Admin
 
 /// Replaces one broker's entry in the topic's queue order (Java: `orderTopicConf`), and returns the line that reports
 /// it.
-async fn order_one_broker(
+async fn put_broker_order(
     address: &str,
     config: &TopicConfig,
     admin: &AdminClient,
@@ -125,7 +125,7 @@ fn with_entry(order: &str, entry: &str) -> String {
 }
 
 /// Stores a queue order with all brokers of the cluster, and returns the line that reports it.
-async fn order_cluster(
+async fn put_cluster_order(
     cluster: &Selection,
     config: &TopicConfig,
     admin: &AdminClient,
@@ -133,8 +133,8 @@ async fn order_cluster(
 ) -> Result<String, Error> {
     let entry = |broker: Broker| (broker.name.clone(), format!("{}:{}", broker.name, config.write_queue_nums));
     let entries: BTreeMap<String, String> = cluster.masters_and_slaves(admin).await?.into_iter().map(entry).collect();
-    // Brokers that are already in the stored order keep their relative positions, even though Java's tool stores them
-    // unsorted. Sorting them would move message groups to other queues.
+    // Brokers that are already in the stored order keep their relative positions. An order stored by Java's tool may be
+    // unsorted, and sorting it would move message groups to other queues.
     let stored = admin.kv_config(ORDER_TOPICS, &config.topic_name).await?.unwrap_or_default();
     let is_in_cluster = |entry: &&str| entry.split(':').next().is_some_and(|name| entries.contains_key(name));
     let kept = stored.split(';').filter(is_in_cluster).collect::<Vec<_>>().join(";");

@@ -6,8 +6,8 @@
 //! `CatchUp` compares that offset with the local log, and `/readyz` and `/brokers` show the resulting `CatchUpStatus`.
 //!
 //! A replica has caught up once it has everything that its upstream broker last reported. With SYNC_FLUSH, that data
-//! must be on disk. It stops being caught up when it falls too far behind (`haMaxGapNotInSync`) or has no link to an
-//! upstream broker that is alive. After a restart, the replica must catch up again.
+//! must be on disk. The replica stops being caught up when it falls too far behind (`haMaxGapNotInSync`), or when the
+//! upstream broker is alive but the replication link is closed. After a restart, the replica must catch up again.
 
 use crate::protocol::ids::PhysicalOffset;
 
@@ -49,7 +49,7 @@ impl CatchUpStatus {
         }
     }
 
-    /// Returns whether the replica has yet to catch up with an upstream broker that is not known to be unreachable.
+    /// Returns whether the replica has yet to catch up. It is `false` while the upstream broker is unreachable.
     #[must_use]
     pub fn is_catching_up(&self) -> bool {
         self.upstream != UpstreamStatus::Unreachable && !self.has_caught_up

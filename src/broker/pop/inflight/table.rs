@@ -19,8 +19,9 @@ pub struct Cursor {
     /// The committed offset that POP last saw. A different value in the offset table means that something else, such as
     /// a reset, changed it.
     pub committed: Option<QueueOffset>,
-    /// The number of the commit round that makes the latest copy of one of this queue's messages durable, such as a
-    /// copy in a retry topic. Until that round has finished, only a round may commit this queue's offset.
+    /// Set when a message of this queue is copied, for example to a retry topic: the number of the commit round after
+    /// which the copy is durable. Until that round has finished, offset commits of this queue wait for a round instead
+    /// of taking effect at once, so that the offset cannot pass a message whose copy may still be lost.
     pub(super) durable_in_round: u64,
     leases: BTreeMap<QueueOffset, CheckpointId>,
     pinned: BTreeSet<QueueOffset>,
@@ -58,8 +59,8 @@ impl Cursor {
         self.blocking_leases > 0
     }
 
-    /// Returns whether some in-flight message does not hold back the committed offset, so that its recovery depends on
-    /// its checkpoint in the commit log.
+    /// Returns whether some lease is not pinned. The committed offset may pass such a message, so after a restart only
+    /// its checkpoint in the commit log can cause it to be redelivered.
     pub(super) fn relies_on_log(&self) -> bool {
         self.pinned.len() < self.leases.len()
     }
@@ -73,7 +74,7 @@ impl Cursor {
 
     fn add(&mut self, offset: QueueOffset, id: CheckpointId, checkpoint: &Checkpoint) {
         let before = self.leases.insert(offset, id);
-        debug_assert!(before.is_none(), "a message has one lease");
+        debug_assert!(before.is_none(), "a message must not have two leases");
         if checkpoint.pins_offset {
             self.pinned.insert(offset);
         }
@@ -154,7 +155,7 @@ impl LeaseTable {
     /// Removes a cursor, which must have no leases.
     pub fn remove_cursor(&mut self, queue: &GroupQueue) {
         let cursor = self.cursors.remove(queue);
-        debug_assert!(cursor.is_none_or(|cursor| cursor.leases.is_empty()), "its leases were released");
+        debug_assert!(cursor.is_none_or(|cursor| cursor.leases.is_empty()), "a removed cursor must have no leases");
     }
 
     /// All checkpoints, the oldest first.
@@ -205,9 +206,9 @@ impl LeaseTable {
         (*found == queue).then_some((*offset, *id))
     }
 
-    /// Adds a checkpoint of messages that have no lease.
+    /// Adds a checkpoint. None of its messages may already have a lease in the table.
     pub fn insert(&mut self, checkpoint: Checkpoint) -> CheckpointId {
-        debug_assert!(!checkpoint.leases.is_empty(), "no checkpoint is empty");
+        debug_assert!(!checkpoint.leases.is_empty(), "a checkpoint must have a lease");
         self.last_id += 1;
         let id = CheckpointId(self.last_id);
         self.insert_into_indexes(id, Box::new(checkpoint));

@@ -1,8 +1,8 @@
 //! Tests of POP on slaves and acting masters, and of the handover to the master.
 //!
-//! An acting master cannot write to the commit log, so it hands its checkpoints and acks over to its master when that
-//! returns (`own::STEP_DOWN`). One test broker plays both roles in turn. Expected results list message bodies, and each
-//! apostrophe marks one earlier delivery.
+//! An acting master cannot write to the commit log, so it hands its checkpoints and acks over to its master when the
+//! master returns and sends the mqcontainer request `own::STEP_DOWN`. One test broker plays both roles in turn.
+//! Expected results list message bodies, and each apostrophe marks one earlier delivery.
 
 use super::*;
 use crate::broker::engine::action::Action;
@@ -103,10 +103,11 @@ fn an_ordered_queue_stays_blocked_at_the_master() {
 }
 
 #[test]
-fn no_offset_passes_an_ordered_message_that_is_handed_over_behind_a_later_one() {
+fn an_unacked_ordered_message_holds_back_the_offset_after_an_out_of_order_handover() {
     let (test_broker, ordered) = (&mut broker("enableSlaveActingMaster = true", &["a", "b"]), ("order", "true"));
     become_slave(test_broker, &[1]);
     let popped_at_slave = pop(test_broker, &[ordered]);
+    // This gives "a" a newer checkpoint, so it is handed over after "b".
     assert_eq!(change_invisible_time(test_broker, &popped_at_slave[0], INVISIBLE_MILLIS, &[]), 0);
     master_returns(test_broker);
     wait(test_broker, 2 * INVISIBLE_MILLIS);
@@ -125,7 +126,7 @@ fn handover_does_not_undo_a_reset_that_the_slave_missed() {
 }
 
 #[test]
-fn a_slave_resumes_with_its_state_if_the_master_does_not_return() {
+fn a_stepped_down_slave_resumes_with_its_pop_state_if_the_master_does_not_return() {
     let test_broker = &mut broker("enableSlaveActingMaster = true", &["held", "acked", "new"]);
     become_slave(test_broker, &[1]);
     let popped_at_slave = pop(test_broker, &[("maxMsgNums", "2"), ("invisibleTime", "60000")]);
@@ -138,7 +139,7 @@ fn a_slave_resumes_with_its_state_if_the_master_does_not_return() {
 }
 
 #[test]
-fn an_acting_slave_starts_an_unlisted_group_at_the_offset_read_from_disk() {
+fn an_acting_master_sets_the_start_offset_of_a_group_missing_from_its_group_table() {
     let test_broker = &mut broker("enableSlaveActingMaster = true", &["a", "b"]);
     become_slave(test_broker, &[1]);
     test_broker.advance_millis(1);

@@ -451,8 +451,8 @@ impl ActorHost {
         Duration::from_millis(millis).min(SLEEP_MAX)
     }
 
-    /// Adds a request to the next turn's inputs. A send is rejected instead if it has waited behind stalled writes for
-    /// `send_wait`.
+    /// Adds a request to the next turn's inputs. A send is rejected instead if stalled commit log writes have delayed
+    /// it by at least `send_wait` (`waitTimeMillsInSendQueue`).
     fn accept_request(
         &mut self,
         MailboxRequest { request, fast_path }: MailboxRequest,
@@ -479,7 +479,8 @@ impl ActorHost {
         self.recent_connections.has_many() && self.resources.env.tasks.has_waiting_tasks()
     }
 
-    /// Does the actor's bookkeeping for a result and converts it into a machine input, if it has one.
+    /// Does the actor's bookkeeping for a result and converts it into an input for the machine. Returns `None` if the
+    /// result does not concern the machine.
     fn translate_inbound(&mut self, inbound: Inbound) -> Option<Input> {
         match inbound {
             Inbound::Event(event) => {

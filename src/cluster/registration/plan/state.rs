@@ -28,8 +28,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 /// Bounds of `registerNameServerPeriod` (Java: `BrokerController.start`).
 const PERIOD_MIN: Duration = Duration::from_secs(10);
 const PERIOD_MAX: Duration = Duration::from_secs(60);
-/// Interval at which a slave registers again while it cannot reach its master or the NameServer knows none. A Java
-/// broker instead waits for its next periodic registration.
+/// Interval at which a slave registers again, to learn its master's address from the response. It applies while the
+/// slave cannot reach its master or the NameServer knows no master. A Java broker instead waits for its next periodic
+/// registration.
 const MASTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -46,7 +47,7 @@ pub(super) struct RegistrationState {
     pub due: Duration,
     /// The number of consecutive failed requests.
     pub failures: u32,
-    /// The registration to remove, if the broker is leaving.
+    /// The registration that still has to be removed from the NameServer with UNREGISTER_BROKER.
     pub pending_unregister: Option<Arc<RegistrationPayload>>,
     /// State of the periodic query for the group's members.
     pub member_poll: MemberPoll,

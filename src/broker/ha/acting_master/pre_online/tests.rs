@@ -87,7 +87,7 @@ fn a_master_takes_over_the_state_of_each_slave() {
 }
 
 #[test]
-fn a_failing_master_sends_a_limited_number_of_step_downs() {
+fn a_master_that_cannot_come_online_limits_its_step_down_requests() {
     let (mut pre_online, known, mut step_downs) =
         (PreOnline::new(BrokerId::MASTER, AwaitedSlaves::default()), members(&[0, 1]), 0);
     for now in (0..500).map(|second| Moment(1_000 * second)) {
@@ -143,7 +143,7 @@ fn step_at(pre_online: &mut PreOnline, now: i64, end: i64) -> String {
 }
 
 #[test]
-fn a_master_without_a_member_group_waits_for_known_slaves_until_the_deadline() {
+fn a_master_without_a_member_list_waits_for_known_slaves_until_the_deadline() {
     let step = |pre_online: &mut PreOnline, now| step_at(pre_online, now, 100);
     let mut connected = master_with_slaves_file("1\n2\n");
     assert_eq!(step(&mut connected, 0), "Some(5000)");
@@ -160,12 +160,14 @@ fn a_master_without_a_member_group_waits_for_known_slaves_until_the_deadline() {
     }
     assert_eq!(step(&mut connected, 50), "Online");
 
+    // The slave never connects.
     let mut alone = master_with_slaves_file("1\n");
     assert_eq!(
         [step(&mut alone, 0), step(&mut alone, 4_999), step(&mut alone, 5_000)],
         ["Some(5000)", "Some(5000)", "Lead"]
     );
 
+    // The slave connects, but the query to it fails.
     let mut gone = master_with_slaves_file("1\n");
     gone.on_handshake(BrokerId(1), Some("h1".to_owned()));
     assert_eq!(step(&mut gone, 0), "Log 1");
@@ -174,15 +176,15 @@ fn a_master_without_a_member_group_waits_for_known_slaves_until_the_deadline() {
 
     // The first slave has a longer log, but replication from it stalls, as it does if that log starts after the end of
     // the master's log. The second slave must still be queried.
-    let mut second = master_with_slaves_file("1\n2\n");
+    let mut stalled = master_with_slaves_file("1\n2\n");
     for slave in [1, 2] {
-        second.on_handshake(BrokerId(slave), Some(format!("h{slave}")));
+        stalled.on_handshake(BrokerId(slave), Some(format!("h{slave}")));
     }
-    assert_eq!(step(&mut second, 0), "Log 1");
-    second.on_response(Moment(0), Ok(Some(PhysicalOffset(300))));
-    assert_eq!(step(&mut second, 0), "Some(10000)");
-    assert_eq!(step(&mut second, 10_000), "Some(11000)");
-    assert_eq!(step(&mut second, 11_000), "Log 2");
+    assert_eq!(step(&mut stalled, 0), "Log 1");
+    stalled.on_response(Moment(0), Ok(Some(PhysicalOffset(300))));
+    assert_eq!(step(&mut stalled, 0), "Some(10000)");
+    assert_eq!(step(&mut stalled, 10_000), "Some(11000)");
+    assert_eq!(step(&mut stalled, 11_000), "Log 2");
 }
 
 #[test]
@@ -190,7 +192,7 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     let longer = |end| Ok(Some(PhysicalOffset(end)));
     let address = |id: i64| Some(format!("h{id}"));
 
-    // Slave 1 has no log either, and replication from slave 2 keeps stalling.
+    // The master has discarded its log. The log of slave 1 is empty too, and replication from slave 2 keeps stalling.
     let mut pre_online = master_with_slaves_file("*\n1\n2\n");
     assert_eq!([step_at(&mut pre_online, 0, 0), step_at(&mut pre_online, 60_000, 0)], ["None", "None"]);
     pre_online.on_handshake(BrokerId(1), address(1));
@@ -237,7 +239,8 @@ fn progress_resets_the_stall_count() {
         pre_online.step(Moment(now), Some(&known), PhysicalOffset(end), |_, _| false)
     };
     let mut now = 0;
-    // Three stalls that each follow progress, then two stalls without progress.
+    // The master gives up on a slave's log after three consecutive stalls. In the first three rounds, the master's log
+    // grows before the stall, so the count restarts at 1. Only the fifth round therefore reaches the limit.
     for (round, end) in [10, 20, 30, 40, 40].into_iter().enumerate() {
         assert!(matches!(step(&mut pre_online, now, end), Step::Query { query: PreOnlineQuery::Log, .. }), "{round}");
         pre_online.on_response(Moment(now), Ok(Some(PhysicalOffset(100))));

@@ -94,7 +94,7 @@ pub struct Replica {
     has_promised: bool,
     /// The confirm offset, up to which consumers may read the log.
     confirm_offset: PhysicalOffset,
-    /// The flushed offset, and since when later data has been waiting to be flushed.
+    /// The flushed offset, and the last time at which it advanced or nothing was left to flush.
     flush_progress: (PhysicalOffset, Moment),
     /// The latest time to stop, once a shutdown has begun.
     shutdown_deadline: Option<Moment>,
@@ -139,15 +139,16 @@ impl Replica {
         let (now, is_disk_stalled) = (self.now, self.check_disk_stall(broker_state.log_ends, effects));
         if let RoleState::Master(master) = &mut self.role_state {
             // Under a Java Controller, a master whose disk is stalled begins the handover itself, provided that the
-            // SyncStateSet has a slave. The mqcontainer Controller knows whether another replica is healthier, and
-            // requests the handover.
+            // SyncStateSet has a slave. An mqcontainer Controller instead requests the handover, because it knows
+            // whether another replica is healthier.
             if is_disk_stalled && self.session.is_java() && !master.sync_state.agreed().is_empty() {
                 master.begin_handover(now);
             }
             master.tick(now, broker_state, &self.session, effects);
             if master.phase == Phase::Leading {
                 // Slaves may flush before their master does. The master could then crash and be re-elected without its
-                // unflushed data, so confirm only what is durable here.
+                // unflushed data, which the slaves would truncate too. So confirm only what is also durable on the
+                // master.
                 let replicated_to_all = master.sync_state.confirm_offset().min(broker_state.durable_offset);
                 self.confirm_offset = if self.mode.all_ack { replicated_to_all } else { broker_state.log_ends.written };
             }
@@ -190,8 +191,9 @@ impl Replica {
         }
     }
 
-    /// Returns whether the disk is stalled. Data that is unflushed for one heartbeat timeout triggers a flush, which
-    /// may take one more timeout before the disk counts as stalled.
+    /// Returns whether the disk is stalled. If flushing makes no progress for one heartbeat timeout, this requests a
+    /// flush, and after a second timeout the disk counts as stalled. It also counts as stalled if saving a new epoch
+    /// takes longer than one timeout.
     fn check_disk_stall(&mut self, ends: LogEnds, effects: &mut Vec<Effect>) -> bool {
         if ends.flushed != self.flush_progress.0 || ends.flushed == ends.written {
             self.flush_progress = (ends.flushed, self.now);
@@ -227,8 +229,10 @@ impl Replica {
     /// Handles another mqcontainer replica's request for the HA address or for a promise, and returns the response
     /// fields.
     pub(super) fn on_greeting(&mut self, peer: &ReplicaGreeting<'_>) -> ReplicaGreeting<'_> {
-        // Do not promise anything to a master that has been replaced. After a restart, only the epochs in the log
-        // reveal that. They are ignored under a Java Controller, whose epoch numbers can differ from those in the log.
+        // Do not promise anything to a master that has been replaced, which means that its epoch is not the newest.
+        // After a restart there is no assignment yet, so also consider `last_unusable_epoch`, which covers the epochs
+        // in the log. Once a Java Controller has sent an assignment, use only the assignment's epoch, because that
+        // Controller's epoch numbers can differ from those in the log.
         let is_under_java = self.session.is_java() && self.assignment.is_some();
         let newest = if is_under_java { self.term() } else { self.term().max(self.last_unusable_epoch) };
         let promises = peer.promise && peer.master_epoch >= newest.0 && self.as_master().is_none();
@@ -343,7 +347,8 @@ impl Replica {
     }
 
     /// Returns whether this incarnation may act on its election. An election of an earlier incarnation does not count,
-    /// because that one may have had a longer log or have written in the epoch.
+    /// because that incarnation may have had a longer log than this one, or may already have written messages in the
+    /// epoch.
     fn accepts_election(&self, assignment: &Assignment) -> bool {
         // The Java Controller does not track incarnations. The first assignment that it reports may predate this run,
         // so only a later election counts.
@@ -383,19 +388,22 @@ impl Replica {
     /// Returns whether a shutdown has begun and has nothing more to wait for.
     #[must_use]
     pub fn is_ready_to_stop(&self) -> bool {
-        let is_replaced = !self.is_assigned_master() || self.as_master().is_none() && self.session.leader().is_none();
-        self.shutdown_deadline.is_some_and(|at| self.now >= at || is_replaced)
+        // Either this replica is not the assigned master, or it has resigned and knows no Controller leader that could
+        // elect a successor.
+        let is_handover_settled =
+            !self.is_assigned_master() || self.as_master().is_none() && self.session.leader().is_none();
+        self.shutdown_deadline.is_some_and(|at| self.now >= at || is_handover_settled)
     }
 
-    /// Records that the store was promoted, and that this master writes the log from `start` on.
+    /// Records that the store has switched to the master role, and that this master writes the log from `start` on.
     pub(super) fn on_log_promoted(&mut self, start: PhysicalOffset) {
         if let RoleState::Master(master) = &mut self.role_state {
             (master.phase, master.epoch_start) = (Phase::SavingEpoch(self.now), start);
         }
     }
 
-    /// Records that the first record of the epoch `term` was appended. Returns whether this made the replica the
-    /// leading master.
+    /// Records that the marker, the first record of the epoch `term`, was appended. Returns whether this made the
+    /// replica the leading master.
     pub(super) fn on_marker_appended(&mut self, term: Term) -> bool {
         let is_awaited = term == self.term() && self.phase() == Some(Phase::AppendingMarker);
         if let (true, RoleState::Master(master)) = (is_awaited, &mut self.role_state) {
