@@ -66,8 +66,8 @@ pub struct QueueLag {
     pub lag_millis: Option<i64>,
     /// The number of messages that retention deleted before the group consumed them.
     pub expired: i64,
-    /// The consumer to which rebalancing has assigned the queue. Only [`AdminClient::group`] sets it. POP consumers
-    /// share all queues.
+    /// The consumer to which rebalancing has assigned the queue. Only [`AdminClient::group`] sets it. It is `None` for
+    /// POP consumers, which share all queues.
     pub client_id: Option<String>,
 }
 
@@ -219,8 +219,8 @@ impl AdminClient {
         let (online, mut topics) =
             tokio::try_join!(self.consumers(broker, group), self.consumed_topics(broker, group))?;
         match &online {
-            // Report no queues for broadcasting consumers. An offset reset may have left offsets on the broker, but
-            // these consumers never advance them.
+            // Report no queues for broadcasting consumers. The broker may have offsets for them, stored by an offset
+            // reset, but these consumers never advance those offsets.
             Some(online) if online.message_model == MessageModel::Broadcasting => topics.clear(),
             Some(online) => topics.extend(online.subscription_table.keys().cloned()),
             None => {}
@@ -253,8 +253,8 @@ impl AdminClient {
         self.call_json(broker, command(request::GET_CONSUME_STATS, |ext| header.encode(ext))).await
     }
 
-    /// Returns a group's offsets in `topics`. The topics are listed explicitly, because a broker otherwise omits those
-    /// to which no connected consumer subscribes, and no consumer subscribes to a POP retry topic.
+    /// Returns a group's offsets in `topics`. The request lists the topics explicitly. A broker would otherwise report
+    /// only the topics to which a connected consumer subscribes, and those never include the POP retry topics.
     pub(super) async fn consume_stats(
         &self,
         broker: &Broker,
@@ -310,7 +310,7 @@ impl AdminClient {
             let min_offset = match ranges.get(&queue.queue_id) {
                 Some(range) => range.min_offset,
                 None if offsets.consumer_offset >= offsets.broker_offset => 0,
-                // Query this queue separately, because a Java broker reports the ranges of the write queues only.
+                // A Java broker reports no range for a queue beyond `writeQueueNums`, so query this one separately.
                 None => self.min_offset(broker, topic, queue.queue_id).await?,
             };
             let committed = match offsets.consumer_offset {
@@ -322,9 +322,9 @@ impl AdminClient {
             if lag.lag > 0 {
                 let age = |stored_at| self.now().since(Millis(stored_at)).max(0);
                 lag.lag_millis = match spans.get(queue) {
-                    // Use the broker's delay only if the consumer offset is past the oldest stored message, because a
-                    // Java broker's delay is meaningless for an offset that is missing or has expired. Otherwise use
-                    // the age of that oldest message.
+                    // `delay_time` is the age of the message at the consumer offset. A Java broker reports a
+                    // meaningless value if that offset is missing or has expired. So unless the offset is past the
+                    // oldest stored message, use the age of that oldest message instead.
                     Some(span) if lag.consumer_offset > min_offset => Some(span.delay_time.max(0)),
                     Some(span) => (span.min_time_stamp > 0).then(|| age(span.min_time_stamp)),
                     None => self.store_time(broker, queue, lag.consumer_offset.max(min_offset)).await.map(age),
@@ -350,6 +350,6 @@ mod tests {
         assert_eq!(lag(Some(3), 8, 10), (2, 5), "retention has overtaken the group");
         assert_eq!(lag(Some(12), 0, 10), (0, 0), "a failover has shortened the queue");
         assert_eq!(lag(None, 0, 10), (10, 0));
-        assert_eq!(lag(None, 8, 10), (0, 0), "a new group starts at the end of an old queue");
+        assert_eq!(lag(None, 8, 10), (0, 0), "a new group starts at the end if messages have expired");
     }
 }

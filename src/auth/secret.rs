@@ -14,8 +14,8 @@ pub struct Secret(Arc<Key>);
 
 struct Key {
     text: String,
-    /// The HMAC state after it has processed the key. It saves two hash rounds per request, and hides the key's length
-    /// from timing.
+    /// The HMAC state after it has processed the key. Reusing it saves two hash rounds per request, and keeps the
+    /// signing time independent of the key's length.
     mac: Hmac<Sha1>,
 }
 
@@ -27,7 +27,7 @@ impl Secret {
         Secret(Arc::new(Key { text, mac }))
     }
 
-    /// Returns the secret in clear. Do not log it.
+    /// Returns the secret as plain text. Do not log it.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0.text

@@ -10,8 +10,8 @@
 //! is EXCHANGE_BROKER_HA_INFO.
 //!
 //! A local link replaces the replication connection between two brokers of one process. A local master that is
-//! pre-online (still catching up before it serves) is not offered to slaves. However, a slave that already has its
-//! address is given its local link.
+//! pre-online (still catching up before it serves) does not count as the first source. But if one of the other sources
+//! yields that master's address, the slave still uses the local link.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -133,8 +133,8 @@ pub(crate) fn upstream(
 }
 
 /// Chooses among the sources in the order given in the module comment. A local link is kept only while it leads to a
-/// broker of this process. In acting-master mode a stopped local master is forgotten entirely: it returns through the
-/// pre-online phase and catches up from its slaves before they replicate from it again.
+/// broker of this process. In acting-master mode, even the addresses of a stopped local master are forgotten, because
+/// after a restart that master must catch up from its slaves before they may replicate from it again.
 fn choose_upstream(
     local_master: Option<&LocalMaster>,
     reported: Option<Upstream>,
@@ -168,8 +168,8 @@ fn group_key(identity: &BrokerIdentity) -> (String, String) {
     (identity.cluster.clone(), identity.name.clone())
 }
 
-/// Returns the addresses at which this process reaches one of its own brokers; `brokerIP1` may be reachable only from
-/// outside.
+/// Returns the addresses at which this process reaches one of its own brokers. They use `bind_ip` unless it is the
+/// wildcard address, because the advertised `brokerIP1` may be reachable only from outside.
 fn local_upstream(broker: &config::Broker, bind_ip: IpAddr, local_link: &LocalLink) -> Upstream {
     let endpoint = |advertised: IpAddr, port| {
         let ip = if bind_ip.is_unspecified() { advertised } else { bind_ip };
@@ -203,32 +203,32 @@ mod tests {
             assert_eq!(choose_upstream(local_master.as_ref(), reported.map(upstream), known, true), expected);
         };
         let with_local_link = |name| Upstream { local_link: Some(local_link.clone()), ..upstream(name) };
-        // The masters' names: `beside` runs in this process (and advertises `beside-outside`), `told` was reported by a
+        // The masters' names: `local` runs in this process (and advertises `local-outside`), `reported` comes from a
         // NameServer, and `known` is the slave's current one.
-        let online = || Some(master("beside", &local_link, true));
-        let pre_online = || Some(master("beside", &local_link, false));
-        check(online(), Some("told"), upstream("known"), with_local_link("beside"));
-        check(None, Some("told"), upstream("known"), upstream("told"));
+        let online = || Some(master("local", &local_link, true));
+        let pre_online = || Some(master("local", &local_link, false));
+        check(online(), Some("reported"), upstream("known"), with_local_link("local"));
+        check(None, Some("reported"), upstream("known"), upstream("reported"));
         check(None, None, upstream("known"), upstream("known"));
         check(None, None, Upstream::default(), Upstream::default());
         // A pre-online master is found only by slaves that already have its address.
         check(pre_online(), None, Upstream::default(), Upstream::default());
         check(pre_online(), None, upstream("known"), upstream("known"));
-        check(pre_online(), Some("told"), upstream("beside"), upstream("told"));
-        check(pre_online(), None, upstream("beside"), with_local_link("beside"));
-        check(pre_online(), None, upstream("beside-outside"), with_local_link("beside"));
-        check(pre_online(), None, with_local_link("beside"), with_local_link("beside"));
+        check(pre_online(), Some("reported"), upstream("local"), upstream("reported"));
+        check(pre_online(), None, upstream("local"), with_local_link("local"));
+        check(pre_online(), None, upstream("local-outside"), with_local_link("local"));
+        check(pre_online(), None, with_local_link("local"), with_local_link("local"));
     }
 
     #[test]
     fn stopped_local_master_is_forgotten_in_acting_master_mode() {
         let check = |local_master: Option<LocalMaster>, acting_master: bool, expected: Upstream| {
-            let known = Upstream { local_link: Some(LocalLink::new().0), ..upstream("beside") };
+            let known = Upstream { local_link: Some(LocalLink::new().0), ..upstream("local") };
             assert_eq!(choose_upstream(local_master.as_ref(), None, known, acting_master), expected);
         };
-        check(None, false, upstream("beside"));
+        check(None, false, upstream("local"));
         check(None, true, Upstream::default());
         // The master has already restarted and is pre-online.
-        check(Some(master("beside", &LocalLink::new().0, false)), true, Upstream::default());
+        check(Some(master("local", &LocalLink::new().0, false)), true, Upstream::default());
     }
 }

@@ -1,5 +1,5 @@
-//! Generation of docs/reference/configuration.md and docs/reference/ignored-keys.md from the key table. An "idle" key
-//! is a Java key that is accepted but has no effect.
+//! Generation of docs/reference/configuration.md and docs/reference/ignored-keys.md from the key table. `Key::idle` is
+//! set for a Java key that is accepted but has no effect, and holds the reason.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

@@ -70,8 +70,8 @@ pub struct Entry {
     pub location: Option<SourceLocation>,
 }
 
-/// The values of one table. It contains every key of the section, except a key that is not set and whose computed
-/// default (one that is derived from other keys or from the host) yields no value.
+/// The values of one table. Every key of the section has an entry, with one exception: some defaults are computed from
+/// other keys or from the host, and if that yields nothing for an unset key, the key is absent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Values {
     /// The section to which the values belong.
@@ -80,7 +80,7 @@ pub struct Values {
     pub location: SourceLocation,
     /// The values by key name.
     pub entries: BTreeMap<&'static str, Entry>,
-    /// Values that a request has written to the file and that take effect only at the next start.
+    /// Values that an admin request has written to the configuration file and that take effect only at the next start.
     pub saved_for_restart: BTreeMap<&'static str, Entry>,
 }
 
@@ -200,7 +200,8 @@ impl Values {
         AddressList::parse(self.list(key)).unwrap_or_else(|_| self.panic_wrong_kind(key, self.value(key)))
     }
 
-    /// Replaces a leading `~` in the path `key` with the home directory, because no shell does it.
+    /// Replaces a leading `~` in the path `key` with the home directory, because no shell expands the values in a
+    /// configuration file.
     pub fn expand_home(&mut self, key: &str, host_env: &HostEnv) {
         if let Some(Entry { value: Value::Path(path), .. }) = self.entries.get_mut(key)
             && let Ok(relative) = path.strip_prefix("~")

@@ -102,8 +102,8 @@ pub async fn start(
 }
 
 impl Handle {
-    /// Stops the Controller. The caller closes its port afterwards, which tells the other Controllers not to wait for
-    /// it.
+    /// Stops the Controller. The caller closes its port afterwards, so the other Controllers find their connections
+    /// refused and need not wait for a timeout to learn that it has stopped.
     pub async fn stop(&self) {
         self.env.tasks.cancel();
         self.env.tasks.ended().await;
@@ -148,8 +148,8 @@ impl Service for Handle {
 
     fn closed(&self, connection: &Connection) {
         self.peer_access.on_closed(connection);
-        // If this input is dropped, a dead master is still replaced when its lease (its time-limited permission to
-        // write) expires.
+        // A closed connection only speeds up failover. If the mailbox is full and this input is dropped, a dead master
+        // is still replaced when its lease (its time-limited permission to write) expires.
         let _full = self.mailbox.try_send(Input::Closed { connection: connection.id().0 });
     }
 }
@@ -228,8 +228,9 @@ impl ControllerTask {
         self.handle.machine().reopen(content.as_deref(), now, seed).map_err(|error| error.to_string())
     }
 
-    /// On a registered broker's heartbeat, tries to connect to the broker unless that has succeeded before. A refused
-    /// probe shows that a process has ended only if its address was once reachable.
+    /// On a registered broker's heartbeat, tries to connect to the broker unless that has succeeded before. This
+    /// prepares for later probes: a refused connection proves that the broker's process has ended only if the address
+    /// used to accept connections from here.
     fn check_reachability(&self, input: &Input<ReplySlot>) {
         if let Input::Request { command: Command { code: request::BROKER_HEARTBEAT, ext, .. }, .. } = input
             && let Ok(heartbeat) = BrokerHeartbeatRequest::decode(ext)

@@ -8,16 +8,16 @@ use crate::env::ServerProcess;
 use super::{Error, Names, SERVERS, names};
 
 /// Runs the command and returns its output.
-pub(super) fn run(words: &[String]) -> Result<String, Error> {
+pub(super) fn run(arguments: &[String]) -> Result<String, Error> {
     let all_roles = SERVERS.map(|server| names(server).role).join(" | ");
-    let requested = words.first().map_or("", String::as_str);
+    let requested = arguments.first().map_or("", String::as_str);
     if matches!(requested, "-h" | "--help") {
         return Ok(format!("Usage: mqshutdown {all_roles}\n"));
     }
     let names = SERVERS.into_iter().map(names).find(|names| names.role == requested);
     let Names { command, role, .. } = names.ok_or(Error::UnknownRole(all_roles))?;
     let mut output = String::new();
-    for server in ServerProcess::find_all()?.iter().filter(|server| server.roles.iter().any(|own| own == role)) {
+    for server in ServerProcess::find_all()?.iter().filter(|server| server.roles.iter().any(|name| name == role)) {
         server.terminate()?;
         let wrote = writeln!(output, "Send shutdown request to {command}({}) OK", server.pid);
         debug_assert!(wrote.is_ok(), "writing into a String does not fail");

@@ -70,7 +70,7 @@ impl Files {
     /// Reads the key-value configuration and the unwritable broker names. A missing file counts as empty.
     pub(super) fn read(&self) -> Result<(KvConfig, BTreeSet<String>), StartError> {
         let mut state = self.state();
-        // A missing directory holds no data to protect, and it is created only on the first write.
+        // If the directory is missing, there is no data to protect yet. The first write creates it and takes the lock.
         if self.key_values.parent().is_none_or(|dir| self.disk.exists(dir)) {
             match self.try_lock_files() {
                 Ok(lock) => state.lock = Some(lock),
@@ -86,12 +86,12 @@ impl Files {
         let kv_config = kv_config.map_err(|error| read_error(error.to_string()))?;
         // Start even if this file is unreadable: a broker that becomes writable too early is better than no NameServer.
         let unwritable = self.content(File::Unwritable).unwrap_or_else(|error| {
-            self.warn_unwritable_list_unreadable(&error);
+            self.warn_cannot_load_unwritable_brokers(&error);
             None
         });
         let names = unwritable.as_deref().map_or_else(|| Ok(BTreeSet::new()), json::from_java);
         let names = names.unwrap_or_else(|error| {
-            self.warn_unwritable_list_unreadable(&error);
+            self.warn_cannot_load_unwritable_brokers(&error);
             BTreeSet::new()
         });
         if state.lock.is_none() {
@@ -118,8 +118,8 @@ impl Files {
             return Ok(());
         }
         let lock = self.try_lock_files()?;
-        for (file, read) in File::ALL.into_iter().zip(&state.contents_at_startup) {
-            if self.content(file)? != *read {
+        for (file, at_startup) in File::ALL.into_iter().zip(&state.contents_at_startup) {
+            if self.content(file)? != *at_startup {
                 return Err(io::Error::other(CHANGED_MESSAGE));
             }
         }
@@ -143,7 +143,7 @@ impl Files {
         }
     }
 
-    fn warn_unwritable_list_unreadable(&self, error: &dyn std::fmt::Display) {
+    fn warn_cannot_load_unwritable_brokers(&self, error: &dyn std::fmt::Display) {
         let path = self.path(File::Unwritable);
         tracing::warn!(path = %path.display(), %error, "cannot read the list of brokers closed by mqadmin wipeWritePerm; they may become writable again");
     }

@@ -97,8 +97,8 @@ pub(crate) fn unescape(text: &str) -> (String, bool) {
 
 /// Writes one `key=value` line per pair.
 ///
-/// Only characters that a parser would misread are escaped, because Java's broker escapes nothing and people read this
-/// text.
+/// Only characters that a parser would misread are escaped. This keeps the text readable, and close to that of a Java
+/// broker, which escapes nothing.
 #[must_use]
 pub fn write<'p>(pairs: impl IntoIterator<Item = (&'p str, &'p str)>) -> String {
     let mut text = String::new();

@@ -87,8 +87,8 @@ impl Charge {
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
         let Account { budget, held, .. } = &*self.account;
         let (account_total, budget_total) = (held.load(Relaxed) + bytes, budget.held());
-        // A message larger than the limit is accepted when nothing else is held. Otherwise it would block its queue
-        // forever.
+        // A message larger than the limit is accepted when nothing else is held. Otherwise it could never be delivered,
+        // and would block the messages behind it in its queue forever.
         if budget_total > 0 && account_total > GUARANTEED_BYTES.max(budget.limit.saturating_sub(budget_total)) {
             return Err(Error::Busy(budget.limit_name));
         }

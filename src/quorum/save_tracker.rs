@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_previous_value_is_written_again_after_a_failed_write() {
+    fn after_a_failed_write_even_the_previously_saved_value_counts_as_unsaved() {
         let (start, mut tracker) = (Moment(0), SaveTracker::new("old"));
         assert!(tracker.begin_write(start, &"new"));
         assert!(!tracker.is_saved(&"old"));

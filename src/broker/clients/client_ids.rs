@@ -1,5 +1,6 @@
 //! The client ids of a consumer group's members. After each change of the group, every member requests either the list
-//! of ids or its own assignment, so neither request may do work for each member.
+//! of ids or its own assignment, so the total work would be quadratic if each request iterated over the members. The
+//! ids are therefore kept sorted, and their JSON is cached.
 
 use std::sync::Arc;
 

@@ -5,9 +5,8 @@
 //! lite topic (an eviction), or the lite topic was deleted.
 //!
 //! A *lease* is the in-memory record of a delivered batch that is not fully acknowledged. A handle is *inherited* if it
-//! was issued before the last restart or failover, so that no lease exists for it. A queue's *serial* number changes
-//! when the queue is deleted and recreated. A `pair` is a lite topic's queue name with a consumer group, and a `Scan`
-//! is a store read that runs outside the broker's actor.
+//! was issued before the last restart or failover, so that no lease exists for it. A `pair` is a lite topic's queue
+//! name with a consumer group, and a `Scan` is a store read that runs outside the broker's actor.
 //!
 //! `leases` holds the leases by pair. The `journal` is an internal topic that records deletions and evictions, and must
 //! be replayed after a restart or failover.
@@ -30,8 +29,8 @@ use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::pop::{Handle, ORDERED_REVIVE_QUEUE};
 use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
 
-/// Decides which receipt handles from before a restart or failover are still valid. Their leases are lost, so such an
-/// ack is accepted only if no offset reset, eviction or deletion can have invalidated the handle since.
+/// Decides which receipt handles from before a restart or failover are still valid. Their leases are lost, so an ack
+/// with such a handle is accepted only if no offset reset, eviction or deletion can have invalidated the handle since.
 #[derive(Debug, Default)]
 pub(super) struct InheritedHandles {
     /// Handles with an earlier pop time are inherited. If this is `None`, no handle counts as inherited.
@@ -82,12 +81,14 @@ impl Delivery {
     }
 }
 
-/// An ack with an inherited handle, waiting for the store time of its message to be read. A message that is newer than
-/// the handle belongs to a recreated lite topic.
+/// An ack with an inherited handle, waiting for the store time of its message to be read. If the message at that offset
+/// was stored after the handle's pop time, the lite topic has been recreated, and the ack refers to a message that no
+/// longer exists.
 #[derive(Clone, Debug)]
 pub(super) struct InheritedAck {
     request_id: RequestId,
     delivery: Delivery,
+    /// The queue's serial number when the ack arrived. It changes if the queue is deleted and recreated.
     serial: Option<u64>,
 }
 
@@ -131,8 +132,8 @@ impl Lite {
         if is_already_acked || !self.inherited_handles.is_inherited(&delivery) {
             return Ok(Some(ok()));
         }
-        // Reject inherited handles in these groups. The lite topic may have passed to another client before the restart
-        // or failover, which would have invalidated the handle.
+        // In these kinds of groups, a change of subscriber can invalidate a handle. That may have happened before the
+        // restart or failover, so an inherited handle cannot be trusted.
         if group.is_exclusive() || group.resets_offset_on_unsubscribe() {
             return Err(stale_handle_error());
         }

@@ -155,12 +155,13 @@ impl<'a> LagAggregator<'a> {
         LagAggregator { slots, individual: Vec::new(), others: BTreeMap::new() }
     }
 
-    /// Adds the lag of a pair. Unless `all_pairs_fit`, only a pair with a nonzero lag gets a new series slot.
+    /// Adds the lag of a pair. `all_pairs_fit` says that there are enough slots for all of the broker's pairs. If there
+    /// are not, a free slot goes only to a pair with a nonzero lag.
     pub(crate) fn add(&mut self, lag: GroupLag, all_pairs_fit: bool) {
         let pair = TopicGroup { topic: Arc::clone(&lag.topic), group: Arc::clone(&lag.group) };
         let SeriesSlots { assigned, seen_in_collection } = &mut *self.slots;
-        let is_wanted = all_pairs_fit || lag.lag_messages > 0;
-        if assigned.contains(&pair) || is_wanted && assigned.len() < PAIR_SERIES_MAX {
+        let deserves_slot = all_pairs_fit || lag.lag_messages > 0;
+        if assigned.contains(&pair) || deserves_slot && assigned.len() < PAIR_SERIES_MAX {
             assigned.insert(pair.clone());
             seen_in_collection.insert(pair);
             self.individual.push(lag);
@@ -233,7 +234,8 @@ mod tests {
         // Pairs that already have a slot keep it, regardless of other pairs.
         let rest = (1..PAIR_SERIES_MAX).map(|topic| lag(topic, 0, 0));
         assert_eq!(collect_overflow(&mut slots, more.into_iter().chain(rest)), sums);
-        // The slots of removed pairs become free in the next collection.
+        // A removed pair's slot is freed at the end of the first collection that lacks the pair. `t0` was missing above
+        // and `t1` is missing now, so the two pairs of `g1` get their slots one collection apart.
         let rest = || (2..PAIR_SERIES_MAX).map(|topic| lag(topic, 0, 0)).chain([lag(0, 1, 5), lag(1, 1, 6)]);
         assert_eq!(collect_overflow(&mut slots, rest()), [("g1".to_owned(), 6, Some(6))]);
         assert_eq!(collect_overflow(&mut slots, rest()), []);

@@ -70,7 +70,7 @@ pub struct Snapshot {
     pub producers: Vec<ProducerConnections>,
     /// Connections of consumers.
     pub consumers: Vec<ConsumerConnections>,
-    /// Lag of online and offline groups. Empty on a slave while its master reports the lag.
+    /// Lag of online and offline groups. A slave leaves it empty as long as its master exports the lag.
     pub lags: Vec<GroupLag>,
     /// Positions and sizes of the store.
     pub store: Usage,
@@ -188,7 +188,7 @@ pub enum SnapshotCursor {
         /// Whether the topic table has changed since the last snapshot. If not, `NewTopics` is skipped.
         has_table_changed: bool,
     },
-    /// The topics from this name on that have no counters yet, so that their series can be created at 0.
+    /// The topics, from this name on, that have no counters yet. Their series are created with the value 0.
     NewTopics(Arc<str>),
     /// The consumption progress (offsets) of the topic-group pairs after this one.
     Offsets(Option<TopicGroup>),
@@ -196,7 +196,8 @@ pub enum SnapshotCursor {
     Groups(Option<Arc<str>>),
     /// The outgoing counts of the topic-group pairs after this one.
     Outgoing(Option<TopicGroup>),
-    /// The topics from this name on, because the timer wheel knows only the hashes of their names.
+    /// The timer counts of the topics from this name on. The timer wheel counts by the hash of the topic name, so the
+    /// names have to come from the topic table.
     Timers(Arc<str>),
 }
 

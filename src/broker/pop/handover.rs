@@ -6,7 +6,8 @@
 //!
 //! A *lease* is the record of one in-flight message, and a *cursor* holds a group's next offset to pop in one queue.
 //! The handover includes the checkpoints whose `pins_offset` flag is set, which means that the committed offset must
-//! not pass their messages. These are the ordered checkpoints and those that the slave could not write.
+//! not pass their messages. The flag is set on the checkpoints of ordered messages, and on all checkpoints that the
+//! slave could not write to the commit log.
 
 use bytes::{Bytes, BytesMut};
 
@@ -63,7 +64,8 @@ impl PopState {
         Ok(())
     }
 
-    /// Attaches the consumer offsets, which the slave at `address` reports after its handover, to its checkpoints.
+    /// Notes, for each checkpoint received from the slave at `address`, the group's committed offset at that slave. The
+    /// slave reports its `offsets` after the handover.
     pub fn record_slave_offsets(&mut self, address: &str, offsets: &ConsumerOffsets) {
         for HandoverRecord { record, committed } in self.handovers.get_mut(address).into_iter().flatten() {
             if let ReviveRecord::Checkpoint { checkpoint, .. } = record {
@@ -74,8 +76,9 @@ impl PopState {
 }
 
 impl PopService {
-    /// On an acting master, remembers an ack for the handover if the message was popped from the real master. Its
-    /// checkpoint is then in the revive topic, so the lease has a `revive_position`.
+    /// On an acting master, remembers an ack for the handover if the message was popped from the real master. Such a
+    /// message is recognized by its lease's `revive_position`, because only the real master can write a checkpoint to
+    /// the revive topic.
     pub fn record_ack_for_master(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if !self.can_write
             && self.acks_for_master.len() < HANDOVER_ACKS_MAX
@@ -140,8 +143,9 @@ impl PopService {
             checkpoint.key.revive_queue = DEFAULT_REVIVE_QUEUE;
             self.add_checkpoint(Checkpoint { acks_due_by: None, ..checkpoint });
         }
-        // Delay the offset commit until the next periodic commit round (`inflight/offset_commit.rs`), because a later
-        // checkpoint of the handover may hold earlier messages.
+        // Delay the offset commit until the next periodic commit round (`inflight/offset_commit.rs`), because a
+        // checkpoint that is yet to be applied may hold in-flight messages at lower offsets, which the commit must not
+        // pass.
         self.commit_rounds.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
         self.on_cursor_moved(&queue, cx);
     }

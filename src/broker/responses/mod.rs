@@ -33,7 +33,8 @@ pub struct AwaitingDurability {
     pub appended_at: Moment,
     /// Whether the gate is [`ResponseGate::BestEffort`].
     pub is_best_effort: bool,
-    /// See [`ChangeKind::Message`].
+    /// The revision of the topic table that must be durable too, because the send may have auto-created its topic. See
+    /// [`ChangeKind::Message`].
     pub topic_revision: Option<u64>,
 }
 
@@ -59,7 +60,8 @@ pub enum ResponseGate {
         end: PhysicalOffset,
     },
     /// Like `Stored`, but a flush or replication timeout still yields success. It is used for POP checkpoints and acks:
-    /// the consumer could not act on such an error, and would lose a delivery attempt.
+    /// the consumer could do nothing about such a timeout, and failing the request would only use up one of the
+    /// message's delivery attempts.
     BestEffort {
         /// The required durability.
         durability: Durability,
@@ -90,8 +92,9 @@ impl From<Command> for GatedResponse {
 pub enum ChangeKind {
     /// The request changed this table.
     Metadata(ConfigFile),
-    /// The request was a send, which may have auto-created its topic. It waits for this revision (change count) of
-    /// the topic table, at which its topic was last changed. With `None`, it waits for all changes made so far.
+    /// The request was a send, which may have auto-created its topic. The value is the revision (change count) of the
+    /// topic table at which that topic last changed, and the response waits until this revision is durable. With
+    /// `None`, it waits for all changes made so far.
     Message(Option<u64>),
 }
 

@@ -192,7 +192,8 @@ impl TestBroker {
         (id, self.single_turn(vec![Event::Request { id, client: client(1), command }]))
     }
 
-    /// Sends requests from client 1 in one turn. If `use_fast_path` is false, sends take the general path.
+    /// Sends requests from client 1 in one turn. If `use_fast_path` is false, requests that send messages bypass the
+    /// fast path and go to the general send handler.
     pub(super) fn send_together(&mut self, commands: &[Command], use_fast_path: bool) {
         for command in commands.iter().cloned() {
             let request = Event::Request { id: RequestId(self.next_request_id), client: client(1), command };
@@ -281,7 +282,7 @@ impl TestBroker {
             resulting_events: Vec::new(),
             jobs: Vec::new(),
         };
-        // The second argument is the number of the local day, which never changes in these tests.
+        // The second argument is the current calendar day as a number, which never changes in these tests.
         self.machine.turn(self.now, 1, &mut self.inputs, &mut host);
         let TestHost { did_something, resulting_events, jobs, .. } = host;
         self.jobs.extend(jobs);

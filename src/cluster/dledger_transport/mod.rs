@@ -11,15 +11,15 @@
 //! ```
 //!
 //! - A stream begins with a greeting that identifies the container's process, followed by a roster (the list of its
-//!   members), which is sent again whenever it changes. A container that knows one member's address therefore learns of
-//!   all of them, and one stream carries all groups.
+//!   members), which is sent again whenever it changes. Dialing the address of one member therefore reveals all members
+//!   of that member's container, and the same stream serves them all.
 //! - A container dials every peer that it has no route to, immediately and then with a backoff of up to one second. If
 //!   two containers have dialed each other, the stream dialed by the one with the lower container id (from the
 //!   greeting) stays. Of two streams dialed by the same side, the newer stays. Both sides reach the same decision.
 //! - A member has certainly stopped when its container's roster no longer lists it, when it appears in another process,
 //!   or when its stream was closed and its port refuses connections. Only then are its peers notified
 //!   ([`MemberSink::on_peer_stopped`]), after all its messages have been delivered.
-//! - Envelopes are dropped when a queue is full or no route is known, because Raft retransmits.
+//! - Envelopes are dropped when a queue is full or no route is known. This is safe because Raft retransmits.
 //!
 //! Invariants: one task makes all decisions, which preserves order. An envelope is accepted only from a container whose
 //! roster lists the sender, and only for a local member that has the sender as a peer. All network input is bounded
@@ -147,11 +147,12 @@ impl DledgerTransport {
         &self.counters
     }
 
-    /// Accepts connections on a member's port until `tasks` are cancelled. The transport keeps container streams and
-    /// passes all other connections to `handoff`. `owner` is the name of the member's broker, for log lines and tasks.
+    /// Accepts connections on a member's port until `tasks` are cancelled. The transport serves the streams from other
+    /// containers itself, and passes all other connections to `handoff`. `owner` is the name of the member's broker,
+    /// for log lines and tasks.
     ///
-    /// A member starts accepting only once it is up, so a container that dials a member which is still opening its
-    /// store waits for the greeting.
+    /// This is called only once the member has started. While the member is still opening its store, a container that
+    /// dials it is not refused, but waits for the greeting.
     pub(crate) fn listen(&self, owner: &Arc<str>, listener: TcpListener, tasks: &Tasks, handoff: HandoffSender) {
         let member_listener = MemberListener {
             owner: Arc::clone(owner),

@@ -18,8 +18,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// Maximum delay between dials.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum number of streams of one container. A group has only a few members, and streams to containers that share no
-/// group with this one are closed.
+/// Maximum number of streams of one container. This is ample, because a group has only a few members, and streams to
+/// containers that share no group with this one are closed.
 pub(super) const STREAMS_MAX: usize = 256;
 
 /// Identifies a stream; ids increase in the order of opening.
@@ -148,8 +148,8 @@ impl TransportPlan {
     ) -> Option<StreamId> {
         let is_outbound = dialed.is_some();
         if let Some(address) = dialed {
-            // Schedule the next attempt as after a failure. It is cancelled once a roster lists the member expected at
-            // that address.
+            // The container that answered may not host the member expected at this address, so schedule another dial as
+            // after a failure. That dial is cancelled once a roster lists the member.
             self.back_off(address, now);
         }
         let streams = self.containers.values().filter(|other| other.stream.is_some()).count();
@@ -410,7 +410,7 @@ mod tests {
         let mut now = Duration::ZERO;
         for _ in 0..7 {
             plan.dial_failed("b:1", DialError::Other, now, &mut Vec::new());
-            let due = plan.next_due().expect("tried again");
+            let due = plan.next_due().expect("a retry is scheduled");
             delays.push((due - now).as_millis());
             now = due;
             assert_eq!(plan.take_due_dials(now).len(), 1);
@@ -419,11 +419,11 @@ mod tests {
     }
 
     #[test]
-    fn roster_stops_dialing_of_all_its_members() {
+    fn members_are_dialed_only_while_no_connected_container_lists_them() {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
         take_dial_addresses(&mut plan, 0);
-        let stream = plan.opened(ContainerId(9), Some("b:1"), now, &mut actions).expect("wanted");
+        let stream = plan.opened(ContainerId(9), Some("b:1"), now, &mut actions).expect("accepted");
         assert_eq!(plan.next_hop(&group_member("g", 1)), NextHop::None, "no roster has arrived yet");
         plan.apply_roster(stream, roster(&[(1, 1), (2, 1)]), now, &mut actions);
         assert_eq!([1, 2].map(|member| plan.next_hop(&group_member("g", member))), [NextHop::Stream(stream); 2]);
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_keep_the_same_of_two_duplicate_streams() {
+    fn both_sides_agree_on_which_duplicate_stream_to_keep() {
         // Both sides have dialed. Whichever stream opens first, the one dialed by the container with the lower id
         // stays.
         let check = |me: u128, other: u128, first_is_outbound: bool, first_stays: bool| {
@@ -464,19 +464,19 @@ mod tests {
         check(2, 1, false, true);
         // Of two streams dialed by the same side, the newer stays.
         let (mut plan, mut actions) = (plan(1), Vec::new());
-        let first = plan.opened(ContainerId(2), None, Duration::ZERO, &mut actions).expect("wanted");
+        let first = plan.opened(ContainerId(2), None, Duration::ZERO, &mut actions).expect("accepted");
         assert!(plan.opened(ContainerId(2), None, Duration::ZERO, &mut actions).is_some());
         assert_eq!(actions, [Action::Close { stream: first }]);
-        assert_eq!(plan.opened(ContainerId(1), None, Duration::ZERO, &mut actions), None, "itself");
+        assert_eq!(plan.opened(ContainerId(1), None, Duration::ZERO, &mut actions), None, "stream to itself");
     }
 
     #[test]
     fn member_seen_in_a_new_process_is_reported_as_stopped() {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
-        let old = plan.opened(ContainerId(9), None, now, &mut actions).expect("wanted");
+        let old = plan.opened(ContainerId(9), None, now, &mut actions).expect("accepted");
         plan.apply_roster(old, roster(&[(1, 4), (2, 1)]), now, &mut actions);
-        let new = plan.opened(ContainerId(10), None, now, &mut actions).expect("wanted");
+        let new = plan.opened(ContainerId(10), None, now, &mut actions).expect("accepted");
         plan.apply_roster(new, roster(&[(1, 4)]), now, &mut actions);
         assert_eq!(actions, [stop_notification(1)]);
         assert_eq!(
@@ -490,7 +490,7 @@ mod tests {
     fn streams_without_a_shared_group_are_closed() {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
-        let stream = plan.opened(ContainerId(9), None, now, &mut actions).expect("wanted");
+        let stream = plan.opened(ContainerId(9), None, now, &mut actions).expect("accepted");
         plan.apply_roster(stream, roster(&[(7, 1)]), now, &mut actions);
         assert_eq!((actions, plan.stream_count()), (vec![Action::Close { stream }], 0));
         let mut actions = Vec::new();

@@ -36,13 +36,13 @@ fn writable_masters_are_chosen_from_a_route() {
         write_queue_nums,
         ..QueueData::default()
     };
-    // `a` is the forwarding broker itself. `headless` has no master, `acting` is read-only, `foreign` is in another
-    // cluster, and `unlisted` has no queues for the topic.
+    // `a` is the forwarding broker itself. `slave_only` has no master, `acting` is an acting master and thus read-only,
+    // `foreign` is in another cluster, and `unlisted` has no queues for the topic.
     let route = TopicRouteData {
         broker_datas: vec![
             broker("a", "c", &[0, 1]),
             broker("b", "c", &[0, 1]),
-            broker("headless", "c", &[1]),
+            broker("slave_only", "c", &[1]),
             broker("acting", "c", &[0]),
             broker("foreign", "d", &[0]),
             broker("unlisted", "c", &[0]),
@@ -51,7 +51,7 @@ fn writable_masters_are_chosen_from_a_route() {
         queue_datas: vec![
             queues("a", 6, 4),
             queues("b", 6, 8),
-            queues("headless", 6, 4),
+            queues("slave_only", 6, 4),
             queues("acting", 4, 4),
             queues("foreign", 6, 4),
             queues("z", 2, 1),
@@ -59,7 +59,8 @@ fn writable_masters_are_chosen_from_a_route() {
         ..TopicRouteData::default()
     };
     assert_eq!(from_route(route.clone(), &identity(), true), [candidate("b", Some(8)), candidate("z", Some(1))]);
-    // `false` marks the route of the auto-create topic, whose queue counts do not apply.
+    // `false` says that this is the route of the auto-create topic (TBW102), whose queue counts do not apply to the
+    // message's topic.
     assert_eq!(from_route(route, &identity(), false), [candidate("b", None), candidate("z", None)]);
 }
 
@@ -86,7 +87,7 @@ fn flush_and_replication_timeouts_count_as_stored() {
 }
 
 #[test]
-fn a_message_is_sent_as_it_would_have_been_stored() {
+fn the_send_request_preserves_the_fields_delay_and_retry_state_of_the_message() {
     let check = |message: NewMessage, expected: SendRequest<'_>| {
         let escape = EscapeMessage::new(&message, &identity(), 8);
         let command = escape.command(escape.queue);

@@ -1,8 +1,4 @@
 //! Request handlers for the paths of the HTTP endpoint.
-//!
-//! In a `BrokerStatus`, `standing` is the Raft status of a DLedger member, `upstream` holds the addresses of a slave's
-//! master, and `replica()` is the status in Controller mode. In the JSON, `copy` is the replication progress, and
-//! `in_doubt` means that the replica may have lost messages.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -60,8 +56,8 @@ impl ContainerRoutes {
                 }
             }
             handler => {
-                // Unknown paths are not recorded. The audit log merges identical records, and a client could flood it
-                // by varying the path.
+                // An unknown path is left out of the audit record. The audit log merges only identical records, so a
+                // client could otherwise flood it by varying the path.
                 self.audit_refusal(request.source, handler.map(|_| request.path), caller);
                 (401, "authenticate as http.user or access_key of [security]\n")
             }
@@ -188,6 +184,7 @@ fn negotiate_format(accept: &str) -> (Format, &'static str) {
     }
 }
 
+/// Returns the entry of one broker in `/brokers`.
 fn broker_json(broker: &BrokerStatus, detail: &str, registered_at: &[&str]) -> Value {
     let mut json = json!({
         "cluster": broker.identity.cluster,
@@ -217,6 +214,7 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered_at: &[&str]) -> V
             "epoch": replica.epoch.0,
             "master": replica.master.as_ref().map(|(id, _)| id.0),
             "sync_state_set": replica.sync_state_set.iter().map(|id| id.0).collect::<Vec<_>>(),
+            // Whether the replica may have lost messages.
             "in_doubt": replica.in_doubt,
             "leader": replica.controller.as_deref(),
         });

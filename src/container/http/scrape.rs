@@ -2,9 +2,7 @@
 //!
 //! Process-wide metrics go into a long-lived recorder. All others are added by a `Source`, a callback that runs once
 //! for each family (metric name) while the response is rendered. The `owner` of a sample is the set of labels that
-//! identifies its broker or port. A lane is a class of requests with its own admission limits: send, fetch or control.
-//! A turn is one batch of work of a broker's task. A broker's `standing` is its Raft status. Held pulls are suspended
-//! long polls. A guard enforces the access control and quotas of a port.
+//! identifies its broker or port. A guard enforces the access control and quotas of a port.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -167,8 +165,8 @@ impl Scraper {
         })
     }
 
-    /// Returns the metrics for each NameServer. They bypass the long-lived recorder, which cannot remove a series,
-    /// because the list of NameServers can change between scrapes.
+    /// Returns the metrics for each NameServer. The list of NameServers can change between scrapes, and the long-lived
+    /// recorder cannot remove a series, so these metrics bypass it.
     fn name_server_metrics(&self) -> Source {
         let servers = self.registrar.status();
         Box::new(move |out| {
@@ -206,7 +204,8 @@ impl Scraper {
         self.metrics.counter(&series::POOL_SYNCS, &[]).absolute(pool.sync_count());
     }
 
-    /// Records the traffic between the members of DLedger groups. The metric calls their Raft messages "letters".
+    /// Records the traffic between the members of DLedger groups. In the exported metric name, "letters" means Raft
+    /// messages.
     fn record_dledger_transport(&self) {
         let counters = self.dledger_transport.counters();
         self.metrics.gauge(&series::RAFT_STREAMS, &[]).set(to_sample(counters.streams.load(Ordering::Relaxed)));
@@ -351,6 +350,7 @@ fn add_admission(out: &mut Exposition, owner: &OwnerLabels, admission: &Admissio
             Lane::Fetch => ("pull", snapshot.map_or(0, |snapshot| snapshot.held_pulls)),
             Lane::Control => ("admin", 0),
         };
+        // Held pulls (suspended long polls) are in flight, but do not wait to be processed.
         let waiting = requests.saturating_sub(held_pulls);
         out.add(&series::PROCESSOR_WATERMARK, Some(owner), &[processor], to_sample(waiting as u64));
     }

@@ -20,7 +20,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of brokers whose problems a summary describes.
 const DESCRIBED_BROKERS_MAX: usize = 3;
 
-/// Is called repeatedly after startup with the brokers that are running, and returns any lines to print to stdout.
+/// A callback that runs at each report after startup. It receives the running brokers and returns any lines to print to
+/// stdout.
 pub(crate) type Announcer = Box<dyn FnMut(&[&BrokerIdentity]) -> String>;
 
 /// Reports on one container.
@@ -57,7 +58,8 @@ impl Reporter {
         }
     }
 
-    /// Reports `phase` and the container's state until `future` completes. Reports stop while the runtime is stuck.
+    /// Periodically reports `phase` and the container's state until `future` completes. No reports are made while the
+    /// tokio runtime is stuck, so that health checks and systemd's watchdog notice the hang.
     pub(super) async fn during<T>(&mut self, phase: Phase, future: impl Future<Output = T>) -> T {
         with_heartbeat(self.interval, || self.report(phase), future).await
     }

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use super::*;
 
-/// Loads `lines` as `[container.limits]` and checks the error or the transport limits: connections, request bytes,
-/// partial frame bytes, outbound bytes and frames per outbox (a connection's queue of unsent responses). `host_env()`
-/// gives access to the host's files and environment variables.
+/// Loads a configuration with `lines` in `[container.limits]`. `expected` is either the error text or the resulting
+/// transport limits: connections, request bytes, partial frame bytes, outbound bytes and frames per outbox (a
+/// connection's queue of unsent responses).
 fn check(lines: &str, expected: Result<(u64, usize, usize, usize, usize), &str>) {
     let text = format!("[container]\n[container.limits]\n{lines}\n[[broker]]\nbrokerName = \"b\"\n");
     let loaded = Config::load(Path::new("container.toml"), text.as_bytes(), &host_env());
@@ -22,7 +22,7 @@ fn check(lines: &str, expected: Result<(u64, usize, usize, usize, usize), &str>)
 }
 
 #[test]
-fn sockets_have_the_limits_of_the_configuration() {
+fn transport_limits_come_from_the_configuration() {
     let mib = 1 << 20;
     check("", Ok((20_000, 512 * mib, 128 * mib, 256 * mib, 1_024)));
     let bytes = "inbound_bytes = \"17MiB\"\npartial_bytes = \"32MiB\"\noutbound_bytes = \"18MiB\"\n";

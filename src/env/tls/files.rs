@@ -10,7 +10,8 @@ use std::time::Duration;
 use super::{TlsError, TlsIdentity, pem};
 use crate::env::{Disk, Env, TaskKind};
 
-/// The longest wait between noticing a change and checking that it is complete.
+/// The maximum delay between seeing that the files have changed and reading them again to check that they have stopped
+/// changing.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// The contents of all files, read at about the same time.
@@ -129,8 +130,8 @@ impl TlsFiles {
         }));
     }
 
-    /// Loads the files if they have changed and are the same as at the previous check. Returns whether a new change was
-    /// seen, which the next check has to confirm.
+    /// Reads the files, and loads them if an earlier check saw a change and nothing has changed since. Returns whether
+    /// this check saw a new change, which is not loaded yet.
     fn reload(&self, disk: &dyn Disk) -> bool {
         let current = Contents::read(&self.paths, disk);
         if !locked(&self.change_detector).observe(&current) {

@@ -52,7 +52,7 @@ impl TlsServer {
         Ok(TlsServer { options: shared_options, config, files, handshakes: Arc::clone(handshakes) })
     }
 
-    /// Returns a server with the same certificate whose handshakes count against other limits.
+    /// Returns a server with the same certificate whose handshakes count against the limits of `handshakes` instead.
     #[must_use]
     pub fn with_handshakes(&self, handshakes: Arc<Handshakes>) -> TlsServer {
         TlsServer { handshakes, ..self.clone() }
@@ -130,7 +130,8 @@ fn build_config(options: &TlsServerOptions, contents: &Contents) -> Result<Arc<S
         ClientAuth::Optional | ClientAuth::Require => builder.with_client_cert_verifier(Arc::new(verifier)),
     };
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
-    // Connections are long-lived, and a resumed session would skip the check of an expired client certificate.
+    // Disable session resumption. It gains little for long-lived connections, and it would let a client reconnect with
+    // a certificate that has since expired.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     if options.offers_http2 {

@@ -28,7 +28,7 @@ pub struct BrokerStatsData {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BrokerStatsItem {
-    /// The average per recorded event ("average per time"), such as the bytes per put.
+    /// The average per recorded event, such as the bytes per put. Java's name stands for "average per time".
     pub avgpt: f64,
     /// The sum of all values in the period.
     pub sum: i64,

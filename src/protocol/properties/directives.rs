@@ -93,7 +93,7 @@ impl<'p> Directives<'p> {
     }
 }
 
-/// `Boolean.parseBoolean`.
+/// Parses like Java's `Boolean.parseBoolean`.
 fn is_true(value: &str) -> bool {
     value.eq_ignore_ascii_case("true")
 }

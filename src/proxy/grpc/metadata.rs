@@ -1,5 +1,6 @@
-//! The request headers that the Proxy uses. They are extracted before the `h2` crate sees them, because it would copy
-//! and hash each name and value, and are queued until `h2` yields their stream. This module does no I/O.
+//! The request headers that the Proxy uses. The `h2` crate would copy and hash each name and value, so these headers
+//! are extracted from the incoming frames before `h2` sees them. They wait in a queue until `h2` yields the stream that
+//! they belong to. This module does no I/O.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +17,8 @@ const AUTHORIZATION: &[u8] = b"authorization";
 const DATE_TIME: &[u8] = b"x-mq-date-time";
 const FORWARDED_ADDRESS: &[u8] = b"rpc-remote-address";
 
-/// The maximum number of streams whose extracted headers are queued. The headers of further streams go through `h2`.
+/// The maximum number of streams whose extracted headers are queued. The headers of further streams are left for `h2`
+/// to decode.
 const PENDING_MAX: usize = 64;
 
 /// The header values of one call. If a header occurs twice, the first value is used.

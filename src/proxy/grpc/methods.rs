@@ -120,8 +120,8 @@ async fn send(call: &mut Call) -> Result<Code, GrpcFailure> {
     serve_unary!(service::send, call, read_send_request(call))
 }
 
-/// Reads a `SendMessage` request. It limits the number of messages and the size of everything except their bodies
-/// before decoding, because those other fields take many times their encoded size in memory once decoded.
+/// Reads a `SendMessage` request. Before decoding it, checks the number of messages and the total size of all fields
+/// other than the message bodies. Once decoded, those fields take many times their encoded size in memory.
 async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, GrpcFailure> {
     const MESSAGES_FIELD: u32 = 1;
     const BODY_FIELD: u32 = 4;
@@ -135,7 +135,8 @@ async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, G
             return Err(GrpcFailure::ResourceExhausted(reason));
         }
     }
-    // By default the vector would start with a capacity of four messages, which `malloc` takes much longer to allocate.
+    // Most sends have one message. An empty vector would grow to a capacity of four on the first push, and `malloc` is
+    // much slower for a block of that size.
     let mut send = api::SendMessageRequest { messages: Vec::with_capacity(1) };
     send.merge(request).map_err(|error| GrpcFailure::InvalidArgument(error.to_string()))?;
     Ok(send)

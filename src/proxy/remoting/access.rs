@@ -35,7 +35,8 @@ pub(super) async fn admit(shared: &Arc<Shared>, command: &Command, source: IpAdd
     }
 }
 
-/// Returns the computation of the rights that a heartbeat needs, which decodes its whole body.
+/// Returns a computation that determines the rights that a heartbeat needs. This can be expensive, because the
+/// heartbeat's whole body must be decoded.
 fn heartbeat_rights(shared: Arc<Shared>, command: Command) -> Computation<Result<Vec<Right<'static>>, RightsError>> {
     Computation::for_json(command.body.len(), move || {
         let rights = rights(&shared.options.access, &command, &shared.options.cluster)?;
@@ -48,7 +49,8 @@ fn rights<'a>(settings: &BrokerAccess, command: &'a Command, cluster: &'a str) -
     let port = if command.code == request::GET_ROUTEINFO_BY_TOPIC { Port::NameServer } else { Port::Broker };
     let needs_rights = match port.policy(command.code).unwrap_or_default().permission {
         _ if !settings.uses_acl_v1 => settings.authorizes && !settings.authorization_whitelist.has_code(command.code),
-        // ACL 1.0 allows every account to query routes and offsets. `SubOrGet` is the class of read-only queries.
+        // The remaining arms are for ACL 1.0, which allows every account to query routes and offsets. Of the read-only
+        // queries (`SubOrGet`), only the two named here need a right.
         Permission::Route => false,
         Permission::SubOrGet => matches!(command.code, request::QUERY_MESSAGE | request::GET_CONSUMER_LIST_BY_GROUP),
         _ => true,

@@ -1,10 +1,8 @@
 //! Links: the broker connections dedicated to one gRPC client. Brokers identify a client by its connection, and use it
 //! for admin queries and transaction check-backs.
 //!
-//! A `Session` is the Proxy's state for that client. It has an outbox while the client has a telemetry stream, and a
-//! liveness check while the client is silent but still holds messages. Setting `next_heartbeat` to zero makes a
-//! heartbeat due at once. A `Grant` names a user and the rights that a request needs, and `Session::owner` is the grant
-//! that identifies the client's user.
+//! A `Session` is the Proxy's state for that client. The Proxy registers the client with its brokers by sending
+//! heartbeats over the links.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -104,8 +102,10 @@ impl Session {
             state.profile.topics.clear();
             state.filter_bytes = 0;
         }
+        // `observe_topic` grows the list by one entry at a time, so reserve the space for all topics first.
         let additional = profile.topics.len().min(TOPICS_MAX).saturating_sub(state.profile.topics.len());
         state.profile.topics.reserve_exact(additional);
+        // Make a heartbeat due at once.
         state.next_heartbeat = Duration::ZERO;
         drop(state);
         for topic in profile.topics.iter().take(TOPICS_MAX) {
@@ -142,10 +142,11 @@ impl Session {
     /// Starts sending the client's heartbeat to its brokers, if one is due.
     pub(in crate::proxy) fn heartbeat_if_due(self: &Arc<Self>, shared: &Arc<Shared>, now: Duration) {
         let mut state = self.state();
-        // A producer without a telemetry stream is not registered, because it would take transaction check-backs away
-        // from producers that can respond.
-        let is_present = state.outbox().is_some() || state.profile.group.is_some() && !state.is_unregistered;
-        if !is_present
+        // The session has an outbox only while the client has a telemetry stream. A producer without that stream is not
+        // registered: it cannot receive transaction check-backs, and brokers would pick it instead of one that can.
+        let should_register = state.outbox().is_some() || state.profile.group.is_some() && !state.is_unregistered;
+        // `liveness` is set while the Proxy checks whether a silent client has moved to another Proxy.
+        if !should_register
             || state.has_ended
             || state.liveness.is_some()
             || state.is_sending_heartbeat
@@ -159,8 +160,8 @@ impl Session {
 
     async fn send_heartbeats(self: Arc<Self>, shared: Arc<Shared>, profile: ClientProfile) {
         let (mut masters, mut master_names, mut has_failed) = (Vec::<Master>::new(), BTreeSet::new(), false);
-        // If no topic is known, use the group's retry topic, which exists on every broker with which a member has
-        // registered.
+        // If no topic is known, use the group's retry topic, because every broker that knows a member of the group has
+        // that topic.
         let fallback = profile.group.as_deref().filter(|_| profile.topics.is_empty()).map(topic_name::retry_topic);
         for topic in profile.topics.iter().map(|subscription| &subscription.topic).chain(&fallback) {
             match heartbeat_targets(&shared, topic, profile.group.is_some()).await {
@@ -200,8 +201,8 @@ impl Session {
         self.call(shared, &grant, master, command, SHORT_TIMEOUT).await.is_ok()
     }
 
-    /// Returns a grant for a request that the Proxy makes for the client outside any call, such as a heartbeat. Access
-    /// control treats it like the telemetry command that carries the client's settings.
+    /// Pairs the client's user (`owner`) with the `right` that it needs for a request that the Proxy sends on its own
+    /// initiative, such as a heartbeat. Access control attributes that request to the client's telemetry call.
     pub(super) fn grant_for<'r>(&self, right: impl Into<Option<Right<'r>>>) -> Grant {
         self.owner.for_request(RequestName::Grpc(TelemetryCommand::NAME), right.into())
     }
@@ -245,7 +246,8 @@ async fn heartbeat_targets(shared: &Shared, topic: &str, is_consumer: bool) -> R
 fn heartbeat_data(client: &str, ClientProfile { group, is_lite, topics }: ClientProfile) -> HeartbeatData {
     let mut data = HeartbeatData { client_id: client.to_owned(), ..HeartbeatData::default() };
     if group.is_some() && topics.is_empty() {
-        // Send a version 2 heartbeat (one with a fingerprint), which can leave the group's subscriptions unchanged.
+        // The consumer's topics are unknown, and an empty list would erase the group's subscriptions at the broker.
+        // Send a version 2 heartbeat (one with a nonzero fingerprint) that says to leave them unchanged.
         (data.without_sub, data.heartbeat_fingerprint) = (true, 1);
     }
     match group {

@@ -1,9 +1,9 @@
 //! Periodic session maintenance: lease renewal, heartbeats to brokers and session expiry.
 //!
-//! A session is the Proxy's state for one gRPC client. A lease is its record of a message that a push consumer has not
-//! acknowledged yet, and renewing the lease extends the message's invisible time at the broker. The lease time is the
-//! invisible time that each renewal sets. A "change" is any change of the invisible time: a renewal, or a release,
-//! which makes the message visible at once.
+//! A session is the Proxy's state for one gRPC client. A lease is the session's record of a message that a push
+//! consumer has not acknowledged yet, and renewing the lease extends the message's invisible time at the broker. The
+//! lease time is the invisible time that each renewal sets. A "change" is any change of the invisible time: a renewal,
+//! or a release, which makes the message visible at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +33,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// The maximum number of concurrent visibility changes for one client's leases on one broker.
 const CONCURRENT_CHANGES_MAX: usize = 16;
 
-/// The longest that `drop_finished_leases` waits for the brokers. If it drops no lease, this is also the minimum time
-/// until it checks again.
+/// How long `drop_finished_leases` waits for the brokers at most. After a call that drops no lease, further calls do
+/// nothing for the same length of time.
 const LEASE_CHECK_TIME: Duration = Duration::from_secs(1);
 
 /// Maintains all sessions periodically until the Proxy stops.
@@ -56,8 +56,8 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
     if now > state.last_contact + options.session_timeout
         || now > state.last_contact.max(state.last_stream_seen) + SILENCE_MAX
     {
-        // The client has gone silent. Withdraw its registration, then ask the brokers whether it is calling another
-        // Proxy (the liveness check).
+        // The client has gone silent. Withdraw its registration, then ask the brokers whether they still list it, which
+        // would mean that it now uses another Proxy (the liveness check).
         state.unregister();
         let new_check = || LivenessCheck::new(now, SILENCE_MAX.min(options.session_timeout));
         let step = if state.leases.len() == 0 {
@@ -85,7 +85,7 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
     session.heartbeat_if_due(shared, now);
 }
 
-/// Queries the brokers of a consumer's leased messages to learn whether another Proxy has registered the consumer.
+/// Asks the brokers from which a consumer holds messages whether another Proxy has registered the consumer.
 async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
     let (group, brokers) = (session.profile().group.unwrap_or_default(), session.state().leases.brokers());
     let results = join_all(brokers.iter().map(|broker| is_registered(&shared, broker, &group, &session.id))).await;

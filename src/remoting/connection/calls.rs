@@ -22,8 +22,8 @@ pub(crate) trait PushFilter: Send + Sync {
 }
 
 impl Connection {
-    /// Installs `filter`, which checks every later push and call. A push that it rejects is dropped, and a call fails
-    /// as on a closed connection. Only the first filter is kept.
+    /// Installs `filter`, which checks every later push and call. A rejected push is dropped, and a rejected call fails
+    /// as if the connection were closed. Only the first filter is kept.
     pub(crate) fn set_push_filter(&self, filter: Arc<dyn PushFilter>) {
         let _already_set = self.shared.push_filter.set(filter);
     }
@@ -141,8 +141,8 @@ impl Connection {
             return Err(PushError::TooLong { length });
         }
         let has_too_many_frames = outbox.commands.len() >= limits.outbox_frames && !self.has_unlimited_calls();
-        // `unthrottled_bytes` excludes responses that were read from the store under backpressure, which have their own
-        // limit.
+        // Responses with messages from the store do not count here. Their reads are throttled to the speed of the peer,
+        // so they cannot pile up.
         if has_too_many_frames || outbox.unthrottled_bytes >= limits.outbox_bytes {
             return Err(PushError::Full { remote: self.remote(), frames: outbox.commands.len(), bytes: outbox.bytes });
         }

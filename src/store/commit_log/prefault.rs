@@ -10,8 +10,9 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 
 /// The log's growth is measured in steps of this many bytes.
 const STEP_BYTES: i64 = 4 << 20;
-/// The log grows fast if a step takes at most this long, which is about 300,000 messages of 1 KiB per second.
-/// Prefaulting costs 10% more CPU overall, so it is used only when the broker's task is near its limit.
+/// The log counts as growing fast if a step takes at most this long. That corresponds to about 300,000 messages of 1
+/// KiB per second. Prefaulting costs 10% more CPU overall, so it is used only when the broker's task is close to using
+/// a whole core.
 const STEP_MILLIS: i64 = 12;
 /// How far ahead of the log's end pages are prefaulted.
 const PREFAULT_BYTES: i64 = 3 * STEP_BYTES;

@@ -1,9 +1,10 @@
-//! The file `<storePathRootDir>/queueEnds`, which holds the max offsets ("ends") of queues that cannot be derived from
-//! the commit log. There are two kinds:
+//! The file `<storePathRootDir>/queueEnds`, which holds those max offsets ("ends") of queues that cannot be derived
+//! from the commit log. There are two kinds:
 //!
 //! - Reported ends. A replica whose log does not start at 0 never sees the expired messages of an idle queue. If it
-//!   later gave that queue's next message offset 0, a consumer group at offset 40 would miss it. The replica therefore
-//!   fetches the max offsets from another broker and saves them before it writes the first byte of its log.
+//!   became master and gave that queue's next message offset 0, a consumer group that is already at, say, offset 40
+//!   would miss the message. The replica therefore fetches the max offsets from another broker and saves them before it
+//!   writes the first byte of its log.
 //! - Expired ends. Once all messages of a queue have expired locally, only the queue's files hold its max offset.
 //!   Operators delete those files to force a rebuild, so the offset is saved here too.
 //!
@@ -29,7 +30,7 @@ use crate::store::read::view::View;
 use crate::store::retention::reserve;
 use crate::store::store::Store;
 
-/// First line of a file that may be missing queues which this replica has never seen.
+/// The first line of the file if it may be incomplete, that is, may lack queues that this replica has never seen.
 const PARTIAL_HEADER: &str = "partial\n";
 
 /// The in-memory state of the `queueEnds` file.
@@ -40,7 +41,7 @@ pub(crate) struct QueueEndsFile {
     is_dirty: AtomicBool,
     /// Whether the file lacks the end of a queue whose messages have all expired locally. Locked during the save.
     has_unsaved_expired: Mutex<bool>,
-    /// Whether the file may be missing queues: retention deleted the start of the log before the file existed, and no
+    /// Whether the file may be missing queues: the log already started above offset 0 before the file existed, and no
     /// broker has reported the ends since.
     is_partial: AtomicBool,
     /// Serializes writes to the file.
@@ -70,8 +71,8 @@ impl QueueEndsFile {
     }
 
     /// Saves the ends found by `mark_expired_for_save`. If the disk is full, it uses the space of the `reserve` file, a
-    /// placeholder that holds back disk space. A failure is only logged: the queue files still hold the ends, deleting
-    /// files to free a full disk must go on, and every disk usage check retries.
+    /// placeholder that holds back disk space. A failure is only logged, because it must not stop retention from
+    /// freeing a full disk. The queue files still hold the ends, and every disk usage check retries the save.
     pub(crate) fn save_expired(&self, disk: &dyn Disk, queues: &QueueTable, reserve: Option<&Path>) {
         let mut has_unsaved = self.has_unsaved_expired.lock().unwrap_or_else(PoisonError::into_inner);
         if !*has_unsaved {
@@ -148,7 +149,8 @@ impl QueueTable {
 
 impl View {
     /// Returns the part of [`View::queue_ends`] that follows the topic `after` and takes at most `bytes_max` as JSON,
-    /// except that a topic is never split. If more topics may follow, it also returns `after` for the next page.
+    /// except that a topic is never split. If more topics may follow, it also returns the value to pass as `after` for
+    /// the next page.
     #[must_use]
     pub fn queue_ends_page(&self, after: &str, bytes_max: usize) -> (QueueEnds, Option<Arc<str>>) {
         /// Upper bound on the JSON of one queue's id and max offset, or of a topic's punctuation.
@@ -157,7 +159,8 @@ impl View {
         let mut page = QueueEnds { position: self.shared.dispatched().0, ends: BTreeMap::new() };
         let topics_max = bytes_max / ENTRY_BYTES + 2;
         let (mut bytes, mut previous_topic) = (0, None);
-        // Each topic counts at least `ENTRY_BYTES`, so the loop returns early unless these are the last topics.
+        // Each topic adds at least `ENTRY_BYTES`, so `topics_max` topics always overflow the page. If the loop runs to
+        // its end, there are therefore no further topics.
         for topic in self.shared.queues.topics_after(after, topics_max) {
             let queues = self.shared.queues.queues_for_topic(&topic);
             // Escaping at most doubles a name, because names have no control characters.
@@ -200,7 +203,8 @@ impl Store {
         self.maintenance.ends_to_save = Some(PhysicalOffset(reported.position));
     }
 
-    /// Discards the reported ends, because the empty log is about to replicate a different broker.
+    /// Discards the reported ends, because this store, whose log is empty, is about to replicate from a different
+    /// broker.
     pub fn clear_reported_ends(&mut self) {
         if self.shared.queues.ends_file.is_used.load(Ordering::Acquire) {
             self.reported_ends_position = None;

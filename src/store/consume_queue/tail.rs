@@ -20,7 +20,8 @@ use super::queue::{UNIT_BYTES, Unit};
 const SLAB_BYTES: usize = 256 << 10;
 /// Capacity of the smallest tail, in entries. Each growth step within the slabs quadruples it.
 const UNITS_MIN: usize = 4;
-/// Larger tails get their own allocation. They belong to the few busy queues and are written soon.
+/// Capacity of the largest tail in a slab, in entries. Larger tails get their own allocation. They belong to the few
+/// busy queues and are written soon.
 const SLAB_UNITS_MAX: usize = 64;
 
 /// Allocator for the tails of a store. A slab is freed when no tail uses it, at the latest once all tails are written.

@@ -12,8 +12,8 @@
 //! The replacement has the length of the corrupt bytes and is a valid record, so that consumers, slaves of any release
 //! and Java brokers can read past it. A lost message is rewritten as a rolled-back transaction message, which is never
 //! delivered. Its `prepared_transaction_offset` is set to its own position, which never happens in a real transaction.
-//! This marker lets the store keep the message's queue offset occupied. As many of the original bytes as possible are
-//! preserved.
+//! The store recognizes a placeholder by this marker and keeps the lost message's queue offset occupied, so that the
+//! queue has no gap. As many of the original bytes as possible are preserved.
 
 use bytes::Bytes;
 
@@ -35,7 +35,7 @@ const WINDOW_BYTES: usize = 1 << 20;
 const REPLACEMENT_BYTES_MAX: usize = 16 << 20;
 /// Size of a record up to its body, if the born host and the store host are IPv4 addresses.
 const HEADER_BYTES: usize = 88;
-/// The `_AT` constants are the byte offsets of fields within a record.
+/// Byte offset of the body CRC within a record. The following constants locate other fields in the same way.
 const CRC_AT: usize = 8;
 const QUEUE_OFFSET_AT: usize = 20;
 const PHYSICAL_OFFSET_AT: usize = 28;
@@ -44,7 +44,7 @@ const SYS_FLAG_AT: usize = 36;
 /// The replacement for a corrupt record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Repaired {
-    /// The bytes to write over the corrupt ones. They have the same length, unless `ends_file` is set.
+    /// The bytes to write over the corrupt ones. They are as long as the corrupt range, unless `ends_file` is set.
     pub(crate) bytes: Vec<u8>,
     /// Whether the message was fully restored, because only its framing or one bit of its stored CRC was corrupt.
     pub(crate) is_lossless: bool,
@@ -148,10 +148,11 @@ pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Repaired {
     Repaired { bytes: filler_record(corrupt, position), ..Repaired::default() }
 }
 
-/// Searches the header and the length fields for a single flipped bit that makes the record inconsistent. The header is
-/// 24 bytes longer if both hosts are IPv6. Returns `true` if it found and corrected a bit.
+/// Searches the header and the length fields for a single flipped bit that makes the record inconsistent. Returns
+/// `true` if it found and corrected a bit.
 fn repair_bit_flip(bytes: &mut [u8], position: PhysicalOffset) -> bool {
     let length_field_offsets = RecordFrame::lengths_at(bytes);
+    // Cover the longest possible header, which has 24 more bytes because both hosts are IPv6 addresses.
     let suspect_offsets =
         (SYS_FLAG_AT..HEADER_BYTES + 24).chain(length_field_offsets.into_iter().flat_map(|at| at..at + 2));
     let len = bytes.len();
@@ -180,8 +181,8 @@ fn fix_crc_or_mark_lost(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaire
     let (crc, flags) = (body_crc(record.body), record.sys_flag);
     let is_lossless = if record.body.is_empty() { true } else { (crc ^ record.body_crc).count_ones() <= 1 };
     if is_lossless {
-        // The body is intact. At most one bit of the stored CRC is corrupt, since a changed body would change many of
-        // its bits.
+        // A corrupt body would make the two CRCs differ in many bits. They differ in at most one, so the body is intact
+        // and only the stored CRC can be wrong.
         write_field(&mut bytes, CRC_AT, &crc.to_be_bytes());
     } else {
         mark_lost(&mut bytes, position, crc, flags);
@@ -190,7 +191,7 @@ fn fix_crc_or_mark_lost(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaire
 }
 
 /// Marks a record as that of a lost message: sets the body CRC, the rollback flag and `prepared_transaction_offset`.
-/// That field starts 12 bytes before the end of the header, and each IPv6 host makes the header 12 bytes longer.
+/// The last of these starts 12 bytes before the end of the header, and each IPv6 host makes the header 12 bytes longer.
 fn mark_lost(record: &mut [u8], position: PhysicalOffset, crc: u32, flags: i32) {
     let ipv6_host_count =
         [sys_flag::BORN_HOST_V6, sys_flag::STORE_HOST_V6].iter().filter(|bit| flags & **bit != 0).count();

@@ -20,8 +20,8 @@
 use crate::env::{DiskSpace, Inodes};
 use crate::protocol::ids::PhysicalOffset;
 
-/// Disk usage is checked again whenever the log has grown by the disk size divided by this number, because other
-/// brokers may write to the same disk and make the limits outdated.
+/// Disk usage is checked again each time the log has grown by 1/200 of the disk size, because other brokers may write
+/// to the same disk and make the limits outdated.
 const CHECK_INTERVAL_DIVISOR: u64 = 200;
 
 /// Minimum size of the headroom, in log files. One file is not enough, because copying a file's pending messages
@@ -40,9 +40,8 @@ const FOLLOWER_HEADROOM_DIVISOR: u64 = 4;
 /// A new queue needs a directory for its topic, one for itself, and a file.
 const INODES_PER_QUEUE: u64 = 3;
 
-/// A queue's files are created some time after the queue. They are created at once when the queues without files would
-/// need more than the disk's total inodes divided by this number. Other brokers on the disk then see those inodes as
-/// used.
+/// A new queue's files are normally created later, and until then other brokers on the disk see the inodes for them as
+/// free. To bound that error, the outstanding files are created as soon as they would need 1/100 of the disk's inodes.
 const INODE_BATCH_DIVISOR: u64 = 100;
 
 /// The priority of an append, which determines how full the disk may be for it.
@@ -115,7 +114,8 @@ impl LogDisk {
         self.space.available <= self.headroom()
     }
 
-    /// Returns whether sends alone can leave too little space to copy one file's pending work forward.
+    /// Returns whether the space above the warning level is too small for copying one file's pending work forward.
+    /// Sends may fill the disk up to that level, so no more space is guaranteed.
     pub(super) fn is_too_small(&self) -> bool {
         part_above_percent(self.space.total, self.warning_percent) < HEADROOM_FILES * self.file_bytes
     }
@@ -135,7 +135,7 @@ impl LogDisk {
         };
         let check_at = position_after((self.space.total / CHECK_INTERVAL_DIVISOR).max(1));
         ByteLimits {
-            // Usage exactly at the warning level does not yet exceed it, hence the one byte.
+            // Usage exactly at the warning level does not yet exceed it, so sends may use one more byte.
             sends_until: position_leaving_free(
                 part_above_percent(self.space.total, self.warning_percent).saturating_sub(1),
             ),
@@ -146,7 +146,7 @@ impl LogDisk {
 }
 
 /// Limits on the number of queues created since the store was opened. A queue gets its files some time after its first
-/// message, so the inodes that it will need are counted ahead.
+/// message, so the inodes that it will need are counted in advance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QueueLimits {
     /// No send may create a queue once there are this many.
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_supported_disk_can_drain() {
+    fn pending_work_can_proceed_when_the_smallest_supported_disk_is_full() {
         let smallest = disk(10_000, 5_000, LEADER);
         assert!(!smallest.is_too_small() && smallest.is_exhausted());
         assert_eq!(writable_bytes(smallest, PendingWork::MustProceed).1, 2_500);

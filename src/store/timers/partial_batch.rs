@@ -27,7 +27,8 @@ use crate::store::error::{Error, ReadError};
 pub const BATCH_START_FLAG: i32 = 1;
 
 /// Converts a timer's log position to the backlink stored in its delivered message, and vice versa: the bitwise
-/// complement equals `-1 - position`. A backlink is negative, so it cannot be mistaken for a half message position.
+/// complement equals `-1 - position`. A backlink is negative, so it cannot be mistaken for the position of a half
+/// message, which transactions store in the same field.
 #[must_use]
 pub fn timer_backlink(position: PhysicalOffset) -> PhysicalOffset {
     PhysicalOffset(!position.0)
@@ -52,8 +53,8 @@ impl Wheel {
                 Err(ReadError::Failed(error)) => return Err(error),
                 read => read.ok().flatten().unwrap_or_default(),
             };
-            // Check that the backlink points to a timer. A delivered message of a delay level (not a timer) uses the
-            // same field to link to its original.
+            // Check that the backlink points to a timer. Messages with a delay level, which are not timers, also use
+            // that field to link the delivered copy to the original.
             let record = RecordView::parse(&record, BodyCrc::Trust).ok().filter(|record| record.topic == WHEEL_TIMER);
             // A tick is the time interval in which the timer is due. Its timers are delivered in the order of their
             // queue offsets, so all earlier ones of that tick are done too.

@@ -1,6 +1,6 @@
-//! The file `config/timerslots`: a snapshot of the timer wheel's in-memory state, so that a start reads only the timer
-//! log units (entries, one per timer) that were added after the snapshot. The state consists of the slots, each of
-//! which groups the timers that are due in the same interval.
+//! The file `config/timerslots`: a snapshot of the timer wheel's in-memory state, so that startup reads only the part
+//! of the timer log that was written after the snapshot. That log has one entry, called a unit, per timer. The state
+//! consists of the slots, each of which groups the timers that are due in the same interval.
 //!
 //! The timer checkpoint identifies the snapshot by its checksum. If the file is missing or does not match, the slots
 //! are rebuilt from the timer log.

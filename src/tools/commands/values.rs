@@ -9,7 +9,8 @@ use crate::admin::{Position, Scope};
 use crate::protocol::ids::Millis;
 use crate::tools::connection::parse_duration;
 
-/// Smaller numbers are rejected as times, because they are probably seconds or offsets. This limit is a time in 1973.
+/// The smallest number that is accepted as milliseconds since the Unix epoch (a date in 1973). A smaller one was
+/// probably meant as seconds or as an offset.
 const EPOCH_MILLIS_MIN: i64 = 100_000_000_000;
 
 #[derive(Args)]
@@ -36,7 +37,7 @@ pub(super) enum PositionOption {
 }
 
 impl PositionOption {
-    /// Returns the position, with an age converted to the time that lies so long before `now`.
+    /// Returns the position, converting an age to the time `now - age`.
     pub fn at(self, now: Millis) -> Position {
         match self {
             PositionOption::Absolute(position) => position,

@@ -1,6 +1,6 @@
 //! The steps of an import: choose a source (the directory of one DLedger member), validate it, copy it and verify the
-//! result. A source may also have an ordinary commit log, written before the broker switched to DLedger, which precedes
-//! its DLedger log.
+//! result. If the broker ran without DLedger at first, the source also has a "preceding log": an ordinary commit log
+//! that ends where the DLedger log starts.
 //!
 //! The target is the new store. A `ScanEnd` is the position at which reading a log found no further valid entry. To
 //! relocate a record is to rewrite it for its offset in the new log, which has no DLedger entry headers.
@@ -113,7 +113,7 @@ impl Import<'_> {
         let file_bytes = source.dledger_log.file_bytes().unsigned_abs();
         // The last file may be almost empty, so it does not count towards the free space that is required.
         self.target.create_dirs(file_bytes.saturating_mul(file_count as u64 - 1))?;
-        let config_files = self.copy_config(context.disk.as_ref())?;
+        let config_file_count = self.copy_config(context.disk.as_ref())?;
         if context.disk.exists(&source.root.join("config/users/IDENTITY")) {
             (context.log)(
                 "users and policies in RocksDB are not imported; copy them with mqadmin copyUser and copyAcl",
@@ -122,7 +122,8 @@ impl Import<'_> {
         let mut copier = Copier::new(source, context, &self.target.commit_log_dir());
         copier.copy_preceding_log(source)?;
         let end = copier.copy_entries(source)?;
-        // `source.end` was found from the newest files only, so the full scan may have stopped earlier.
+        // `source.end` was found from the newest files only, whereas the copy has scanned all files and may have
+        // stopped at corruption in an older one.
         if end != source.end {
             self.check_end(&end)?;
         }
@@ -142,7 +143,7 @@ impl Import<'_> {
             open_transactions: relocator.open_transactions(),
             missing_half_messages: relocator.missing_half_messages(),
             unknown_topics: &unknown_topics(&stats, &known_topics),
-            config_file_count: config_files,
+            config_file_count,
             truncated: self.discards_entries_after(&end)?,
             broker_toml: &settings.broker_toml,
             has_conf: self.arguments.conf.is_some(),
@@ -170,7 +171,8 @@ impl Import<'_> {
     }
 
     /// Fails if entries follow `end`, because the scan then stopped at corruption rather than at the end of the log.
-    /// They are tolerated with `--cut-damaged`, and when a graceful shutdown recorded `end` as the end of the log.
+    /// Such entries are tolerated with `--cut-damaged`, and when a graceful shutdown recorded `end` as the end of the
+    /// log.
     fn check_end(&self, end: &ScanEnd) -> Result<(), ImportError> {
         if self.arguments.cut_damaged || self.source.stopped_at(end) {
             return Ok(());
@@ -307,11 +309,11 @@ struct Copier<'a> {
 
 impl<'a> Copier<'a> {
     fn new<'m: 'a>(source: &Source, context: &'a mut ImportContext<'m>, dir: &Path) -> Copier<'a> {
-        let (start, segment) = (log_start(source), source.dledger_log.file_bytes());
+        let (start, file_bytes) = (log_start(source), source.dledger_log.file_bytes());
         Copier {
-            relocator: Relocator::new(start, segment),
+            relocator: Relocator::new(start, file_bytes),
             stats: ImportStats::default(),
-            output: CommitLogWriter::new(&context.disk, dir, start, segment),
+            output: CommitLogWriter::new(&context.disk, dir, start, file_bytes),
             now: context.now,
             log: &mut *context.log,
             source_range: (start, source.end.at),

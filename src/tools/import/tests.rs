@@ -56,13 +56,13 @@ impl Member {
         fs::create_dir_all(root.join("config")).unwrap();
         fs::write(root.join("config/topics.json"), r#"{"topicConfigTable":{"TopicTest":{}}}"#).unwrap();
         fs::write(root.join("config/consumerOffset.json"), r#"{"offsetTable":{"TopicTest@g":{1:3}}}"#).unwrap();
-        fs::write(root.join("config/timercheck"), "of another place").unwrap();
+        fs::write(root.join("config/timercheck"), "arbitrary content").unwrap();
         let id = EntryId { term: 2, index: 0 };
         Member { root, start: 0, data: Vec::new(), id, entry_offsets: Vec::new(), queue_offset: 0 }
     }
 
-    /// Starts the log at the given position, index and queue offset, as if earlier data had been deleted or were an
-    /// ordinary commit log.
+    /// Starts the log at the given position, index and queue offset, as if the earlier files had been deleted, or had
+    /// been written before the broker switched to DLedger.
     fn starting_at(self, start: usize, index: i64, queue_offset: i64) -> Member {
         Member { start, id: EntryId { index, ..self.id }, queue_offset, ..self }
     }
@@ -270,7 +270,7 @@ fn imports_a_commit_log_that_precedes_the_dledger_log() {
 }
 
 #[test]
-fn a_torn_tail_is_skipped() {
+fn a_partly_written_last_entry_is_skipped() {
     // Each case gives a function that damages the last entry, and its argument: the bytes to remove or the offset to
     // corrupt.
     let torn = [
@@ -349,13 +349,15 @@ fn the_member_with_the_newest_log_is_imported() {
     let summary = import(&[&behind, &newest], &to, false).unwrap();
     assert!(summary.contains("1 entries are newer"), "{summary}");
     assert_store_contains(&to, 0, &[(0, 1), (1, 2), (2, 3)]);
+    // Of two members whose logs end at the same entry, the one with more votes is taken to be the leader and wins.
     let leader = Member::new(directory.path(), "d").messages(&[1, 2, 4]).checkpoint(1, 2, true).write_files();
     fs::write(leader.root.join("dledger-n0/currterm"), "currTerm=2\nvoteLeader=n0\n").unwrap();
-    import(&[&newest, &leader], &directory.path().join("led"), false).unwrap();
-    assert_store_contains(&directory.path().join("led"), 0, &[(0, 1), (1, 2), (2, 4)]);
-    let lost = Member::new(directory.path(), "c").messages(&[1]).checkpoint(2, 2, false).write_files();
-    let alone = lost.import(&directory.path().join("alone"));
-    assert!(matches!(alone, Err(ImportError::CommittedEntriesMissing { last: 0, committed: 2, .. })), "{alone:?}");
+    import(&[&newest, &leader], &directory.path().join("to2"), false).unwrap();
+    assert_store_contains(&directory.path().join("to2"), 0, &[(0, 1), (1, 2), (2, 4)]);
+    // A log that ends before its own committed index is rejected.
+    let truncated = Member::new(directory.path(), "c").messages(&[1]).checkpoint(2, 2, false).write_files();
+    let result = truncated.import(&directory.path().join("to3"));
+    assert!(matches!(result, Err(ImportError::CommittedEntriesMissing { last: 0, committed: 2, .. })), "{result:?}");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The bodies of GET_CONSUME_STATS and GET_BROKER_CONSUME_STATS, which report the progress of groups in every queue.
 //!
 //! The broker's actor only selects the topics to report. The work per queue is done here, outside the actor, from a
-//! snapshot of the consumer offsets and a view of the store. `turn` is the context that all request handlers share.
+//! snapshot of the consumer offsets and a view of the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -49,7 +49,7 @@ fn slave_expires_lite_topics_by_master_journal_not_by_own_clock() {
 }
 
 #[test]
-fn offsets_from_before_an_expiry_skip_nothing_after_a_failover_or_a_crash() {
+fn stale_consumer_offsets_skip_no_message_of_a_recreated_lite_topic_after_failover_or_crash() {
     let (master, slave) = (&mut lite_fixture(EXPIRING, ""), &mut slave());
     subscribe(master, "one", "PARTIAL_ADD", "ab", "");
     send(master, "aab");
@@ -58,6 +58,7 @@ fn offsets_from_before_an_expiry_skip_nothing_after_a_failover_or_a_crash() {
     master.advance_millis(40_000);
     send(master, "b");
     master.advance_millis(40_000);
+    // `a` has expired by now. This recreates it at offset 0, while `stale` still has its consumer offset 2.
     send(master, "aaa");
     replicate_log(master, slave);
     replicate_offsets(&stale, slave);
@@ -68,7 +69,7 @@ fn offsets_from_before_an_expiry_skip_nothing_after_a_failover_or_a_crash() {
         assert_eq!(consume(broker, "one"), "a0 a1 a2 b1");
         restart_cleanly(broker);
         subscribe(broker, "one", "COMPLETE_ADD", "ab", "");
-        assert_eq!(consume(broker, "one"), POLLING_TIMEOUT, "a deletion is replayed once");
+        assert_eq!(consume(broker, "one"), POLLING_TIMEOUT, "a restart must not repeat the deletion");
     }
 }
 
@@ -85,7 +86,8 @@ fn a_message_that_races_with_the_expiry_of_its_lite_topic_is_kept() {
         if sends_before_deletion {
             send(master, "a");
         }
-        // Append the record directly, so that it is dispatched only together with the broker's next batch of writes.
+        // Append the deletion record directly to the store, without running a turn. It is then not yet dispatched when
+        // the next send arrives.
         master.machine.store.append(&[messages], now).pop().unwrap().unwrap();
         if !sends_before_deletion {
             send(master, "a");
@@ -100,7 +102,7 @@ fn a_message_that_races_with_the_expiry_of_its_lite_topic_is_kept() {
 }
 
 #[test]
-fn a_slave_that_misses_the_deletion_of_a_parent_keeps_nothing_of_it() {
+fn slave_drops_old_messages_and_offsets_when_the_master_recreates_the_parent_topic() {
     let (master, slave) = (&mut lite_fixture("", ""), &mut slave());
     subscribe(master, "one", "PARTIAL_ADD", "a", "");
     send(master, "ab");

@@ -5,7 +5,8 @@
 //! is blank or holds only `{}`.
 //!
 //! - A valid file is used as it is.
-//! - Otherwise a valid `.bak` file is used, and whatever the store shows to be missing from it is added.
+//! - Otherwise a valid `.bak` file is used. It may be outdated, so the topics or groups that it lacks are rebuilt as in
+//!   the next case.
 //! - If both are missing or empty, topics are rebuilt from the consume queues, and groups from the consumer offsets and
 //!   retry topics. Lost offsets cannot be rebuilt. A DLedger member rebuilds nothing here, because its topic and group
 //!   changes are in the commit log.
@@ -105,7 +106,7 @@ fn load_file(
         _ => FileSearch::default(),
     };
     let (problem, valid) = match (primary.valid, other.valid) {
-        (Some((_, older)), Some((name, content))) if is_newer(&content, &older) => {
+        (Some((_, primary_content)), Some((name, content))) if is_newer(&content, &primary_content) => {
             (Some(format!("it is older than {name}")), Some((name, content)))
         }
         (valid, other) => (primary.problem, valid.or(other)),
@@ -295,8 +296,8 @@ mod tests {
     use super::*;
     use crate::env::SystemDisk;
 
-    /// Loads `file` from a directory that holds `files`, given as (name, content). `expected` is either the loaded
-    /// content and a part of the text `problem: fallback file`, or a part of the startup error.
+    /// Loads `file` from a directory that holds `files`, given as (name, content). `expected` is
+    /// `Ok((loaded content, substring of "<problem>: <fallback file>"))` or `Err(substring of the startup error)`.
     fn check(file: ConfigFile, files: &[(&str, &str)], expected: Result<(&str, &str), &str>) {
         let dir = tempfile::tempdir().unwrap();
         for (name, content) in files {
@@ -392,8 +393,8 @@ mod tests {
         // at 0).
         check_both(&table(5, 9, 500), &table(6, 10, 100));
         check_both(&table(5, 9, 500), &table(6, 0, 600));
-        // If only a few offset commits separate the two files, their versions are equal. The file with the higher
-        // offsets then wins.
+        // Not every offset commit changes the data version, so the two files can have equal versions. The file with the
+        // higher offsets then wins.
         check_both(&table(5, 9, 500), &table(5, 9, 510));
         check(lmq, &[("consumerOffset.json", "{")], Err("consumerOffset.json cannot be read"));
     }

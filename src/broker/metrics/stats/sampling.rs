@@ -1,7 +1,8 @@
 //! Periodic sampling of the counters of all topics and topic-group pairs, from which their rates are computed.
 //!
-//! A round of sampling proceeds in slices, between which the broker serves requests. Once an hour, when the window
-//! that covers a day is due, the round also drops the windows of idle keys.
+//! A round of sampling proceeds in slices, between which the broker serves requests. A key is a topic or a pair. Each
+//! of its counters keeps samples for three windows: the last minute, hour and day. The day window is sampled once an
+//! hour, and that round also discards the samples of idle keys.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -27,7 +28,7 @@ impl SamplingRound {
         SamplingRound { due, last_topic: None, last_pair: None }
     }
 
-    /// Samples the counters of one key. Returns `true` if the key was idle, in which case they are reset instead.
+    /// Samples the counters of one key. If the key is found to be idle, resets its counters instead and returns `true`.
     fn sample(&self, now: Moment, counters: &mut [&mut WindowedCounter]) -> bool {
         let has_expired = |counter: &&mut WindowedCounter| {
             !counter.is_used() || now.since(counter.last_updated()) >= IDLE_EXPIRY_MILLIS
@@ -44,8 +45,8 @@ impl SamplingRound {
 }
 
 impl Stats {
-    /// Samples the next slice of the round in progress. An idle key keeps its totals unless `exists` reports that its
-    /// topic or pair is gone.
+    /// Samples the next slice of the round in progress. An idle key is removed if `exists` reports that its topic or
+    /// pair is gone. Otherwise it loses only its windowed counters and keeps its cumulative totals.
     pub(super) fn continue_sampling(&mut self, now: Moment, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
         let Some(mut round) = self.sampling.take() else { return };
         let after = (round.last_topic.clone().map_or(Unbounded, Excluded), Unbounded);

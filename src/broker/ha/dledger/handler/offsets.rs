@@ -4,20 +4,19 @@
 //! The other members learn the offsets in two ways. They apply each record once it is committed and dispatched, and
 //! they fetch the leader's whole table ten times a second (`ha/slave_sync`). The fetched tables are newer than the
 //! records, so a new leader redelivers very little. The records are still needed, because fetched tables are only in
-//! memory, and the elected member may not have fetched one yet. A fetched table is adopted whole: an offset that it
-//! lacks was deleted.
+//! memory, and the elected member may not have fetched one yet. A fetched table replaces the member's own, so an offset
+//! that is missing from it counts as deleted.
 //!
 //! The position of a table is the commit log offset up to which it reflects the log. A record before that position is
-//! older than the table and is ignored, even a topic deletion. At startup, the table is loaded from its file and the
-//! records after its position are replayed. "Unlogged" offsets are those that have changed since the last record.
+//! already reflected and must not change the table again. That includes the record of a topic deletion, which would
+//! otherwise remove the topic's offsets. At startup, the table is loaded from its file and the records after its
+//! position are replayed. "Unlogged" offsets are those that have changed since the last record.
 //!
 //! A record is a message of [`topic_name::DLEDGER_OFFSETS`] with the body `{"topic@group":{"queue":offset}}`. The value
 //! -1 means that the group's offset for that queue was removed. Releases that do not know the topic store the record
 //! and ignore it.
 //!
-//! `Consumption` holds the consumer offset table, and `Leadership` is the broker's HA state in any role; its
-//! `log.member` is set only in DLedger mode. `Turn` is the context of the broker's current batch of events: time,
-//! configuration, role and a view of the store.
+//! `Leadership` is the broker's HA state in any role. Its `log.member` is set only in DLedger mode.
 
 use std::collections::BTreeMap;
 
@@ -64,9 +63,9 @@ pub(super) fn append_changed_offsets(
         return;
     }
     let table = consumption.offsets.take_unlogged(RECORD_BYTES_TARGET);
-    // A member that is shutting down cannot wait for the next interval.
-    let has_more = consumption.offsets.has_unlogged() || leadership.pending_shutdown.is_some();
-    let pause = if has_more { 0 } else { RECORD_INTERVAL_MILLIS };
+    // The next record follows at once if offsets are left over, or if the member is shutting down and cannot wait.
+    let is_urgent = consumption.offsets.has_unlogged() || leadership.pending_shutdown.is_some();
+    let pause = if is_urgent { 0 } else { RECORD_INTERVAL_MILLIS };
     leadership.next_offsets_record_at = turn.time.steady.plus(pause);
     let body = json::to_java(&table_to_file(&table));
     let message = system_message(topic_name::DLEDGER_OFFSETS, now, host, String::new(), body.into());
@@ -123,9 +122,9 @@ pub(super) fn apply_offsets(
     true
 }
 
-/// Sets and returns the position of the offset table loaded from the file, for a log that ends at `end`. Java and older
-/// releases save no position, and their file is taken to be newer than the whole log. Without a file, all records are
-/// applied.
+/// Sets and returns the position of the offset table loaded from the file, for a log that ends at `end`. A file written
+/// by Java or an older release has no position, and is assumed to reflect the whole log. Without a file the position is
+/// 0, so that all records are replayed.
 pub(super) fn init_offsets_position(consumption: &mut Consumption, end: PhysicalOffset) -> PhysicalOffset {
     let is_empty = consumption.offsets.iter().next().is_none();
     let position =
