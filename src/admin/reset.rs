@@ -59,10 +59,10 @@ impl ResetPlan {
 
 /// Selects the topics to reset, given those in which the group has offsets.
 ///
-/// A reset to the end of the queues (a skip) includes the retry topics, which a Java broker would otherwise continue to
-/// deliver. `%RETRY%group` is shared by all topics of the group, so it is included only if all of them are reset. A
-/// reset to an earlier position excludes the retry topics, because it would otherwise replay retries that have long
-/// succeeded.
+/// A reset to the end of the queues (a skip) includes the retry topics, because a Java broker would otherwise continue
+/// to deliver the pending retries. `%RETRY%group` is shared by all topics of the group, so it is included only if all
+/// of them are reset. A reset to an earlier position excludes the retry topics, because it would otherwise replay
+/// retries that have long succeeded.
 fn topics_to_reset(
     group: &str,
     topic: Option<&str>,
@@ -123,8 +123,8 @@ impl AdminClient {
             let no_offsets = || Error::Invalid(format!("group {group} has no consumer offsets; name a topic"));
             return Err(errors.pop().unwrap_or_else(no_offsets));
         }
-        // Reset the retry topics last, so that the reset also skips the retries that in-flight messages cause while
-        // their own topics are being reset.
+        // Reset the retry topics last. Until an original topic is reset, its messages can still fail and add retries,
+        // which must be skipped too.
         steps.sort_by_key(|(_, topic, _)| (topic_name::is_retry(topic), topic.clone()));
         // Find out whether the consumers broadcast. That only affects how the plan is described, so a failure of the
         // query is ignored.
@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_skip_resets_retry_topics() {
+    fn only_a_reset_to_the_end_includes_retry_topics() {
         let consumed_topics_of_group = ["%RETRY%g", "%RETRY%g+b", "%RETRY%g_a", "a", "b"].map(str::to_owned).into();
         let topics = |topic, position| Vec::from_iter(topics_to_reset("g", topic, position, &consumed_topics_of_group));
         assert_eq!(topics(None, Position::First), ["a", "b"]);

@@ -102,14 +102,14 @@ named_enum! {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Actions {
     bits: u8,
-    /// Whether policies decide each action on its own; see `separately`.
+    /// Whether the policies are evaluated for each action separately; see `separately`.
     is_separate: bool,
 }
 
 impl Actions {
-    /// Makes policies decide each action on its own, so that a Deny entry for one does not hide an Allow entry for
-    /// another. Otherwise, as in Java, a single entry decides: the one with the highest precedence among those that
-    /// match any of the actions.
+    /// Makes the policies be evaluated for each action separately, so that a Deny entry for one action does not
+    /// override an Allow entry for another. Otherwise, as in Java, a single entry decides: the one with the highest
+    /// precedence among those that match any of the actions.
     #[must_use]
     pub fn separately(self) -> Actions {
         Actions { is_separate: true, ..self }
@@ -246,7 +246,8 @@ impl<'a> Right<'a> {
         Right { resource, actions: actions.into() }
     }
 
-    /// Returns the right to send to a topic. Consumers send to their own retry topic, so that needs Sub on the group.
+    /// Returns the right to send to a topic. A retry topic needs Sub on its group instead of Pub, because it is the
+    /// group's consumers that send to it.
     #[must_use]
     pub fn publish(topic: &'a str) -> Right<'a> {
         let resource = Resource::topic(topic);

@@ -23,9 +23,9 @@ const REQUIRE_CREDENTIALS_KEYS: [&str; 6] = [
     "http.require_credentials",
 ];
 
-/// Moves the keys of `[security]` out of a Java file's table. Each entry loses its `properties` field, which marks it
-/// as coming from a Java format. The keys are then checked as strictly as TOML keys, because ignoring a misspelled key
-/// would leave a port open.
+/// Moves the keys of `[security]` out of a Java file's table. An entry's `properties` field marks it as coming from a
+/// Java format, in which unknown keys are tolerated. The field is cleared so that these keys are checked as strictly as
+/// TOML keys, because ignoring a misspelled key would leave a port open.
 pub(super) fn split_from(table: &mut RawTable) -> Option<RawTable> {
     let entries: Vec<RawEntry> = table
         .entries
@@ -70,7 +70,8 @@ fn check_credentials(values: &Values, errors: &mut Errors) {
             (false, None) => report(name_key, format!("{name_key} without {secret_key}: set both")),
             (false, Some(_)) => {}
         }
-        // HTTP's Basic scheme ends a name at a colon, and gRPC's signature at a slash or a comma.
+        // These characters delimit the user name: a colon in HTTP Basic authentication, and a slash or a comma in
+        // gRPC's authorization header.
         if !name.chars().all(|c| c.is_ascii_graphic() && !":/,".contains(c)) {
             report(name_key, format!("{name_key} must be printable ASCII without spaces, colons, slashes or commas"));
         }

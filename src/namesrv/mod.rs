@@ -10,10 +10,11 @@
 //! ```
 //!
 //! The owner task is the one task that holds the NameServer's state, and the mailbox is its request queue. "Pure" parts
-//! do no I/O. The scan timer removes brokers whose heartbeat has timed out. The notifications are
-//! NOTIFY_MIN_BROKER_ID_CHANGE requests, sent when the lowest broker id under a broker name changes. If two masters
-//! register with the same broker name, the NameServer queries them to decide which one stays. The two files hold the
-//! key-value configuration and the broker names whose write permission an operator has wiped.
+//! do no I/O. In the last two lines of the diagram, the names in parentheses are submodules. The scan timer removes
+//! brokers whose heartbeat has timed out. The notifications are NOTIFY_MIN_BROKER_ID_CHANGE requests, sent when the
+//! lowest broker id under a broker name changes. If two masters register with the same broker name, the NameServer
+//! queries them to decide which one stays. The two files hold the key-value configuration and the broker names whose
+//! write permission an operator has wiped.
 //!
 //! Invariants: one task owns the state, so a decision and its consequences are one atomic step. The response to a
 //! change of the key-value configuration or of a write permission is sent after the change is on disk. Every request

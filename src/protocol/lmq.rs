@@ -14,7 +14,7 @@ use super::{lite, topic_name};
 pub const NAME_BYTES_MAX: usize = 255;
 /// Maximum length of a `%LMQ%` group's name, which usually contains an MQTT client id.
 pub const GROUP_BYTES_MAX: usize = 512;
-/// Separates the elements of both properties.
+/// Separates the elements of `INNER_MULTI_DISPATCH` and of `INNER_MULTI_QUEUE_OFFSET`.
 pub const SEPARATOR: char = ',';
 /// An offset of this value or more indicates corruption. It is too large for a queue file.
 const QUEUE_OFFSET_MAX: i64 = 1 << 48;
@@ -37,8 +37,9 @@ pub fn is_light_group(name: &str) -> bool {
     topic_name::is_lmq(name) && name.len() <= GROUP_BYTES_MAX && !name.contains(char::is_control)
 }
 
-/// Returns whether messages that are stored in `topic` are added to light queues. Retries and dead letters were added
-/// when they were first stored. Delayed and half messages are added when they reach their real topic.
+/// Returns whether messages that are stored in `topic` are added to light queues. Retries and dead letters are not,
+/// because the original message was already added. Delayed and half messages are added only when they reach their real
+/// topic.
 #[must_use]
 pub fn is_dispatched_from(topic: &str) -> bool {
     !(topic_name::is_retry(topic)
@@ -60,12 +61,13 @@ pub fn accepts_from(name: &str, topic: &str) -> bool {
 /// Returns the value of `INNER_MULTI_DISPATCH`. The result may be `None` if the value names no LMQ.
 #[must_use]
 pub fn dispatch_list(properties: &[u8]) -> Option<&str> {
-    // Fast path: most ordinary messages contain no `%` and stop here.
+    // Fast path: every LMQ name starts with `%LMQ%`, and the properties of most messages contain no `%`.
     memchr::memchr(b'%', properties)?;
     properties::get_stored(properties, key::INNER_MULTI_DISPATCH)
 }
 
-/// Splits the value of either property into its elements. As in Java, trailing separators are ignored.
+/// Splits the value of `INNER_MULTI_DISPATCH` or `INNER_MULTI_QUEUE_OFFSET` into its elements. As in Java, trailing
+/// separators are ignored.
 pub fn elements(list: &str) -> impl Iterator<Item = &str> + Clone {
     list.trim_end_matches(SEPARATOR).split(SEPARATOR)
 }
@@ -87,8 +89,8 @@ pub fn stored_offsets<'p>(list: &'p str, properties: &'p [u8]) -> impl Iterator<
     })
 }
 
-/// Returns a record's offset in the queue of `topic` from which it was read. For an LMQ, that is not the offset in the
-/// record's header.
+/// Returns the queue offset of a record that was read from `topic`. If `topic` is an LMQ, the offset comes from the
+/// record's properties, because the header holds the offset in the topic that the message was sent to.
 #[must_use]
 pub fn offset_in(record: &RecordView<'_>, topic: &str) -> QueueOffset {
     let list = (topic != record.topic).then(|| dispatch_list(record.properties)).flatten();
@@ -120,8 +122,8 @@ mod tests {
     #[test]
     fn only_messages_in_their_real_topic_are_dispatched() {
         assert!(accepts_from("%LMQ%a", "t") && accepts_from("%LMQ%$t$a", "t") && !accepts_from("%LMQ%$u$a", "t"));
-        let holding = [topic_name::SCHEDULE, topic_name::WHEEL_TIMER, topic_name::TRANSACTION_HALF];
-        for topic in holding.into_iter().chain(["%RETRY%g", "%DLQ%g", "%LMQ%b"]) {
+        let system_topics = [topic_name::SCHEDULE, topic_name::WHEEL_TIMER, topic_name::TRANSACTION_HALF];
+        for topic in system_topics.into_iter().chain(["%RETRY%g", "%DLQ%g", "%LMQ%b"]) {
             assert!(!accepts_from("%LMQ%a", topic), "{topic}");
         }
     }

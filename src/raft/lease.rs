@@ -29,8 +29,9 @@ impl Raft {
         self.quorum_acked_at(now, acked_at).is_some_and(|since| now.since(since) < self.options.lease_millis())
     }
 
-    /// Returns when the leader must step down if it gets no further acknowledgements. Its election and each membership
-    /// change count as an acknowledgement from every voter.
+    /// Returns when the leader must step down if it gets no further acknowledgements. Every voter is treated as having
+    /// acknowledged at `voters_since`, the time of the election or of the last membership change. This gives new voters
+    /// a full election timeout to respond.
     pub(super) fn step_down_deadline(&self, now: Moment, leader_state: &LeaderState) -> Moment {
         let acked_at = |member: MemberId| {
             let acked_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat);

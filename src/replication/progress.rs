@@ -11,7 +11,7 @@
 //!
 //! Invariants:
 //! - A replica counts once, however many links it has. (Java counts links, so a slave that reconnects counts twice.)
-//! - A report beyond what was sent on its link is invalid and closes the link.
+//! - If a follower reports an offset beyond the data that was sent on its link, the link is closed.
 //! - A link's acknowledged offset never decreases. A replica's offset can decrease when one of its links opens or
 //!   closes.
 //!
@@ -34,8 +34,8 @@ pub enum Replica {
     /// A broker that has sent its id within the group.
     Broker(BrokerId),
     /// A broker in Controller mode whose acknowledgements are never awaited (`asyncLearner`). `Progress` counts it like
-    /// any other replica. In Controller mode, however, `Leadership::replicated_offset` takes the offset that sends wait
-    /// for from the SyncStateSet, which a learner never joins.
+    /// any other replica. That does not affect sends: in Controller mode they wait for the SyncStateSet instead
+    /// (`Leadership::replicated_offset`), which a learner never joins.
     Learner(BrokerId),
     /// Java slaves of one host.
     Host(IpAddr),
@@ -144,7 +144,8 @@ impl Progress {
         }
     }
 
-    /// Like [`Progress::in_sync_count`], but without learners, whose acknowledgements protect no message.
+    /// Like [`Progress::in_sync_count`], but without learners, which cannot become master and therefore do not protect
+    /// messages in a failover.
     #[must_use]
     pub fn in_sync_count_without_learners(&self, end: PhysicalOffset, gap_max: i64) -> usize {
         let mut others = self.clone();

@@ -109,7 +109,8 @@ pub(super) struct WriteTails {
 pub(super) struct CheckpointWork {
     pub(super) queue_files: Vec<QueueFile>,
     pub(super) index_files: Vec<u64>,
-    /// Queues that were truncated or restarted, and whose files still hold dropped entries that must be erased.
+    /// Queues that were truncated or restarted at a new offset, and whose files still hold dropped entries that must be
+    /// erased.
     pub(super) queues_to_trim: Vec<Arc<Queue>>,
     /// The checkpoint to save. The job fills in its `index_time` after it has fsynced the index.
     pub(super) checkpoint: Checkpoint,
@@ -426,8 +427,8 @@ fn clean_queues(shared: &Shared, disk: &dyn Disk, log_start: PhysicalOffset) -> 
 }
 
 /// Deletes the queue files of topics. Two steps come first, in case of a crash. The deletions are saved, so that
-/// recovery does not restore the queues. The checkpoint's sum of max offsets is cleared, because recovery would take
-/// the lower sum for data loss and rebuild all queues.
+/// recovery does not restore the queues. The checkpoint's sum of max offsets is cleared, because recovery compares it
+/// with the queues on disk, and would mistake the missing queues for data loss and rebuild all queues.
 pub(super) fn delete_topics(
     shared: &Shared,
     disk: &dyn Disk,
@@ -437,7 +438,8 @@ pub(super) fn delete_topics(
     let (store, dir) = (&shared.options.store, &shared.options.store.consume_queue());
     let saved = shared.persist_deletions(disk);
     let saved = saved.and_then(|()| checkpoint.clear_max_offset_sum(disk, &store.checkpoint()));
-    // Process every topic even after a failure, or its queues would be excluded from checkpoints forever.
+    // Process every topic even after a failure. A skipped topic would stay marked as pending deletion, which excludes
+    // its queues from checkpoints.
     let deleted = topics.iter().map(|topic| shared.queues.delete_files(disk, topic)).fold(Ok(()), Result::and);
     shared.queues.close_removed_files();
     saved.and(deleted)?;

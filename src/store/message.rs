@@ -97,7 +97,7 @@ pub enum Entry<'a> {
     /// New messages for any queues.
     Messages(&'a Append),
     /// Copies of messages that are already in the log, such as delayed messages that are being delivered.
-    /// `maxMessageSize` does not apply, because it may have been lowered since.
+    /// `maxMessageSize` does not apply, because it may have been lowered since the originals were accepted.
     Copies(&'a Append),
     /// Messages for one queue whose CRCs and hashes another task has already computed. Unrelated to prepared (half)
     /// transactional messages.

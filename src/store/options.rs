@@ -19,27 +19,27 @@ pub struct Options {
     pub physical_memory_bytes: u64,
     /// Maximum number of this store's files that are open at a time.
     pub open_files_max: usize,
-    /// Set if the log belongs to a replication group that commits records: the group's members agree on a commit
-    /// offset, below which enough replicas hold the log. The value says where the initial commit offset comes from.
-    /// Records beyond the commit offset do not become readable, neither at run time nor in recovery. Records that were
-    /// already readable stay so.
+    /// Where the initial commit offset comes from, or `None` if the log has no commit offset. In DLedger and Controller
+    /// mode, the commit offset is the point up to which enough replicas hold the log. Records beyond the commit offset
+    /// do not become readable, neither at run time nor in recovery. Records that were already readable stay so.
     pub commits: Option<CommitOffsetSource>,
     /// Whether committed data may still be truncated, because a Controller may elect a replica that lacks it.
     pub revocable_commits: bool,
     /// Whether the store is resyncing: it has discarded its log in order to replicate it afresh from another broker.
     /// Its commit log may then be missing even though queues exist.
     pub is_resyncing: bool,
-    /// The owning broker, and a random number. If the directory is new or was copied, the number becomes the id that
-    /// identifies this replica in the ownership marker. `None` for a store without an owner yet.
+    /// The broker that owns the store, and a random number. A marker file in the store's directory records the owner
+    /// and a unique replica id. If the directory is new or was copied, the random number becomes that id. `None` for a
+    /// store without an owner yet.
     pub owner: Option<(StoreOwner, u64)>,
 }
 
 /// The source of the commit offset when a replication group's log is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommitOffsetSource {
-    /// The commit offset is unknown: the directory is new, or belonged to a master or a slave.
+    /// The commit offset is unknown: the directory is new, or was last used in plain master/slave mode.
     Unknown,
-    /// The directory belonged to a member of a replication group, which saved its commit offset in the checkpoint.
+    /// The directory was last used in DLedger or Controller mode, so its checkpoint holds the commit offset.
     InCheckpoint,
 }
 

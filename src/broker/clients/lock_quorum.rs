@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_half_must_grant() {
+    fn a_queue_is_locked_only_if_a_majority_grants_it() {
         check(&[0, 1, 2], &[&[0], &[]], &[0]);
         check(&[0, 1], &[&[0, 2], &[2, 9]], &[0, 2]);
         check(&[0, 1, 2], &[], &[]);

@@ -7,9 +7,10 @@
 //! ```
 //!
 //! Consumer offsets are saved and replicated separately from the commit log, so the offset table can still hold the
-//! offset of a lite topic that was deleted and has restarted at 0. That offset would skip the new messages. The table
-//! therefore also stores how many deletion records it reflects, as the offset of [`LITE_JOURNAL_GROUP`]. No message is
-//! delivered until the later deletion records are replayed, that is, applied to the offset table.
+//! offset of a lite topic that was deleted and then recreated with its queue offsets starting at 0. A consumer that
+//! resumed at that stale offset would skip the new messages. The table therefore also stores how many deletion records
+//! it reflects, as the offset of [`LITE_JOURNAL_GROUP`]. No message is delivered until the later deletion records are
+//! replayed, that is, applied to the offset table.
 //!
 //! A broker *serves* while it delivers messages, as the master or an acting master. `generation` changes whenever it
 //! starts or stops serving, so that the results of earlier reads can be ignored.
@@ -167,16 +168,18 @@ fn read_records(
     from: QueueOffset,
     mut visit: impl FnMut(&RecordView<'_>) -> Result<(), ReadError>,
 ) -> Result<QueueOffset, ReadError> {
-    let run = view.scan_queue(LITE_JOURNAL, queue, from, READ_LIMIT, ReadMode::Blocking)?;
-    let records = run.entries.iter().filter_map(|entry| RecordView::parse(entry.record.as_ref()?, BodyCrc::Trust).ok());
+    let scan = view.scan_queue(LITE_JOURNAL, queue, from, READ_LIMIT, ReadMode::Blocking)?;
+    let records =
+        scan.entries.iter().filter_map(|entry| RecordView::parse(entry.record.as_ref()?, BodyCrc::Trust).ok());
     for record in records {
         visit(&record)?;
     }
-    Ok(run.next)
+    Ok(scan.next)
 }
 
 /// Returns whether a queue still has a message from before its deletion record, which means that the deletion did not
-/// take effect.
+/// take effect. The store ignores the record if a message arrived between the decision to expire the queue and the
+/// record.
 fn survived_deletion(view: &View, queue: &str, deletion_offset: PhysicalOffset) -> Result<bool, ReadError> {
     let first = view.queue_unit(queue, LITE_QUEUE, view.queue_range(queue, LITE_QUEUE).min, ReadMode::Blocking)?;
     Ok(first.is_some_and(|unit| unit.physical < deletion_offset))

@@ -63,21 +63,21 @@ fn each_offset_change_is_logged_once_in_a_dledger_group() {
     offsets.commit(Millis(0), "t", "g", QUEUE, QueueOffset(4));
     assert!(!offsets.has_unlogged(), "only a DLedger leader logs changes");
     offsets.set_change_logging(true);
-    let mut other = ConsumerOffsets::default();
+    let mut follower = ConsumerOffsets::default();
     while offsets.has_unlogged() {
-        other.apply(offsets.take_unlogged(1));
+        follower.apply(offsets.take_unlogged(1));
     }
-    assert_eq!(other.committed, offsets.committed);
+    assert_eq!(follower.committed, offsets.committed);
     offsets.commit(Millis(2), "t", "g", QUEUE, QueueOffset(4));
     assert!(!offsets.has_unlogged(), "an unchanged offset is not logged");
     offsets.commit(Millis(2), "t", "g", QUEUE, QueueOffset(5));
     offsets.remove_group(Millis(2), "old");
-    let lost = offsets.take_unlogged(usize::MAX);
-    offsets.requeue_unlogged(&lost);
+    let failed_append = offsets.take_unlogged(usize::MAX);
+    offsets.requeue_unlogged(&failed_append);
     let written = table_from_file(table_to_file(&offsets.take_unlogged(usize::MAX)));
-    assert_eq!(written, lost);
-    other.apply(written);
-    assert_eq!((other.committed.len(), other.get("t", "g", QUEUE)), (1, Some(QueueOffset(5))));
+    assert_eq!(written, failed_append);
+    follower.apply(written);
+    assert_eq!((follower.committed.len(), follower.get("t", "g", QUEUE)), (1, Some(QueueOffset(5))));
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_follower_mirrors_the_offsets_of_its_leader() {
 }
 
 #[test]
-fn offsets_of_lite_topics_do_not_outlive_their_deletion_in_a_copy() {
+fn lite_offsets_of_a_slave_that_missed_a_deletion_are_dropped() {
     let table = |topic, group, offset| {
         let mut offsets = ConsumerOffsets::default();
         offsets.commit(Millis(1), topic, group, QUEUE, QueueOffset(offset));
@@ -219,10 +219,10 @@ fn offsets_of_lite_topics_do_not_outlive_their_deletion_in_a_copy() {
 }
 
 /// The former leader holds a lite topic offset that it never logged, and the new leader has applied a deletion. The new
-/// leader's record must not raise the former leader's count of applied deletions, or that offset would never be
-/// removed.
+/// leader's record must not raise the former leader's count of applied deletions, or the former leader would skip the
+/// deletion and keep its offset forever.
 #[test]
-fn a_record_does_not_hide_a_deletion_from_a_member_with_an_unlogged_lite_offset() {
+fn an_offset_record_does_not_raise_the_count_of_applied_lite_deletions() {
     let (mut former_leader, mut leader) = (ConsumerOffsets::default(), ConsumerOffsets::default());
     former_leader.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
     leader.set_change_logging(true);
@@ -234,7 +234,7 @@ fn a_record_does_not_hide_a_deletion_from_a_member_with_an_unlogged_lite_offset(
 /// The member's table already reflects a deletion when an older record brings the deleted offset back. The count of
 /// applied deletions must fall, so that the member applies the deletion again.
 #[test]
-fn a_lite_offset_that_was_logged_before_a_deletion_makes_a_newer_copy_replay_it() {
+fn an_older_offset_record_lowers_the_count_of_applied_lite_deletions() {
     let mut leader = ConsumerOffsets::default();
     leader.set_change_logging(true);
     leader.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));

@@ -19,10 +19,10 @@ const CHECKPOINT_INTERVAL_MILLIS: i64 = 1_000;
 /// The offsets of [`GROUP`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointOffsets {
-    /// No half message below this offset is open.
+    /// A queue offset in the half topic. All half messages below it belong to finished transactions.
     pub half_offset: QueueOffset,
-    /// No op record (the marker that a half message is finished) below this offset refers to a half message at or after
-    /// `half_offset`. Only Java brokers read from this offset.
+    /// A queue offset in the op topic, whose records mark half messages as finished. All op records below it refer to
+    /// half messages below `half_offset`. Only Java brokers read from this offset.
     pub op_offset: QueueOffset,
 }
 
@@ -39,7 +39,8 @@ pub(super) struct Checkpoints {
 impl Checkpoints {
     /// Starts checkpointing for a replay that begins at `from`. `saved` is the stored checkpoint. The two differ if,
     /// for example, the commit log lost its tail after the checkpoint was stored. `from` must then replace the stored
-    /// checkpoint immediately, or new half messages would get offsets below that checkpoint.
+    /// checkpoint immediately, or new half messages would get offsets below that checkpoint, and the next replay would
+    /// miss them.
     pub(super) fn begin(&mut self, from: CheckpointOffsets, saved: CheckpointOffsets) {
         self.max_offsets =
             CheckpointOffsets { half_offset: self.max_offsets.half_offset.max(from.half_offset), ..from };

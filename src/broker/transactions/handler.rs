@@ -56,7 +56,7 @@ pub(crate) fn handle(
 ) -> Result<Outcome, Error> {
     let invalid = |reason| Error::InvalidParameter { reason };
     let mut scope = RecordScope::default();
-    let (physical, end) = if command.code == request::RESUME_CHECK_HALF_MESSAGE {
+    let (physical, end_request) = if command.code == request::RESUME_CHECK_HALF_MESSAGE {
         let header = ResumeCheck::decode(&command.ext)?;
         scope = RecordScope::new(command, header.topic);
         let decoded_id = message_id::decode(header.msg_id);
@@ -81,7 +81,7 @@ pub(crate) fn handle(
         };
         (header.commit_log_offset, Some(end))
     };
-    let request = Request { request_id: to, expects_response: !command.is_oneway(), physical, end_request: end, scope };
+    let request = Request { request_id: to, expects_response: !command.is_oneway(), physical, end_request, scope };
     crate::broker::requests::deferred(transactions.handle_request(
         turn,
         request,
@@ -170,7 +170,8 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     let Core { transactions, consumption, turn, .. } = core;
     if let Some(CheckpointOffsets { half_offset, op_offset }) = transactions.advance_checkpoint(turn, durable_end) {
         for (topic, offset) in [(TRANSACTION_HALF, half_offset), (TRANSACTION_OP_HALF, op_offset)] {
-            // Discard an operator's offset reset, because this group never sends the pull that would apply it.
+            // After an operator's offset reset, commits are ignored until the group's next pull. This group never
+            // pulls, so discard the pending reset, or the checkpoint would never advance.
             consumption.offsets.take_reset(topic, GROUP, QueueId(0));
             consumption.offsets.commit(turn.time.wall, topic, GROUP, QueueId(0), offset);
         }

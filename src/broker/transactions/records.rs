@@ -24,10 +24,11 @@ pub(super) const QUEUE: QueueId = QueueId(0);
 
 /// The properties that hold a half message's destination.
 const DESTINATION_KEYS: [&str; 2] = [key::REAL_TOPIC, key::REAL_QUEUE_ID];
-/// The properties that distinguish a broker's copy from the half message that a producer sent. Either one is enough.
+/// The properties that distinguish a broker's copy from the half message that a producer sent. A message that has
+/// either of them is a copy.
 const COPY_KEYS: [&str; 2] = [key::TRANSACTION_CHECK_TIMES, key::TRANSACTION_PREPARED_QUEUE_OFFSET];
-/// The properties that a broker adds to a half message. They are removed if the message is sent as a half message
-/// again.
+/// The properties that a broker adds to a half message. If a producer sends a message that already has them, for
+/// example one that it consumed earlier, the old values are removed.
 const BROKER_SET_KEYS: [&str; 5] =
     [key::TRANSACTION_ID, DESTINATION_KEYS[0], DESTINATION_KEYS[1], COPY_KEYS[0], COPY_KEYS[1]];
 /// The maximum number of bytes that the check count adds to the properties of a copy.
@@ -48,7 +49,8 @@ impl Fingerprint {
         Fingerprint((u128::from_be_bytes(md5::compute(identity).0) >> 64) as u64)
     }
 
-    /// The key under which the index finds the transaction's rollback. It is stored, so its form must not change.
+    /// Returns the message key under which the op record of this transaction's rollback is indexed. The key is stored
+    /// on disk, so its format must not change.
     pub(super) fn rollback_key(self) -> String {
         format!("rollback-{:016x}", self.0)
     }
@@ -165,7 +167,8 @@ impl RecordBuilder {
             true => edit_properties(&message.properties, &BROKER_SET_KEYS, added),
             false => append_properties(&message.properties, added),
         };
-        // Reserve space for the check count, because a half message that cannot be copied would never be checked.
+        // Each check-back first writes a copy with the check count added. Reserve space for that property, or the copy
+        // could be too large to store and the transaction would never be checked.
         let size = properties.len() + CHECK_COUNT_BYTES_MAX;
         if size > properties::LENGTH_MAX {
             return Err(AppendError::PropertiesTooLarge { size }.into());

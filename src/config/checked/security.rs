@@ -12,8 +12,8 @@ use crate::config::values::Values;
 pub struct Security {
     /// `access_key` and `secret_key`. They are present if any port other than HTTP requires credentials.
     pub credentials: Option<Credentials>,
-    /// `alternate_access_key` and `alternate_secret_key`: accepted like `credentials`, but never sent. The two access
-    /// keys differ.
+    /// `alternate_access_key` and `alternate_secret_key`: accepted like `credentials`, but never sent.
+    /// `alternate_access_key` must differ from `access_key`.
     pub alternate_credentials: Option<Credentials>,
     /// `namesrv`: the embedded NameServer's port.
     pub namesrv: PortAccess,
@@ -32,8 +32,8 @@ pub struct Security {
     pub http: PortAccess,
     /// `http.user` and `http.password`: valid only on the HTTP endpoint.
     pub http_user: Option<Credentials>,
-    /// `trusted_proxies`: the peers that may speak for a client once access control is on, by sending its address in a
-    /// header of HAProxy's PROXY protocol or by forwarding its identity.
+    /// `trusted_proxies`: the peers that may act on behalf of a client when access control is on. They may report the
+    /// client's address in a header of HAProxy's PROXY protocol, or forward the client's identity.
     pub trusted_proxies: AddressList,
     /// `audit`: the audit log's file, or `None` to write audit records to the ordinary log.
     pub audit: Option<LogFile>,
@@ -55,7 +55,8 @@ impl Security {
         self.credentials.iter().chain(&self.alternate_credentials)
     }
 
-    /// Returns the credentials with which a broker or the Proxy signs its requests to brokers.
+    /// Returns the credentials with which a broker or the Proxy signs its requests to brokers: the sender's
+    /// `innerClientAuthenticationCredentials` if set, otherwise the container's.
     #[must_use]
     pub fn credentials_for_brokers(&self, sender: &BrokerAccess) -> Option<Credentials> {
         sender.inner_credentials.clone().or_else(|| self.credentials.clone())
@@ -69,7 +70,8 @@ impl Security {
 
     /// Returns the credentials with which the NameServer or Controller on `port` signs its requests to brokers. Returns
     /// `None` if the port requires no credentials, because anyone could then register an address and receive a signed
-    /// request. RocketMQ's signature does not cover the request code, so it could be reused for other requests.
+    /// request. RocketMQ's signature does not cover the request code, so the recipient could reuse the signature for
+    /// other requests.
     #[must_use]
     pub fn credentials_for_callbacks(&self, port: &PortAccess) -> Option<Credentials> {
         self.credentials.clone().filter(|_| port.is_required)

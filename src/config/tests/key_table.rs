@@ -39,22 +39,24 @@ fn every_key_is_unique_and_has_a_valid_default() {
             assert!(names.insert(key.name), "{} twice in {}", key.name, section.title());
             assert!(key.doc.ends_with('.'), "{}", key.name);
             if let Default::Value(text) = key.default {
+                // Panics if the default is invalid.
                 default_value(key, text);
             }
         }
         let refused = section.refused().iter().map(|refused| refused.name);
         for name in refused {
-            assert!(!names.contains(name), "{name} is implemented in {}", section.title());
+            assert!(!names.contains(name), "{name} is both implemented and refused in {}", section.title());
         }
         for name in section.known_to_java() {
-            assert!(section.obsolete_keys().iter().all(|(key, _)| *key != name), "Java does read {name}");
+            let is_obsolete = section.obsolete_keys().iter().any(|(key, _)| *key == name);
+            assert!(!is_obsolete, "{name} is listed as obsolete, but Java still reads it");
         }
     }
 }
 
 /// The bounds of every key fit the type that it is read into, and the option constructors accept every valid value.
 #[test]
-fn every_key_is_readable_at_its_bounds() {
+fn every_key_accepts_its_boundary_values() {
     for section in Section::ALL {
         for key in section.keys().filter(|key| key.name != "include") {
             for value in sample_toml_values(key) {
@@ -132,8 +134,8 @@ fn commented_lines_of_container_toml_show_defaults() {
         if name == "include" || name.contains([' ', '`']) {
             continue;
         }
-        let section = section.expect("keys stand in tables");
-        let key = section.key(&format!("{prefix}{name}")).unwrap_or_else(|| panic!("{name} is no key"));
+        let section = section.expect("every key follows a table header");
+        let key = section.key(&format!("{prefix}{name}")).unwrap_or_else(|| panic!("unknown key {name}"));
         let Default::Value(default) = key.default else {
             panic!("{name} has no fixed default");
         };
@@ -141,7 +143,7 @@ fn commented_lines_of_container_toml_show_defaults() {
         assert_eq!(value, Some(default_value(key, default)), "{name}");
         checked_lines += 1;
     }
-    assert!(checked_lines > 10, "the lines were not recognized");
+    assert!(checked_lines > 10, "too few lines were recognized as commented-out defaults");
 }
 
 fn toml_value(value: &str) -> RawValue {

@@ -36,9 +36,9 @@ impl ServerPolicy {
         let authenticated = Signature::from_command(command).and_then(|signature| {
             match verify_container(&self.security, &signature) {
                 Some(verified) => verified.map(|()| Caller::Container),
-                // A broker's user may also query routes, but only without a body, which a genuine route query never
-                // has. A body would be hashed once per broker, because the signature covers it and is checked against
-                // each broker's secret for that user.
+                // A broker's user may also query routes, provided that the request has no body. Genuine route queries
+                // have none. Allowing one would let a caller waste CPU time: the signature covers the body, so the body
+                // would be hashed once for each broker's secret for that user.
                 None if is_route_query && command.body.is_empty() => self.authenticate_user(&signature),
                 // Verifying without a secret always fails, but takes as long as a real check. The response time
                 // therefore does not show which users exist.
@@ -64,6 +64,7 @@ impl ServerPolicy {
         let mut secrets: Vec<Secret> = guards.iter().filter_map(|guard| guard.broker()?.rules().secret(name)).collect();
         secrets.dedup();
         if secrets.is_empty() {
+            // Fails after as much time as a real check, to hide that the user does not exist.
             signature.verify(None)?;
         }
         let secret = secrets.into_iter().find(|secret| signature.verify(Some(secret)).is_ok());

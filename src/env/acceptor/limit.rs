@@ -60,7 +60,7 @@ impl ConnectionLimit {
         self.try_acquire_with_excess(0)
     }
 
-    /// Takes a permit unless the limit is already exceeded by `excess` permits.
+    /// Like `try_acquire`, but allows up to `excess` permits beyond the limit.
     #[must_use]
     pub fn try_acquire_with_excess(self: &Arc<Self>, excess: u64) -> Option<Permit> {
         let mut state = self.state();
@@ -68,7 +68,8 @@ impl ConnectionLimit {
             return None;
         }
         state.in_use += 1;
-        // Report recovery only when an eighth of the permits is free, not when a single one is free for a moment.
+        // Log the end of a series of refusals only once an eighth of the permits are free. Otherwise a server that
+        // hovers at the limit would log it whenever a single permit is free.
         let has_capacity = state.in_use <= state.limit - state.limit / 8;
         let ended_streak = if has_capacity { state.refused.take_if_ended(self.clock.monotonic()) } else { None };
         let limit = state.limit;

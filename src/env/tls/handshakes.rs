@@ -1,7 +1,7 @@
 //! Limits on the handshakes of accepted connections: a deadline, a cap on their number, and a share of the CPU.
 //!
 //! At the cap, a new handshake is not refused, because stalled peers could then lock all other clients out. Instead, it
-//! evicts the oldest handshake of the address that has the most.
+//! evicts the oldest handshake of the IP address with the most handshakes in progress.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,12 +22,12 @@ const TLS_HANDSHAKES_MAX: usize = 1024;
 /// Deadline of a TLS handshake, measured from its first byte.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The shortest pause. Once handshakes have used this much CPU time, they pause for the same length of time. Timers are
-/// too coarse for shorter pauses.
+/// The shortest pause with which handshakes are throttled. Once handshakes have used this much CPU time, they pause for
+/// the same length of time. Timers are too coarse for shorter pauses.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
-/// The longest pause. If a longer computation time was measured, the thread was preempted, and the excess is not CPU
-/// time.
+/// The longest pause. Computations are measured in elapsed time. A longer measurement means that the thread was
+/// preempted, not that the handshake used more CPU time.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// The handshakes in progress.

@@ -183,8 +183,8 @@ fn format_topic_line(topic: &TopicConfig) -> String {
     format!("{topic_name} {read_queue_nums} {write_queue_nums} {perm} {filter_type} {attributes}")
 }
 
-/// Parses a topic line like `TopicConfig.decode`. Attributes that are not valid JSON are dropped. Java also drops those
-/// that contain a space.
+/// Parses a topic line like `TopicConfig.decode`. Attributes that are not valid JSON are dropped. Unlike Java, this
+/// function keeps attributes that contain a space.
 fn read_topic_line(line: &str) -> Option<TopicConfig> {
     let mut fields = line.splitn(6, ' ');
     Some(TopicConfig {

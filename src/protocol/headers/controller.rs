@@ -33,9 +33,9 @@ header! {
         cluster_name: Option<&'a str> => "clusterName",
         /// The broker name, which identifies the replica group.
         broker_name: &'a str => "brokerName" or "",
-        /// The requesting replica, or the replica to elect.
+        /// The replica to elect if `designate` is set, otherwise the requesting replica.
         broker_id: Option<BrokerId> => "brokerId",
-        /// Whether to elect exactly that replica, even if the master is alive.
+        /// Whether `broker_id` names the replica to elect, even if the current master is alive.
         designate: bool => "designateElect" or false,
     }
 }

@@ -8,7 +8,8 @@ use super::header;
 use crate::protocol::ids::{BrokerId, Millis};
 
 /// The field with which a slave names the last topic or group that it has received, when it requests the next page.
-/// Java and older releases ignore it and use the page's position.
+/// Java masters and older mqcontainer releases ignore it and find the page by its numeric index (`topicSeq` or
+/// `groupSeq`).
 pub const AFTER_NAME_FIELD: &str = "afterName";
 
 header! {

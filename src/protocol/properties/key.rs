@@ -1,4 +1,5 @@
-//! Names of properties with a meaning to brokers and clients (`MessageConst` of 5.5.0, without its `PROPERTY_`).
+//! Names of properties with a meaning to brokers and clients (Java 5.5.0's `MessageConst`). Most constants have Java's
+//! names without the prefix `PROPERTY_`.
 
 /// The keys under which the message is indexed, separated by spaces.
 pub const KEYS: &str = "KEYS";

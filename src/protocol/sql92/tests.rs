@@ -101,7 +101,7 @@ fn trailing_input_is_ignored_and_reported() {
 }
 
 #[test]
-fn no_expression_is_too_deep_or_too_long_for_the_stack() {
+fn deep_or_long_expressions_do_not_overflow_the_stack() {
     let chain = |part: &str, count: usize| format!("a{}", part.repeat(count));
     let nested = |count: usize| format!("{}a{}", "(".repeat(count), ")".repeat(count));
     assert!(Filter::parse(&nested(NESTING_MAX - 1)).is_ok_and(|filter| !filter.matches(PROPERTIES)));
@@ -109,7 +109,8 @@ fn no_expression_is_too_deep_or_too_long_for_the_stack() {
         nested(NESTING_MAX),
         chain(" = a", 10_000),
         chain(" IS NULL", 5_000),
-        // Each chain is short enough, but the inner one is the first operand of the outer one.
+        // Each chain of 60 comparisons is within the nesting limit. Their depths add up, however, because the one in
+        // parentheses is the first operand of the other.
         format!("({} OR a){}", chain(" = a", 60), " = a".repeat(60)),
         "NOT ".repeat(10_000),
         "-".repeat(LENGTH_MAX),
@@ -141,7 +142,7 @@ fn the_last_duplicate_property_wins() {
 }
 
 #[test]
-fn the_cost_covers_every_scan_of_a_long_value() {
+fn the_estimated_cost_counts_every_scan_of_a_long_property_value() {
     const TERMS: usize = 100;
     const VALUE_BYTES: usize = 10_000;
     let properties = format!("a\u{1}{}\u{2}", "0".repeat(VALUE_BYTES));

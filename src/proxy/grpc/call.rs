@@ -148,7 +148,8 @@ impl Caller {
         Ok(id)
     }
 
-    /// Returns the session (the Proxy's state for this client), creating it if necessary, and records the contact.
+    /// Returns the session (the Proxy's state for this client), creating it if necessary, and records that the client
+    /// was active just now.
     pub fn session(&self) -> Result<Arc<Session>, Error> {
         let now = self.shared().monotonic_now();
         self.shared().sessions.get_or_create(self.id()?, &self.grant, self.peer.remote, self.language, now)
@@ -280,8 +281,8 @@ impl Responses {
     pub(super) async fn charge_and_write(&mut self, frame: Vec<u8>) -> Result<(), GrpcFailure> {
         let frame = match (frame.len() <= SMALL_MESSAGE_BYTES, &self.stream) {
             (true, None) => frame.into(),
-            // An open stream can queue many small responses, which the limit on concurrent calls does not bound. Only a
-            // fixed number of them at a time are therefore free of charge.
+            // An open stream can queue many small responses, which the limit on concurrent calls does not bound.
+            // Therefore only a fixed number of queued small responses are exempt from the memory budget.
             (true, Some(_)) => self.peer.response_account.charge_small_buffer(frame)?,
             (false, _) => self.peer.response_account.charge_buffer(frame)?,
         };
@@ -323,7 +324,7 @@ impl Responses {
             trailers.insert("grpc-message", reason);
         }
         if matches!(failure, Some(GrpcFailure::Unimplemented(_))) {
-            // The protocol requires this header when a call is refused for its compression.
+            // The protocol requires this header when a call is rejected because it uses an unsupported compression.
             trailers.insert("grpc-accept-encoding", HeaderValue::from_static("gzip"));
         }
         // Errors are ignored: these sends fail only when the client is gone.

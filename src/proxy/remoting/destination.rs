@@ -109,8 +109,8 @@ pub(super) fn poll_time(command: &Command) -> Option<Duration> {
 pub(super) fn without_waiting(command: &Command) -> Option<Command> {
     if command.code == request::POP_MESSAGE {
         let mut immediate = command.clone();
-        // Clear `bornTime` too. Otherwise the broker would treat a pop with no poll time as expired after half a
-        // second.
+        // A broker rejects a pop that arrives more than half a second after `bornTime + pollTime`. Clearing `bornTime`
+        // along with `pollTime` disables that check.
         ["pollTime", "bornTime"].iter().for_each(|name| immediate.ext.set_number(name, 0));
         return Some(immediate);
     }
@@ -152,8 +152,8 @@ mod tests {
     #[test]
     fn pop_and_recall_requests_go_to_the_named_broker() {
         use request::*;
-        let changes = [CHANGE_MESSAGE_INVISIBLETIME, RECALL_MESSAGE];
-        for code in changes.into_iter().chain([PEEK_MESSAGE, NOTIFICATION, POLLING_INFO]) {
+        let write_codes = [CHANGE_MESSAGE_INVISIBLETIME, RECALL_MESSAGE];
+        for code in write_codes.into_iter().chain([PEEK_MESSAGE, NOTIFICATION, POLLING_INFO]) {
             let mut command = Command { code, ..Command::default() };
             command.ext.set("topic", "T");
             assert!(matches!(resolve(&command), Ok(Destination::OnlyBrokerOf(topic)) if topic == "T"), "{code}");

@@ -7,7 +7,8 @@ use crate::proxy::api::{self, ClientType, telemetry_command};
 
 /// The access rule of a request message.
 pub(in crate::proxy) trait Rule {
-    /// The full protobuf name of the request type. Java's access control whitelists list requests under this name.
+    /// The full protobuf name of the request type. The authentication and authorization whitelists identify a request
+    /// by this name, as in Java.
     const NAME: &'static str;
 
     /// Returns the rights that the request needs. The user must have all of them. A missing topic or group counts as
@@ -75,8 +76,8 @@ fn publish(topic: &Option<api::Resource>) -> Right<'_> {
 fn send_rights(messages: &[api::Message]) -> Vec<Right<'_>> {
     // Only the first message's topic is checked, because the handler rejects a request with several topics.
     let Some(first) = messages.first() else { return Vec::new() };
-    let lists = messages.iter().filter_map(|message| message.user_properties.get(key::INNER_MULTI_DISPATCH));
-    let mut rights: Vec<_> = lists.flat_map(|list| Right::dispatch(name(&first.topic), list)).collect();
+    let lmq_lists = messages.iter().filter_map(|message| message.user_properties.get(key::INNER_MULTI_DISPATCH));
+    let mut rights: Vec<_> = lmq_lists.flat_map(|list| Right::dispatch(name(&first.topic), list)).collect();
     rights.sort_unstable();
     rights.dedup();
     rights.insert(0, publish(&first.topic));

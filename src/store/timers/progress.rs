@@ -11,7 +11,7 @@
 //!               '---------^burst----^now------> tick
 //! ```
 //!
-//! A burst is a very large tick that later ticks overtake while it is being delivered.
+//! A burst is a tick with very many timers. Later ticks do not wait for it, so they may be done before it is.
 //!
 //! A single timestamp would not be enough, because a timer may reach the wheel after its slot was delivered, or after
 //! the clock was set back. A progress value has the same meaning on every replica, and two values can be merged without
@@ -21,8 +21,8 @@ use std::ops::Range;
 
 use crate::protocol::ids::{Millis, QueueOffset};
 
-/// One half of a slot's time span; the second is called the late one. Each half is delivered when it ends, so that no
-/// timer is delayed by a whole slot. The value is twice the slot's time in milliseconds, plus 1 for the late half.
+/// The first or the second ("late") half of a slot's time span. Each half is delivered when it ends, so that no timer
+/// is delayed by a whole slot. The value is twice the slot's time in milliseconds, plus 1 for the late half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tick(i64);
 
@@ -91,7 +91,8 @@ impl TimerProgress {
         self.steps.iter().chain(&other.steps).all(|(tick, _)| self.done_below(*tick) >= other.done_below(*tick))
     }
 
-    /// Caps all offsets at `end`, the end of the timer topic, because higher offsets will be assigned to new timers.
+    /// Caps all offsets at `end`, the end of the timer topic, because new timers will get the offsets from `end` on and
+    /// must not count as done.
     pub(super) fn limit(&mut self, end: QueueOffset) {
         self.steps.iter_mut().for_each(|(_, below)| *below = end.min(*below));
         self.coalesce();

@@ -48,10 +48,10 @@ const IDLE_METRICS_INTERVAL_MILLIS: i64 = 10_000;
 /// Amount by which an acting master advances the checkpoint version. It covers the increments, one per second, that a
 /// Java master may have made since this slave last synced with it.
 const ACTING_MASTER_VERSION_LEAD: i64 = 60;
-/// A snapshot of the slots, which shortens the next start, is written after this many unit changes per slot in use, so
-/// that writing it costs less than the changes did.
+/// A snapshot of the slots speeds up the next start. Its cost grows with the number of slots, so it is written only
+/// after this many units per slot have been added or removed.
 const SNAPSHOT_CHANGES_PER_SLOT: usize = 2;
-/// Maximum number of snapshots per timer log file.
+/// With few slots, limits the snapshots to this many per timer log file's worth of added or removed units.
 const SNAPSHOTS_PER_FILE_MAX: usize = 64;
 /// Maximum number of units that a shutdown searches for timers rolled by Java. Each may need a disk read.
 const ROLLED_UNITS_MAX: i64 = 20_000;
@@ -63,7 +63,7 @@ pub(super) struct Wheel {
     pub(super) slots: Slots,
     /// Position of the first unit not yet loaded into `slots`. It lags behind the timer log's end only after a start.
     loaded_until: TimerLogOffset,
-    /// Queue offset of the first timer without a unit.
+    /// Queue offset in the timer topic of the first timer that is not indexed yet.
     pub(super) next_index_offset: QueueOffset,
     /// Commit log position and store time of the newest timer that has a unit.
     newest_indexed: (PhysicalOffset, Millis),
@@ -110,7 +110,7 @@ pub(super) struct Wheel {
 pub(super) struct TimerRetentionPin {
     /// The wheel needs no record below this position.
     pub(super) from: PhysicalOffset,
-    /// If set, the wheel needs no record at all while the timer topic ends at this offset.
+    /// Set if no timer is pending. `from` then applies only once the timer topic has grown beyond this offset.
     pub(super) unneeded_at_queue_end: Option<QueueOffset>,
 }
 
@@ -208,7 +208,8 @@ impl Wheel {
     }
 
     /// Returns whether a unit is a recall that counts as done but must be kept. The timer that it cancels may have been
-    /// copied forward, and then lies after the recall in the log.
+    /// copied forward to a position after the recall. That copy is still pending, and would be delivered without the
+    /// recall.
     pub(super) fn must_keep_recall(&self, unit: &TimerUnit) -> bool {
         let slot_has_pending =
             || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));
@@ -236,7 +237,7 @@ impl Wheel {
         }
     }
 
-    /// Records that the wheel's state now depends on the records that start below `end`.
+    /// Notes that the wheel reflects the commit log below `end`, which `save` must therefore fsync first.
     pub(super) fn note_log_dependency(&mut self, end: PhysicalOffset) {
         self.checkpoint.commit_log_end = self.checkpoint.commit_log_end.max(end);
     }
@@ -277,7 +278,7 @@ impl Wheel {
         self.done.merge(&progress);
         self.checkpoint.external.merge(&progress);
         self.is_dirty = true;
-        // Save immediately, because only the checkpoint records what this slave has delivered.
+        // If this slave delivered the timers itself, only the checkpoint records that. Clear `saved_at` to save it now.
         self.saved_at = self.saved_at.filter(|_| version.is_some());
     }
 
@@ -417,7 +418,7 @@ impl Wheel {
                 (self.log.next_position(self.oldest_pending), true, units_left - 1);
         }
         while !self.is_catching_up()
-            && self.finished_first_slot_end().is_some_and(|end| end <= now)
+            && self.oldest_slot_end_if_finished().is_some_and(|end| end <= now)
             && let Some((_, slot)) = self.slots.pop_first()
         {
             self.finish_slot(slot);
@@ -441,9 +442,9 @@ impl Wheel {
         self.is_dirty = true;
     }
 
-    /// Returns the end time of the oldest slot if it has no pending timers. Later slots are kept as long as that one,
-    /// because a Java broker would resume with all of them.
-    fn finished_first_slot_end(&self) -> Option<Millis> {
+    /// Returns the end time of the oldest slot if it has no pending timers. Slots are removed only oldest first,
+    /// because a Java broker that takes over the store would resume at the oldest slot and read every later one.
+    fn oldest_slot_end_if_finished(&self) -> Option<Millis> {
         let (time, slot) = self.slots.iter().next()?;
         let has_pending =
             [false, true].into_iter().any(|is_late| slot.has_pending(Tick::new(*time, is_late), &self.done));
@@ -479,16 +480,16 @@ impl Wheel {
 
     /// Returns when the wheel next needs to remove a finished slot, save its state or publish metrics.
     pub(super) fn next_maintenance(&self, now: Now) -> Option<Moment> {
-        let slot_removal = self.finished_first_slot_end().map(|end| now.steady.plus(end.since(now.wall)));
+        let slot_removal = self.oldest_slot_end_if_finished().map(|end| now.steady.plus(end.since(now.wall)));
         slot_removal.into_iter().chain(self.next_save()).min()
     }
 
     fn next_save(&self) -> Option<Moment> {
         let Some(saved_at) = self.saved_at.filter(|_| self.log.has_capacity()) else { return Some(Moment(0)) };
-        let is_empty = self.slots.is_empty() && self.metrics.enqueue_rate + self.metrics.dequeue_rate == 0;
+        let is_idle = self.slots.is_empty() && self.metrics.enqueue_rate + self.metrics.dequeue_rate == 0;
         match self.is_dirty {
             true => Some(saved_at.plus(millis(self.options.flush_interval))),
-            false => (!is_empty).then(|| saved_at.plus(IDLE_METRICS_INTERVAL_MILLIS)),
+            false => (!is_idle).then(|| saved_at.plus(IDLE_METRICS_INTERVAL_MILLIS)),
         }
     }
 
@@ -558,8 +559,8 @@ impl Wheel {
         }
     }
 
-    /// Marks timers that were copied forward but whose file still exists as done, so that a Java broker does not
-    /// deliver them twice.
+    /// Marks the units with queue offsets in `offsets` as done in the timer log. These timers were copied forward, but
+    /// their originals still exist, so a Java broker would otherwise deliver both.
     fn mark_copied_as_done(&mut self, offsets: std::ops::Range<QueueOffset>) -> Result<(), Error> {
         let mut position = self.log.start();
         while !offsets.is_empty() && position < self.log.end() {

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attribute_changes_need_a_sign() {
+    fn attribute_changes_need_a_plus_or_minus_prefix() {
         for text in ["", "+a=b", "+a=b,+c=d,-e"] {
             assert_eq!(AttributeChanges::parse(text).unwrap().to_text(), text);
         }

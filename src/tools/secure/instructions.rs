@@ -1,11 +1,12 @@
-//! The text that `mqcontainer secure` prints. It is valid TOML, with everything else in comments.
+//! The text that `mqcontainer secure` prints. It is valid TOML: the settings to add, with the instructions as comments.
 
 use super::{
     ADMIN_FILE, ADMIN_USER, CA_CERTIFICATE, CA_KEY, CONTAINER_SECRET, CONTAINER_USER, HTTP_PASSWORD, HTTP_USER,
     SERVER_CERTIFICATE, SERVER_KEY, TOOLS_FILE,
 };
 
-/// Returns the settings for the files in `dir`, which must have no control characters.
+/// Returns the text for the secrets and certificates that were generated in `dir`. The path must contain no control
+/// characters, because they are not escaped.
 pub(super) fn text(dir: &str) -> String {
     let quoted_dir = dir.replace('\\', "\\\\").replace('"', "\\\"");
     format!(

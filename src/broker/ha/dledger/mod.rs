@@ -4,8 +4,8 @@
 //! The broker passes Raft messages, replication progress, disk results and the time to [`crate::quorum`]. That module
 //! tells it when to write the `raftState` file, send a Raft message, or change its role.
 //!
-//! 1. When this member is elected, the store determines each queue's next offset. It derives them from the undispatched
-//!    records too, so it need not wait for dispatch.
+//! 1. When this member is elected, the store determines each queue's next offset. It also counts the records that are
+//!    not in the consume queues yet, so it need not wait for dispatch.
 //! 2. The member appends a marker, the first record of its term. It is then the leader: a SYNC_MASTER with id 0.
 //! 3. When records are committed, the store makes them visible, and producers get their responses.
 //! 4. When the member steps down, waiting requests get a response and it becomes a SLAVE. Its log then accepts data
@@ -13,18 +13,19 @@
 //!
 //! Every member other than the leader is a SLAVE whose id is its member number plus one.
 //!
-//! Topics and groups go through the log (`handler/metadata.rs`). A change is acknowledged when it is committed, and
-//! every later leader has it, even before dispatching it. Followers fetch consumer offsets as a slave does, ten times a
-//! second, from the address in the leader's handshake. Offsets also go through the log (`handler/offsets.rs`), where
-//! they survive the failure of all members.
+//! Changes of topics and subscription groups are commit log records (`handler/metadata.rs`). A change is acknowledged
+//! when it is committed, and every later leader has it, even before dispatching it. Followers fetch consumer offsets
+//! from the leader as a slave does, up to ten times a second. They learn its address in the replication handshake.
+//! Consumer offsets are also written to the commit log (`handler/offsets.rs`), where they survive the failure of all
+//! members.
 //!
 //! Invariants:
 //! - An epoch (the part of the log that one leader writes) has the number of that leader's term.
 //! - Data, truncations and epochs from a replication link of another term are rejected.
 //! - A send succeeds only if it is committed in the term in which it was appended. Otherwise its outcome is reported as
 //!   unknown.
-//! - Committed records are never truncated. The member fails instead, and the other brokers of the container keep
-//!   running.
+//! - Committed records are never truncated. A member that would have to truncate them stops with an error, and the
+//!   other brokers of the container keep running.
 //!
 //! This module knows nothing about sockets or how Raft messages are transported.
 

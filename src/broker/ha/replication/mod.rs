@@ -31,6 +31,7 @@ pub(crate) enum QueueEndsEffect {
     Query(Command),
     /// Give the store the max offsets of queues whose messages it will not receive.
     Adopt(QueueEnds),
-    /// Make the store forget those offsets, because they belong to another commit log.
+    /// Make the store forget the adopted max offsets, because they describe a different commit log from the one that is
+    /// being replicated.
     Clear,
 }

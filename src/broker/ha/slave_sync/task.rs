@@ -32,8 +32,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(oversized::TABLE_TIMEOU
 /// The timeout of a watch, including the time for which the master may hold it.
 const WATCH_TIMEOUT: Duration = LONG_POLL_TIMEOUT.saturating_add(Duration::from_secs(10));
 
-/// The longest wait for the master's ACL users to be replicated. The wait delays the next watch, and the master forgets
-/// a slave that sends no watch for 15 s.
+/// The longest wait for the master's ACL users to be replicated. It must be short, because it delays the next watch and
+/// the master forgets a slave that sends no watch for 15 s.
 const USERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The poll interval for the message request modes of groups, which operators rarely change.
@@ -101,7 +101,7 @@ impl SlaveSyncTask {
                 () = mailbox.closed() => return,
                 () = self.sync_tables(address.as_deref()) => return,
                 () = self.sync_request_modes(address.as_deref()) => return,
-                moved = wait_for_master_change(self.upstream.clone(), address.as_ref()) => if !moved { return },
+                changed = wait_for_master_change(self.upstream.clone(), address.as_ref()) => if !changed { return },
             }
         }
     }
@@ -140,8 +140,9 @@ impl SlaveSyncTask {
         self.actor_mailbox.send(Inbound::AwaitMetadataSaved(done)).await.is_ok() && saved.await.is_ok()
     }
 
-    /// Waits until the slave has the master's users, because its next watch lets it join the SyncStateSet. The wait is
-    /// limited, so that a slave that lacks the super user credentials to fetch users still gets topics.
+    /// Waits until the slave has the master's users. The next watch lets the slave join the SyncStateSet and thus be
+    /// elected, and a master without the users would reject their requests. The wait is limited, so that a slave that
+    /// lacks the super user credentials to fetch users still gets topics.
     async fn await_users(&self, master: &str) {
         if let Some(mut synced_with) = self.users_synced_with.clone() {
             let synced = synced_with.wait_for(|address| address.as_deref() == Some(master));
@@ -244,7 +245,8 @@ impl SlaveSyncTask {
     }
 }
 
-/// Estimates the number of table entries in a response. Only the largest responses are compressed.
+/// Estimates the number of table entries in a response. A compressed response counts as huge, because the master
+/// compresses only very large tables.
 fn entry_count(response: &Command) -> usize {
     if oversized::is_compressed(response) { usize::MAX } else { response.body.len() / ENTRY_BYTES }
 }
@@ -252,8 +254,9 @@ fn entry_count(response: &Command) -> usize {
 /// Returns whether the local log matches the master's, and the replication link has been active since the last failed
 /// request. `contacts_at_failure` is the link's count of contacts with the master at that failure.
 ///
-/// A returning master may have a different disk, so its tables are adopted only if the logs match. For DLedger members,
-/// the terms already guarantee this.
+/// A failed request may mean that the master has restarted, possibly with an empty or different store. Its tables must
+/// not be adopted until the replication link shows that the logs still match. A DLedger member needs no such check,
+/// because an elected leader has all committed data.
 fn is_log_replicating(log: &LogState, contacts_at_failure: u64) -> bool {
     log.term.is_some() && log.controller_mode.is_none()
         || log.leader_contacts.is_some_and(|contact_count| contact_count > contacts_at_failure)

@@ -1,6 +1,5 @@
-//! Tests of `SyncPlan`, which decides when a slave fetches each metadata table, against a master that responds, changes
-//! or fails, and tests of how a slave adopts the fetched tables. A *watch* is the slave's long poll that an mqcontainer
-//! master completes when a table changes.
+//! Tests of when a slave fetches each metadata table (`SyncPlan`), and of how it adopts the fetched tables. A *watch*
+//! is the slave's long poll that an mqcontainer master completes when a table changes.
 //!
 //! The request codes 21, 201, 43 and 45 fetch the topics, groups, consumer offsets and delay offsets. The response
 //! codes are 0 (SUCCESS), 1 (SYSTEM_ERROR) and 14 (SERVICE_NOT_AVAILABLE).
@@ -101,7 +100,8 @@ fn a_slaves_next_page_is_found_by_name() {
     master.create_topics(0..2_500);
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
     let fetched = fetch_due(&mut plan, 0, |mut request| {
-        // A master that counted entries would return nothing for this position.
+        // Set the numeric index of every later page far past the end of the table. The fetch then succeeds only if the
+        // master finds the page by the last name that the slave has received.
         for field in ["topicSeq", "groupSeq"] {
             if request.ext.get(field).is_some_and(|position| position != "0") {
                 request.ext.set_text(field, "1000000");
@@ -162,8 +162,8 @@ fn unpaged_responses_are_accepted_and_failures_back_off() {
 
 #[test]
 fn a_large_table_is_polled_less_often() {
-    // Checks the poll interval in seconds after an offsets response of about this many bytes. The other tables are made
-    // to fail an hour later, so that they are not due first.
+    // Checks the poll interval in seconds after an offsets response of about this many bytes. `next_table_due` covers
+    // all tables, so the others are postponed by recording failed fetches for them an hour later.
     let check = |bytes: usize, seconds: u64| {
         let body = format!(r#"{{"offsetTable":{{}},"x":"{}"}}"#, "x".repeat(bytes));
         let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
@@ -203,7 +203,7 @@ fn table_responses(broker: &mut TestBroker) -> Vec<(i32, String, String)> {
 fn a_slave_mirrors_creations_and_deletions_on_its_master() {
     let (mut master, mut slave) = (Master::new(), slave());
     master.create_topics(0..3);
-    let group = |master: &mut Master, name: &str| {
+    let create_group = |master: &mut Master, name: &str| {
         let body = format!(r#"{{"groupName":"{name}","retryMaxTimes":3}}"#);
         assert_eq!(master.request(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &body).code, 0);
     };
@@ -211,8 +211,8 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
         let fields = [("consumerGroup", group), ("topic", topic), ("queueId", "1"), ("commitOffset", offset)];
         assert_eq!(broker.call(request::UPDATE_CONSUMER_OFFSET, &fields, "").code, 0);
     };
-    group(&mut master, "g");
-    group(&mut master, "h");
+    create_group(&mut master, "g");
+    create_group(&mut master, "h");
     commit(&mut master.0, "T0000", "g", "5");
     commit(&mut master.0, "T0001", "h", "6");
     sync_tables(&mut master, &mut slave);
@@ -241,12 +241,12 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
 fn a_slave_rejects_changes_to_its_tables() {
     let mut slave = slave();
     let before = table_responses(&mut slave);
-    let refused =
+    let response_code =
         |slave: &mut TestBroker, code: i32, fields: &[(&str, &str)]| response_parts(&slave.call(code, fields, "")).0;
-    assert_eq!(refused(&mut slave, request::DELETE_TOPIC_IN_BROKER, &[("topic", "T")]), 1);
-    assert_eq!(refused(&mut slave, request::UPDATE_AND_CREATE_TOPIC, &[]), 1);
-    assert_eq!(refused(&mut slave, request::INVOKE_BROKER_TO_RESET_OFFSET, &[]), 1);
-    assert_eq!(refused(&mut slave, request::CONSUMER_SEND_MSG_BACK, &[]), 1);
+    assert_eq!(response_code(&mut slave, request::DELETE_TOPIC_IN_BROKER, &[("topic", "T")]), 1);
+    assert_eq!(response_code(&mut slave, request::UPDATE_AND_CREATE_TOPIC, &[]), 1);
+    assert_eq!(response_code(&mut slave, request::INVOKE_BROKER_TO_RESET_OFFSET, &[]), 1);
+    assert_eq!(response_code(&mut slave, request::CONSUMER_SEND_MSG_BACK, &[]), 1);
     let (code, remark, _) = response_parts(&slave.call(request::SEND_MESSAGE_V2, &[], ""));
     assert_eq!(code, 14);
     assert!(remark.starts_with("service not available now"), "{remark}");
@@ -300,12 +300,12 @@ fn a_slave_that_watches_fetches_what_has_changed() {
         master.0.advance_millis(200);
         plan.on_watch_response(at, master.0.take_response(id));
         let fetched = fetch_due(plan, now, |request| Ok(master.respond(request)));
-        let mut table_sizes: Vec<Table> = table_sizes(&fetched).into_iter().map(|(table, _)| table).collect();
-        table_sizes.sort_unstable();
-        table_sizes
+        let mut tables: Vec<Table> = table_sizes(&fetched).into_iter().map(|(table, _)| table).collect();
+        tables.sort_unstable();
+        tables
     };
-    // The first watch completes at once, because the slave knows no revisions of this master yet. The offsets are
-    // fetched a tenth of a second later.
+    // The first watch completes at once, because the slave does not know this master's table versions yet. Still, no
+    // table is returned: topics and groups are unchanged, and the offsets are not due for another tenth of a second.
     assert_eq!(watch(&mut plan, &mut master, &|_| {}), []);
     assert_eq!(watch(&mut plan, &mut master, &|master| master.create_topics(1..2)), [Table::Topics]);
     assert_eq!(
@@ -335,8 +335,8 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
             "",
         )
     };
-    let alone = master.0.send(create("A"));
-    assert_eq!(master.0.take_response(alone).map(|response| response.code), Some(0), "no slave is connected");
+    let no_slave = master.0.send(create("A"));
+    assert_eq!(master.0.take_response(no_slave).map(|response| response.code), Some(0), "no slave is connected");
 
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
     fetch_due(&mut plan, 0, |request| Ok(master.respond(request)));

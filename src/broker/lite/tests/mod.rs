@@ -54,8 +54,9 @@ impl DerefMut for LiteFixture {
 
 /// Broker settings with which lite topics are deleted as soon as their time to live has passed.
 const EXPIRING: &str = "minLiteTTl = 0\nliteTtlCheckInterval = 1";
-/// Group attributes, as JSON fragments: one subscriber per lite topic, and a subscription to all lite topics.
+/// A group attribute, as a JSON fragment, that allows only one subscriber per lite topic.
 const EXCLUSIVE: &str = r#","+lite.sub.model":"Exclusive""#;
+/// A group attribute, as a JSON fragment, that subscribes the group to all lite topics.
 const WILDCARD: &str = r#","+lite.sub.wildcard":"true""#;
 
 /// Creates a broker with topic `t`, whose lite topics expire after a minute, and group `g` with the extra `attributes`.
@@ -233,7 +234,7 @@ fn unacknowledged_messages_are_redelivered() {
     assert_eq!(
         ack_or_change_time(broker, "a1", &[("invisibleTime", "0"), ("exactHandle", "true")]),
         208,
-        "not its newest handle"
+        "exactHandle rejects a receipt handle from before the last change of the invisible time"
     );
     let waiting = poll(broker, "two", &[("pollTime", "20000")]);
     broker.advance_millis(7_999);
@@ -241,7 +242,7 @@ fn unacknowledged_messages_are_redelivered() {
     broker.advance_millis(1);
     assert_eq!(take_and_describe_response(broker, waiting), "a1+");
     ack_or_change_time(broker, "a1", &[("invisibleTime", "0"), ("suspend", "true")]);
-    assert_eq!(pop(broker, "one", &[]), "a1+", "a suspension does not count");
+    assert_eq!(pop(broker, "one", &[]), "a1+", "a change with suspend=true does not raise the delivery count");
 }
 
 #[test]
@@ -288,7 +289,7 @@ fn exceeded_limits_and_invalid_names_are_rejected() {
 }
 
 #[test]
-fn queue_offset_is_assigned_on_arrival_regardless_of_properties() {
+fn lite_offsets_are_consecutive_despite_a_delay_or_a_client_supplied_offset() {
     let broker = &mut lite_fixture("", "");
     subscribe(broker, "one", "PARTIAL_ADD", "a", "");
     for extra in ["DELAY\u{1}1", "INNER_MULTI_QUEUE_OFFSET\u{1}7"] {
@@ -321,7 +322,7 @@ fn lite_topic_is_deleted_by_expiry_or_with_its_parent_and_restarts_at_zero() {
     assert_eq!(pop(broker, "one", &[]), "a0");
 }
 
-/// Returns how many queues the broker examines when each client subscribes and polls once.
+/// Returns how many lite topic queues the broker checks for messages when each client subscribes and polls once.
 fn count_examined_queues(broker: &mut LiteFixture, clients: &[&str], names: &str) -> usize {
     let before = broker.machine.core.lite.examined_queues;
     for client in clients {

@@ -1,8 +1,9 @@
-//! Tests of derived retry topic names that are ambiguous or too long.
+//! Tests of POP retry topic names (`%RETRY%<group>_<topic>`) that are too long, or that are the same for different
+//! groups.
 //!
-//! Expected results list message bodies, and each apostrophe marks one earlier delivery. The flag of `delete_group`
-//! says whether the group's offsets are deleted too. `send_back` produces a message that a pull consumer then returns
-//! for a retry.
+//! Expected results list message bodies, and each apostrophe marks one earlier delivery. The boolean argument of
+//! `delete_group` says whether the group's offsets are deleted too. `send_back` produces a message that a pull consumer
+//! then returns for a retry.
 
 use super::admin::{RETRY_DELAY_MILLIS, call_ok, delete_group, delete_topic, pull, send_back};
 use super::*;
@@ -31,8 +32,9 @@ fn with_shared_retry_topic() -> TestBroker {
 }
 
 #[test]
-fn groups_that_share_a_retry_topic_get_and_lose_only_their_own_retries() {
+fn a_shared_retry_topic_delivers_and_deletes_each_groups_retries_separately() {
     type Operation = fn(&mut TestBroker);
+    // Each operation is listed with what the groups `a`, `a_b` and `a_b_d` receive after it.
     let operations: [(Operation, [&str; 3]); 5] = [
         (|_| (), ["b_d'", "d'", "t"]),
         (
@@ -69,7 +71,7 @@ fn groups_that_share_a_retry_topic_get_and_lose_only_their_own_retries() {
 }
 
 #[test]
-fn a_shared_retry_topic_is_deleted_with_its_last_user() {
+fn a_shared_retry_topic_is_deleted_once_no_group_uses_it() {
     let broker = &mut with_shared_retry_topic();
     delete_group(broker, "a_b_d", true);
     delete_topic(broker, SHARED_RETRY_TOPIC);
@@ -122,7 +124,7 @@ fn a_too_long_name_in_an_older_store_is_not_registered() {
 }
 
 #[test]
-fn cloned_offsets_skip_no_retry_of_another_topic() {
+fn cloning_offsets_does_not_skip_the_destination_groups_retries_in_a_shared_retry_topic() {
     let broker = &mut with_shared_retry_topic();
     broker.commit_offset(SHARED_RETRY_TOPIC, "a_b", 3);
     let fields = [("srcGroup", "a_b"), ("destGroup", "a"), ("topic", ""), ("offline", "true")];

@@ -1,12 +1,13 @@
-//! Tests of timer checkpoints, and of receipt handles from before a restart. A POP checkpoint with a long invisible
-//! time and its acks are written a second time as timer messages, in case a Java broker later uses the store. The timer
-//! wheel delivers these copies to the revive topic when the invisible time ends.
+//! Tests of timer checkpoints (POP checkpoints stored as timer messages), and of receipt handles from before a restart.
+//! If a POP checkpoint has a long invisible time, the checkpoint and its acks are written a second time as timer
+//! messages, in case a Java broker later uses the store. The timer wheel delivers these copies to the revive topic when
+//! the invisible time ends.
 //!
 //! In expected results, each apostrophe marks one earlier delivery. Response code 208 is NO_MESSAGE, which rejects a
 //! stale receipt handle.
 //!
-//! The flag of `restart_keeping_offsets_if` says whether the saved consumer offsets survive. A slot of the timer wheel
-//! is congested if it has more timers than `timerCongestNumEachSlot` allows.
+//! The boolean argument of `restart_keeping_offsets_if` says whether the saved consumer offsets survive. A slot of the
+//! timer wheel is congested if it has more timers than `timerCongestNumEachSlot` allows.
 
 use super::*;
 use crate::broker::testing::send_fields;
@@ -30,7 +31,7 @@ fn send_timers(broker: &mut TestBroker, count: usize, millis: i64) {
 
 #[test]
 fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
-    let test_broker = &mut broker("", &["acked", "left"]);
+    let test_broker = &mut broker("", &["acked", "unacked"]);
     // Put a burst of timers into the slot of the checkpoint's timer, so that the ack's timer, which is in a later slot,
     // is delivered first.
     send_timers(test_broker, 4_200, LONG_INVISIBLE_MILLIS - 1_000);
@@ -41,14 +42,14 @@ fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
     restart_keeping_offsets_if(test_broker, true);
     wait(test_broker, 3_000);
     let again = pop(test_broker, &[]);
-    assert_eq!(bodies_with_retry_marks(&again), "left'");
+    assert_eq!(bodies_with_retry_marks(&again), "unacked'");
     ack(test_broker, &again[0]);
     wait(test_broker, 3 * INVISIBLE_MILLIS);
-    let replay_start = test_broker.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0));
+    let revive_offset = test_broker.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0));
     assert_eq!(
-        replay_start,
+        revive_offset,
         Some(test_broker.machine.store.view().queue_range(REVIVE_TOPIC, QueueId(0)).max + -1),
-        "no ack is kept"
+        "the revive offset reaches the last record, so no ack still waits for its checkpoint"
     );
     restart_keeping_offsets_if(test_broker, false);
     wait(test_broker, 3_000);

@@ -28,7 +28,8 @@ pub struct TimerDelivery {
     /// How the broker delivers timers in its current role (by append or by escape), or `None` if it delivers no timers.
     mode: Option<Delivery>,
     /// The commit log offset that dispatch must reach before the next batch. The log below it may contain progress
-    /// records from this broker or the previous leader.
+    /// records from this broker or the previous leader. Until the wheel has seen them, it would deliver the same timers
+    /// again.
     awaited_dispatch: PhysicalOffset,
     paused_until: Option<Moment>,
     /// When this leader began to wait for a member with an intact log to take over (`SUCCESSOR_WAIT_MILLIS`).
@@ -40,11 +41,11 @@ pub struct TimerDelivery {
     escapes_in_flight: usize,
     /// Deliveries that left no progress record in this commit log, and that the timer wheel has not been told about.
     pending_progress: Vec<ExternalProgress>,
-    /// Whether the timer wheel has received entries of `pending_progress` that it has not saved in its checkpoint yet.
+    /// Whether progress has been passed from `pending_progress` to the timer wheel but is not in its checkpoint yet.
     pub is_wheel_behind: bool,
     next_master_query: Option<Moment>,
-    /// Recent recalls (cancellations) of timers. They are cleared when `mode` changes, because the commit log may then
-    /// have lost them.
+    /// Recent recalls (cancellations) of timers. They are cleared when `mode` changes, because a role change may
+    /// truncate their records from the commit log.
     pub recalls: RecentRecalls,
 }
 
@@ -72,9 +73,9 @@ impl TimerDelivery {
         self.paused_until = Some(now.plus(RETRY_MILLIS));
     }
 
-    /// Returns whether a leader that may be missing timers should still hold back its remaining timers, and pauses
-    /// delivery if so. Delivering them would write a progress record that marks the missing timers as delivered on
-    /// every member.
+    /// Pauses delivery and returns `true` while a leader that may have lost timers to corruption waits for another
+    /// member to take over. Delivering the timers that it still has would write a progress record that marks the
+    /// missing timers as delivered on every member.
     pub fn pause_for_successor(&mut self, now: Moment) -> bool {
         let must_wait = now.since(*self.successor_wait_start.get_or_insert(now)) < SUCCESSOR_WAIT_MILLIS;
         if must_wait {

@@ -21,8 +21,8 @@ use crate::store::{Appended, NewMessage};
 pub(super) fn can_store_unchanged(properties: &[u8]) -> bool {
     let text = String::from_utf8_lossy(properties);
     let directives = Directives::parse(&text);
-    let lists_queues = text.contains(key::LITE_TOPIC) || text.contains(key::INNER_MULTI_DISPATCH);
-    !(is_deferred(&directives) || directives.has_broker_properties || lists_queues)
+    let names_lmqs = text.contains(key::LITE_TOPIC) || text.contains(key::INNER_MULTI_DISPATCH);
+    !(is_deferred(&directives) || directives.has_broker_properties || names_lmqs)
 }
 
 /// Returns whether delivery is deferred by a transaction, a timer or a delay level.
@@ -62,8 +62,8 @@ pub(crate) fn prepare_for_store(
     enqueue::transform_timer_message(turn, message).map(drop)
 }
 
-/// Records each message of a batch in the stats of the topic that stores it. A delayed message is counted for
-/// `sent_to`, the topic that the producer named, only on delivery.
+/// Records each message of a batch in the stats of the topic that stores it. `sent_to` is the topic that the producer
+/// named. A delayed message is stored in a system topic, and is counted for `sent_to` only when it is delivered.
 pub(crate) fn record_stats(
     stats: &mut Stats,
     turn: &Turn,

@@ -121,7 +121,7 @@ impl FastPathSend {
     }
 
     /// Returns the topic if it exists and accepts this send. `None` leaves the decision to the general path.
-    fn topic<'c>(&self, catalogue: &'c Catalogue, turn: &Turn) -> Option<(&'c Arc<str>, &'c TopicConfig)> {
+    fn writable_topic<'c>(&self, catalogue: &'c Catalogue, turn: &Turn) -> Option<(&'c Arc<str>, &'c TopicConfig)> {
         let (name, config) = catalogue.topics.get(&self.topic)?;
         let is_writable = perm::is_writable(config.perm & i32::from(turn.config.requests.permission))
             && self.response_draft.queue.0 < config.write_queue_nums
@@ -199,7 +199,7 @@ impl Core {
         check_requirements(&self.metadata, &self.ha, &self.responses, &self.turn, command.code, Requirement::Write)
             .ok()?;
         let durability = self.ha.required_durability(&self.turn, send.waits_for_store).ok()?;
-        let (topic, config) = send.topic(&self.metadata, &self.turn)?;
+        let (topic, config) = send.writable_topic(&self.metadata, &self.turn)?;
         send.sys_flag = handler::stored_sys_flag(send.sys_flag, config);
         if !send.is_batch {
             send.complete_properties(topic, &self.turn, &mut self.unique_ids);

@@ -1,7 +1,7 @@
 //! `/api/v1/groups`: the consumer groups, with their lag summed over the container's brokers.
 //!
-//! A `Snapshot` holds one broker's metrics. Beyond a limit, it sums further groups under the name `OTHERS`, which makes
-//! this list incomplete.
+//! A `Snapshot` holds one broker's metrics. It lists a limited number of groups and sums the rest under the name
+//! `OTHERS`. If that name appears, the response is marked as incomplete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_behind_if_old_messages_wait_for_its_consumers_or_many_wait_without_any() {
+    fn a_group_with_old_messages_is_behind_unless_it_is_offline_with_a_small_lag() {
         let is_behind = |consumers, lag_messages, lag_ms| {
             GroupRow { consumers, lag_messages, lag_ms, ..GroupRow::default() }.is_behind()
         };

@@ -59,8 +59,8 @@ impl Core {
         response: Result<Command, String>,
         actions: &mut Vec<Action>,
     ) {
-        // A master goes online without waiting for a member that has left the group. That member's table must not
-        // overwrite what clients have changed since.
+        // A table can arrive after the master has gone online, because the master stops waiting for a member that
+        // leaves the group. Ignore it, or it could overwrite what clients have changed in the meantime.
         if query.fetches_table() && self.ha.group.pre_online.is_none() {
             return;
         }
@@ -79,7 +79,8 @@ impl Core {
     }
 
     /// Applies a member's response. Returns the offset to catch up to if the response shows that the member has a
-    /// longer commit log. Tables of any size are parsed and merged in the turn, before the broker serves clients.
+    /// longer commit log. Even large tables are parsed and merged within the turn, because the broker has no clients to
+    /// delay yet.
     fn apply_pre_online_response(
         &mut self,
         now: Millis,
@@ -182,9 +183,9 @@ impl Leadership {
 
     /// Records the handshake of a slave on the HA port of a pre-online master. `end` is the end of the slave's log.
     ///
-    /// If the slave reports its request address, the master will query it. Otherwise the master cannot query it and
-    /// stops waiting for it. The exception is a slave whose log is longer than the master's: the master waits for it
-    /// until `SLAVE_WAIT_MILLIS` has passed.
+    /// If the slave reports its request address, the master will query it. A slave without an address cannot be
+    /// queried, so the master stops waiting for it, unless the slave's log is longer. In that case the handshake is
+    /// ignored, and the master keeps waiting for up to `SLAVE_WAIT_MILLIS` rather than lose the slave's extra messages.
     pub(in crate::broker) fn on_slave_handshake(
         &mut self,
         turn: &Turn,
@@ -214,8 +215,8 @@ impl Leadership {
         }
     }
 
-    /// Returns the next timeout of the pre-online phase or the latest end of this slave's step-down, whichever is
-    /// earlier. An acting master steps down, that is, starts no new work, while its returning master takes over.
+    /// Returns the next timeout of the pre-online phase or the time at which this slave's step-down expires, whichever
+    /// is earlier. An acting master steps down, that is, starts no new work, while its returning master takes over.
     pub(in crate::broker) fn pre_online_deadline(&self) -> Option<Moment> {
         let group = &self.group;
         group.next_step_at.into_iter().chain(group.stepped_down.map(|stepped_down| stepped_down.until)).min()
@@ -296,9 +297,10 @@ impl Leadership {
     }
 
     /// Rejects the requests that a pre-online broker must not serve, because other members may have newer state.
-    /// `requirement` is the request's category. Sends, sent-back messages (`GiveBack`), locks, reads, consumer offset
-    /// queries (`Position`) and changes that could be lost, such as offset commits (`Online`), are rejected. A master
-    /// also rejects its slaves' metadata fetches (`Source`).
+    /// `requirement` is the request's category. The broker rejects sends, sent-back messages (`GiveBack`), locks,
+    /// reads, consumer offset queries (`Position`) and changes that could be lost, such as offset commits (`Online`). A
+    /// master also rejects its slaves' metadata fetches (`Source`). This check lets through changes of topics and
+    /// groups (`Tables`), offset resets (`Rewind`) and queries of min and max offsets (`Ends`).
     pub(in crate::broker) fn check_pre_online(&self, turn: &Turn, requirement: Requirement) -> Result<(), Error> {
         let Presence::PreOnline { waits_for } = self.presence() else { return Ok(()) };
         let is_refused = match requirement {
@@ -337,11 +339,11 @@ pub(in crate::broker) fn advance_pre_online(
     pre_online.has_timers = turn.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
     // A diverged slave counts as connected: it has compared its log with the master's, and serves the messages that it
     // has.
-    let following = leadership.links.leader_address.is_some() || leadership.links.divergence_reason.is_some();
+    let is_connected = leadership.links.leader_address.is_some() || leadership.links.divergence_reason.is_some();
     let is_slave = turn.identity.id != BrokerId::MASTER;
     let progress = &leadership.log.progress;
     let linked = |member: BrokerId, address: &str| match is_slave {
-        true => following,
+        true => is_connected,
         false => progress.sessions().any(|(_, session)| is_link_of(session.replica, member, address)),
     };
     let presence = match pre_online.step(turn.time.steady, leadership.group.members.as_ref(), end, linked) {
@@ -426,13 +428,15 @@ impl Leadership {
         }
     }
 
-    /// Returns whether this broker delivers delayed messages that come due. A master does, and so does an acting
-    /// master, unless it is pre-online or fenced (not allowed to write in Controller mode).
+    /// Returns whether this broker performs a master's duties, such as delivering due delayed messages and handling
+    /// open transactions. A master or acting master does, unless it is pre-online or fenced (not allowed to write in
+    /// Controller mode).
     pub(crate) fn is_delivering(&self, turn: &Turn) -> bool {
         !self.group.is_pre_online() && (!turn.is_slave() || self.group.is_acting()) && !self.is_fenced(turn)
     }
 
-    /// Returns whether the master is available to a consumer that finds no messages on this slave.
+    /// Returns whether the master is believed to be up, so that a consumer that finds no messages on this slave can
+    /// pull from the master instead.
     pub(crate) fn is_master_available(&self, turn: &Turn) -> bool {
         match turn.config.group.acting_master {
             true => self.group.has_master(),
