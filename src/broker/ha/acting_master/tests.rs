@@ -322,12 +322,7 @@ fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
     replicate_delayed(&mut broker, "a");
     broker.handle_event(Event::MasterStatus(UpstreamStatus::EndsAt(broker.machine.core.turn.view.log_range().1)));
     assert!(
-        broker
-            .machine
-            .core
-            .ha
-            .catch_up_status(&broker.machine.core.turn)
-            .is_some_and(|status| status.is_catching_up())
+        broker.machine.core.ha.catch_up_status(&broker.machine.core.turn).is_some_and(|status| status.is_catching_up())
     );
     broker.store_jobs_enabled = true;
     broker.advance_millis(0);

@@ -162,7 +162,8 @@ fn to_replacement_timer(
         Due::Now => now.wall,
         Due::At(due) => due.wall.min(now.wall.plus(due.steady.since(now.steady))),
     };
-    let original = RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiry_end)?;
+    let original =
+        RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiry_end)?;
     let mut timer = due_message(catalogue, turn, record);
     if let Ok(message) = &mut timer {
         schedule_as_timer(turn, message, time);
