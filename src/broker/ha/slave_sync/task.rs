@@ -92,16 +92,16 @@ impl SlaveSyncTask {
     pub(in crate::broker) async fn run(mut self) {
         let mailbox = self.actor_mailbox.clone();
         loop {
-            let address =
-                self.upstream.borrow_and_update().address.clone().filter(|address| *address != self.own_address);
-            if let Some(address) = &address {
+            let reported = self.upstream.borrow_and_update().address.clone();
+            let address = reported.as_deref().filter(|address| *address != self.own_address);
+            if let Some(address) = address {
                 tracing::info!(broker = %self.broker_label, master = address, "syncing metadata from the master");
             }
             tokio::select! {
                 () = mailbox.closed() => return,
-                () = self.sync_tables(address.as_deref()) => return,
-                () = self.sync_request_modes(address.as_deref()) => return,
-                changed = wait_for_master_change(self.upstream.clone(), address.as_ref()) => if !changed { return },
+                () = self.sync_tables(address) => return,
+                () = self.sync_request_modes(address) => return,
+                changed = wait_for_master_change(self.upstream.clone(), reported.as_ref()) => if !changed { return },
             }
         }
     }
