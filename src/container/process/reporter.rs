@@ -103,6 +103,13 @@ impl Reporter {
             let description = format!("{} {}: {}", broker.display_name(), broker.state.name(), broker.detail(now));
             description.trim_end_matches([':', ' ']).to_owned()
         }));
+        let size_failure = |broker: &BrokerStatus| {
+            self.registrar.size_failure(&broker.identity).map(|failure| format!("{} {failure}", broker.display_name()))
+        };
+        for failure in brokers.iter().filter_map(size_failure).take(DESCRIBED_BROKERS_MAX) {
+            is_ready = false;
+            parts.push(failure);
+        }
         if let Some((is_controller_ready, description)) = self.controller.as_ref().map(Controller::readiness) {
             is_ready &= is_controller_ready;
             parts.push(description);
