@@ -21,6 +21,7 @@ pub(super) mod lmq;
 pub(super) mod next_offsets;
 pub(super) mod queue;
 pub(super) mod queue_files;
+pub(super) mod search;
 pub(super) mod table;
 mod tail;
 pub(super) mod tombstones;

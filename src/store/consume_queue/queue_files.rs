@@ -10,7 +10,8 @@ use std::sync::{Arc, OnceLock, PoisonError};
 
 use super::lmq::LITE_QUEUE;
 use super::queue::{LoadedQueue, Queue, UNIT_BYTES, Unit};
-use super::table::{QueueTable, TopicQueues, partition_point};
+use super::search::{BLANK_SCAN_UNITS, Search, partition_point_near};
+use super::table::{QueueTable, TopicQueues};
 use crate::env::{DirEntry, Disk, File, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::topic_name;
@@ -18,25 +19,6 @@ use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
 use crate::store::files::layout;
 use crate::store::files::open_files::FileId;
-
-/// Returns the first value in `low..high` for which `is_before` is false, like the binary search `partition_point`.
-/// Uses exponential search because the result is likely to be near `low`.
-fn partition_point_near<E>(
-    mut low: i64,
-    high: i64,
-    mut is_before: impl FnMut(i64) -> Result<bool, E>,
-) -> Result<i64, E> {
-    let mut step = 1;
-    while low < high {
-        let probe = (low + step - 1).min(high - 1);
-        if !is_before(probe)? {
-            return partition_point(low, probe, is_before);
-        }
-        low = probe + 1;
-        step *= 2;
-    }
-    Ok(low)
-}
 
 /// How loading finds the files of a light message queue (LMQ).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +90,32 @@ impl<'a> UnitPageReader<'a> {
         partition_point_near(file_start, file_end, |at| Ok(self.read_unit(at)?.is_written()))
     }
 
+    /// Runs [`Search::boundary`] on the entries at `offsets`.
+    fn boundary(&mut self, offsets: Range<i64>, is_before: impl Fn(Unit) -> bool) -> Result<Range<i64>, Error> {
+        Search::Exponential.boundary(offsets, |at| self.read_unit(at).map(Some), |unit| Ok(is_before(unit)))
+    }
+
+    /// Returns the queue offset of the first entry that is unwritten or points at or after `log_end`, or 0 if no file
+    /// is in use. The newest files need not be contiguous, because any subset of the files that were never fsynced may
+    /// survive a power loss.
+    fn valid_end(&mut self, file_starts: &[i64], log_end: PhysicalOffset) -> Result<i64, Error> {
+        let mut end = 0;
+        for (index, &file_start) in file_starts.iter().enumerate().rev() {
+            let file_end = file_start + self.queues.units_per_file;
+            let blanks = self.boundary(file_start..file_end, |unit| unit.is_written() && unit.physical < log_end)?;
+            // Blanks at the start of the next file belong to the queue only if all of this file does.
+            let continues = end > file_end && blanks.end == file_end && file_starts.get(index + 1) == Some(&file_end);
+            if !continues {
+                end = if blanks.end > file_start { blanks.end } else { 0 };
+            }
+            let has_valid_message = blanks.start > file_start;
+            if has_valid_message {
+                break;
+            }
+        }
+        Ok(end)
+    }
+
     /// Opens the queue's first file, and returns whether it has the configured size and is partly filled. An error also
     /// returns `false`. The caller then lists the directory and loads the queue normally, which reports any real error.
     fn open_partly_filled_first_file(&mut self) -> bool {
@@ -117,11 +125,18 @@ impl<'a> UnitPageReader<'a> {
         self.file.is_some() && self.written_end(0).is_ok_and(|end| (1..self.queues.units_per_file).contains(&end))
     }
 
-    /// Reads the page that contains `queue_offset`.
+    /// Reads the page that contains `queue_offset`, or a larger batch during a backward scan of blanks.
     fn read_page(&mut self, queue_offset: i64) -> Result<(), Error> {
         let file_start = self.queues.file_start(queue_offset);
-        let unit_in_file = (queue_offset - file_start) / PAGE_UNITS * PAGE_UNITS;
-        let count = PAGE_UNITS.min(self.queues.units_per_file - unit_in_file);
+        let is_scanning_blanks =
+            queue_offset + 1 == self.page_start && self.unit_in_page(self.page_start) == Some(Unit::BLANK);
+        let (unit_in_file, count) = if is_scanning_blanks {
+            let count = BLANK_SCAN_UNITS.min(self.page_start - file_start);
+            (self.page_start - file_start - count, count)
+        } else {
+            let unit_in_file = (queue_offset - file_start) / PAGE_UNITS * PAGE_UNITS;
+            (unit_in_file, PAGE_UNITS.min(self.queues.units_per_file - unit_in_file))
+        };
         let path = || self.queues.path_of(self.queue, file_start);
         let handle = match &self.file {
             Some((base, handle)) if *base == file_start => Arc::clone(handle),
@@ -212,21 +227,14 @@ impl QueueTable {
         file_starts: &[i64],
         log_range: &Range<PhysicalOffset>,
     ) -> Result<(LoadedQueue, Option<i64>), Error> {
-        let is_valid = |unit: Unit| unit.is_written() && unit.physical < log_range.end;
-        let mut used_file_count = file_starts.len();
-        // Skip the newest files whose first entry is unwritten or points beyond `log_range`. They need not be
-        // contiguous, because any subset of the files that were never fsynced may survive a power loss.
-        while used_file_count > 0 && !is_valid(reader.read_unit(file_starts[used_file_count - 1])?) {
-            used_file_count -= 1;
-        }
+        let end = reader.valid_end(file_starts, log_range.end)?;
+        let used_file_count = file_starts.partition_point(|file_start| *file_start < end);
         let mut bounds = LoadedQueue { first_file_start: None, end: 0, min: 0, min_physical: i64::MAX };
         let mut has_stale_entries = used_file_count < file_starts.len();
         if let Some(&newest) = file_starts[..used_file_count].last() {
             let oldest = self.first_contiguous_file(reader.queue, &file_starts[..used_file_count]);
             let file_end = newest + self.units_per_file;
-            let end = partition_point_near(newest, file_end, |at| reader.read_unit(at).map(is_valid))?;
-            let is_expired = |unit: Unit| unit.is_blank() || unit.physical < log_range.start;
-            let min = partition_point_near(oldest, end, |at| reader.read_unit(at).map(is_expired))?;
+            let min = reader.boundary(oldest..end, |unit| unit.physical < log_range.start)?.end;
             let min_physical = if min < end { reader.read_unit(min)?.physical.0 } else { i64::MAX };
             bounds = LoadedQueue { first_file_start: Some(oldest), end, min, min_physical };
             has_stale_entries |= end < file_end && reader.read_unit(end)?.is_written();

@@ -15,6 +15,7 @@ use hashbrown::HashMap;
 
 use super::end_offsets::QueueEndsFile;
 use super::queue::{OffsetSource, Queue, QueueWrite, TailSelection, UNIT_BYTES, Unit, WriteLists};
+use super::search::{Search, UnitReader};
 use super::tail::Slabs;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
@@ -471,8 +472,8 @@ impl QueueTable {
     pub(crate) fn newest_physical(&self) -> Result<Option<PhysicalOffset>, Error> {
         let mut newest = None;
         for queue in self.all() {
-            let last = self.read_one(&queue, queue.range().max.0 - 1)?;
-            newest = newest.max(last.filter(|unit| !unit.is_blank()).map(|unit| unit.physical));
+            let last = UnitReader::new(self, &queue).last_message(0..queue.range().max.0)?;
+            newest = newest.max(last.map(|unit| unit.physical));
         }
         Ok(newest)
     }
@@ -481,10 +482,9 @@ impl QueueTable {
     pub(crate) fn advance_min(&self, queue: &Queue, log_start: PhysicalOffset) -> Result<(), Error> {
         let truncations = queue.truncations();
         let range = queue.range();
-        let new_min = partition_point(range.min.0, range.max.0, |offset| {
-            Ok(self.read_one(queue, offset)?.is_none_or(|unit| unit.is_blank() || unit.physical < log_start))
-        })?;
-        let min_unit = if new_min < range.max.0 { self.read_one(queue, new_min)? } else { None };
+        let is_expired = |unit: Unit| unit.physical < log_start;
+        let (new_min, min_unit) =
+            UnitReader::new(self, queue).first_message(Search::Binary, range.min.0..range.max.0, is_expired)?;
         queue.set_min(new_min, min_unit.map_or(i64::MAX, |unit| unit.physical.0), truncations);
         Ok(())
     }
@@ -492,19 +492,20 @@ impl QueueTable {
     /// Returns the physical offset of a queue's newest message.
     pub(crate) fn last_position(&self, queue: &Queue) -> Result<Option<PhysicalOffset>, Error> {
         let range = queue.range();
-        let last = if range.min < range.max { self.read_one(queue, range.max.0 - 1)? } else { None };
-        Ok(last.filter(|unit| !unit.is_blank()).map(|unit| unit.physical))
+        let last = UnitReader::new(self, queue).last_message(range.min.0..range.max.0)?;
+        Ok(last.map(|unit| unit.physical))
     }
 
     /// Returns the queue offset of the first entry that points at or after `end`, if there is one.
     pub(crate) fn first_offset_at_or_after(&self, queue: &Queue, end: PhysicalOffset) -> Result<Option<i64>, Error> {
         let range = queue.range();
-        let is_before =
-            |offset| Ok(self.read_one(queue, offset)?.is_none_or(|unit| unit.is_blank() || unit.physical < end));
-        if range.min == range.max || is_before(range.max.0 - 1)? {
+        if self.last_position(queue)?.is_none_or(|last| last < end) {
             return Ok(None);
         }
-        partition_point(range.min.0, range.max.0, is_before).map(Some)
+        let is_before = |unit: Unit| unit.physical < end;
+        let (offset, _) =
+            UnitReader::new(self, queue).first_message(Search::Binary, range.min.0..range.max.0, is_before)?;
+        Ok(Some(offset))
     }
 
     /// Deletes the files that lie entirely before the queue's min offset. Always keeps the newest file.
@@ -525,30 +526,4 @@ impl QueueTable {
         }
         Ok(())
     }
-
-    fn read_one(&self, queue: &Queue, queue_offset: i64) -> Result<Option<Unit>, Error> {
-        match self.read(queue, queue_offset, 1, ReadMode::Blocking) {
-            Ok(units) => Ok(units.first().copied()),
-            Err(ReadError::Failed(error)) => Err(error),
-            Err(ReadError::WouldBlock) => Ok(None),
-        }
-    }
-}
-
-/// Binary search: returns the first value in `low..high` for which `before` is false. `before` must be true for all
-/// smaller values and false for all larger ones.
-pub(crate) fn partition_point<E>(
-    mut low: i64,
-    mut high: i64,
-    mut before: impl FnMut(i64) -> Result<bool, E>,
-) -> Result<i64, E> {
-    while low < high {
-        let middle = low + (high - low) / 2;
-        if before(middle)? {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
-    }
-    Ok(low)
 }

@@ -4,7 +4,8 @@ use super::view::View;
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::store::commit_log::segments::ReadMode;
-use crate::store::consume_queue::table::partition_point;
+use crate::store::consume_queue::queue::Unit;
+use crate::store::consume_queue::search::{Search, UnitReader};
 use crate::store::error::ReadError;
 
 impl View {
@@ -28,23 +29,17 @@ impl View {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(QueueOffset(0)) };
         let range = queue.range();
         // A deleted message (`None`) counts as older than all remaining ones.
-        let store_time_at = |offset: i64| -> Result<Option<Millis>, ReadError> {
-            match self.shared.queues.read(&queue, offset, 1, read_mode)?.first() {
-                Some(unit) if !unit.is_blank() => self.unit_store_time(unit, read_mode),
-                _ => Ok(None),
-            }
+        let is_before = |unit: Unit| -> Result<bool, ReadError> {
+            Ok(self.unit_store_time(&unit, read_mode)?.is_none_or(|store_time| match boundary {
+                Boundary::Lower => store_time < time,
+                Boundary::Upper => store_time <= time,
+            }))
         };
-        let (min, max) = (range.min.0, range.max.0);
+        let mut reader = UnitReader::new(&self.shared.queues, &queue);
+        let blanks = Search::Binary.boundary(range.min.0..range.max.0, |at| reader.read(at, read_mode), is_before)?;
         let found = match boundary {
-            Boundary::Lower => partition_point(min, max, |at| {
-                store_time_at(at).map(|store_time| store_time.is_none_or(|store_time| store_time < time))
-            })?,
-            Boundary::Upper => {
-                let after = partition_point(min, max, |at| {
-                    store_time_at(at).map(|store_time| store_time.is_none_or(|store_time| store_time <= time))
-                })?;
-                (after - 1).max(min)
-            }
+            Boundary::Lower => blanks.end,
+            Boundary::Upper => (blanks.start - 1).max(range.min.0),
         };
         Ok(QueueOffset(found))
     }

@@ -9,7 +9,7 @@ use super::reserve;
 use crate::env::{Disk, Inodes, OpenMode};
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::topic_name::{SCHEDULE, TRANSACTION_HALF};
-use crate::store::commit_log::segments::ReadMode;
+use crate::store::consume_queue::search::{Search, UnitReader};
 use crate::store::error::Error;
 use crate::store::shared::Shared;
 
@@ -102,8 +102,9 @@ fn oldest_pending_position(
     if oldest >= range.max {
         return Some(dispatched);
     }
-    match shared.queues.read(&queue, oldest.0, 1, ReadMode::Blocking) {
-        Ok(units) => Some(units.first().filter(|unit| !unit.is_blank()).map_or(dispatched, |unit| unit.physical)),
+    let mut reader = UnitReader::new(&shared.queues, &queue);
+    match reader.first_message(Search::Exponential, oldest.0..range.max.0, |_| false) {
+        Ok((_, unit)) => Some(unit.map_or(dispatched, |unit| unit.physical)),
         Err(error) => {
             tracing::warn!(topic, %error, "cannot find the oldest pending message; retention keeps all files for now");
             Some(PhysicalOffset(0))
