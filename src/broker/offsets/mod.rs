@@ -314,7 +314,8 @@ impl ConsumerOffsets {
         if let Some(offsets) = self.committed.get(&TopicGroup::key(topic, from)).cloned() {
             let key = TopicGroup::key(topic, to);
             if let Some(unlogged) = &mut self.unlogged {
-                unlogged.extend(offsets.keys().map(|queue| (key.clone(), *queue)));
+                let replaced = self.committed.get(&key).into_iter().flat_map(QueueOffsets::keys);
+                unlogged.extend(offsets.keys().chain(replaced).map(|queue| (key.clone(), *queue)));
             }
             let had_offsets = self.committed.contains_key(&key);
             self.committed.insert(key.clone(), offsets);

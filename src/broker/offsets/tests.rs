@@ -277,3 +277,14 @@ fn a_slow_reset_does_not_undo_a_later_clone_or_deletion() {
         assert_eq!(broker.take_response(reset).unwrap().code == 0, is_applied, "{fields:?}");
     }
 }
+
+#[test]
+fn cloning_a_group_logs_the_offsets_that_it_removes() {
+    let (mut leader, mut follower) = (table(&[("source", 5)]), ConsumerOffsets::default());
+    leader.commit(Millis(1), "t", "g", QueueId(1), QueueOffset(7));
+    leader.set_change_logging(true);
+    follower.apply(leader.take_unlogged(usize::MAX));
+    leader.clone_group(Millis(2), "t", "source", "g");
+    follower.apply(leader.take_unlogged(usize::MAX));
+    assert_eq!(follower.committed, leader.committed);
+}
