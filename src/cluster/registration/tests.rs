@@ -563,3 +563,21 @@ fn refusal_is_reported_only_if_all_name_servers_respond_and_none_has_ever_accept
     assert_eq!([refusing.clone(), unreachable, accepted_earlier].map(is_reported), [true, false, false]);
     assert_eq!(NameServerStatus::refusal_by_all(&[]), None);
 }
+
+#[test]
+fn a_broker_added_again_as_pre_online_keeps_querying_members() {
+    for (event, expected) in [
+        (ConnectionLost("n"), vec!["Members a at n"]),
+        (AbandonUnregister("a"), vec!["Unregister a at n", "Members a at n"]),
+    ] {
+        let mut scenario = Scenario::new();
+        for setup in [NameServers(&["n"]), Update("a"), done("n", "a")] {
+            scenario.apply(setup);
+        }
+        // Change the plan directly, so that the unregistration is not sent before the event.
+        let pre_online = Registration { acting_master: Some(acting_master_options(true)), ..registration("a") };
+        scenario.plan.remove(&identity("a"));
+        scenario.plan.update(pre_online, scenario.now());
+        assert_eq!(scenario.apply(event), expected);
+    }
+}

@@ -260,7 +260,10 @@ impl RegistrationPlan {
             state.on_connection_lost(now.monotonic);
         }
         // The NameServer has dropped all brokers, so pending unregistrations are unnecessary.
-        server.states.retain(|_, state| state.pending_unregister.is_none() || state.in_flight.is_some());
+        server.states.retain(|identity, state| {
+            let is_unregistered = state.in_flight.is_none() && state.pending_unregister.take().is_some();
+            !is_unregistered || self.brokers.contains_key(identity)
+        });
     }
 
     /// Returns the calls to send now. Each stays in flight until [`RegistrationPlan::complete`].
@@ -392,6 +395,10 @@ impl RegistrationPlan {
 
     /// Abandons the pending unregistrations of a broker after their timeout.
     pub fn abandon_unregister(&mut self, identity: &BrokerIdentity) {
+        // A broker that was added again as pre-online needs its states, and must still be removed from routes.
+        if self.brokers.contains_key(identity) {
+            return;
+        }
         for server in self.servers.values_mut() {
             if server.states.get(identity).is_some_and(|state| state.pending_unregister.is_some()) {
                 server.states.remove(identity);
