@@ -5,6 +5,7 @@
 
 mod reset;
 
+use super::{ConsumerOffsets, PAIRS_MAX};
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::{ok, ok_json};
@@ -63,8 +64,25 @@ pub(crate) fn update_consumer_offset(
     catalogue.topic_or_light_queue(turn, header.topic)?;
     let accepted =
         consumption.offsets.commit(turn.time.wall, header.topic, group, header.queue_id, header.commit_offset);
-    let remark = (!accepted).then(|| "Offset has been previously reset".to_owned());
-    Ok(Command { remark, ..ok() })
+    if accepted {
+        Ok(ok())
+    } else {
+        ignored_commit_response(&consumption.offsets, header.topic, group, header.queue_id)
+    }
+}
+
+/// Returns the response to a commit that the table ignored. If the queue has an offset, the cause is a pending reset,
+/// because a full table refuses only new topic-group pairs.
+fn ignored_commit_response(
+    offsets: &ConsumerOffsets,
+    topic: &str,
+    group: &str,
+    queue: QueueId,
+) -> Result<Command, Error> {
+    match offsets.get(topic, group, queue) {
+        Some(_) => Ok(Command { remark: Some("Offset has been previously reset".to_owned()), ..ok() }),
+        None => Err(Error::TableFull { what: "consumer offsets", limit: PAIRS_MAX }),
+    }
 }
 
 /// Handles GET_MAX_OFFSET: returns the offset that the queue's next message will get.
@@ -107,4 +125,19 @@ fn offset_response(offset: QueueOffset) -> Command {
 
 fn not_found(reason: &str) -> Error {
     Error::NotFound { reason: reason.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::ids::Millis;
+
+    #[test]
+    fn an_ignored_commit_names_the_limit_unless_a_reset_is_pending() {
+        let mut offsets = ConsumerOffsets::default();
+        offsets.reset(Millis(1), "t", "reset", QueueId(0), QueueOffset(3));
+        let respond = |group: &str| ignored_commit_response(&offsets, "t", group, QueueId(0));
+        assert_eq!(respond("reset").unwrap().remark.as_deref(), Some("Offset has been previously reset"));
+        assert!(matches!(respond("new"), Err(Error::TableFull { limit: PAIRS_MAX, .. })));
+    }
 }
