@@ -29,7 +29,7 @@ use crate::auth::Credentials;
 use crate::config::{self, ClientNetworks};
 use crate::env::mailbox::{self, Receiver, Sender, TrySendError};
 use crate::env::{
-    Computation, ComputePool, Env, INLINE_ITEMS_MAX, PoolFull, PoolShare, TaskKind, Tasks, with_write_advice,
+    Computation, ComputePool, Env, INLINE_ITEMS_MAX, PoolError, PoolShare, TaskKind, Tasks, with_write_advice,
 };
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
@@ -160,7 +160,7 @@ pub async fn start_with_credentials(
     let files = Arc::new(Files::new(options.kv_config, Arc::clone(&env.disk)));
     let task_files = Arc::clone(&files);
     let pool_error =
-        |full: PoolFull| StartError::KvConfig { path: files.path(File::KeyValues), reason: full.to_string() };
+        |error: PoolError| StartError::KvConfig { path: files.path(File::KeyValues), reason: error.to_string() };
     let (kv, unwritable) = share.run(move || task_files.read()).await.map_err(pool_error)??;
     let tasks = env.tasks.child();
     let (mailbox, requests) = mailbox::bounded(WAITING_MAX);

@@ -110,9 +110,9 @@ pub enum StartError {
     /// The broker's users and policies cannot be loaded.
     #[error(transparent)]
     Users(#[from] LoadError),
-    /// The I/O pool rejected the job that opens the store.
+    /// The I/O pool rejected the job that opens the store, or the job panicked.
     #[error("the i/o pool did not open the store: {0}")]
-    Pool(#[from] crate::env::PoolFull),
+    Pool(#[from] crate::env::PoolError),
 }
 
 /// Returns the NameServer addresses, with responsive ones first.

@@ -99,6 +99,17 @@ pub struct PoolFull {
     pub limit: usize,
 }
 
+/// The reason why [`PoolShare::run`] has no result.
+#[derive(Debug, thiserror::Error)]
+pub enum PoolError {
+    /// The job was rejected.
+    #[error(transparent)]
+    Full(#[from] PoolFull),
+    /// The job panicked.
+    #[error("a job of the I/O pool panicked; this is a bug, please report it with the log")]
+    Panicked,
+}
+
 /// A rejected job, which is returned so that the caller can submit it again.
 pub struct RejectedJob {
     /// The reason for the rejection.
@@ -242,8 +253,8 @@ impl PoolShare {
     /// Runs a job on the pool and waits for its result.
     ///
     /// # Errors
-    /// [`PoolFull`] as with [`PoolShare::submit`]; also when the job panicked.
-    pub async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, PoolFull> {
+    /// The job was rejected as with [`PoolShare::submit`], or it panicked.
+    pub async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, PoolError> {
         let (sender, result) = tokio::sync::oneshot::channel();
         let permit = self.try_acquire()?;
         let job = Box::new(move || {
@@ -254,7 +265,7 @@ impl PoolShare {
             let _receiver_gone = sender.send(outcome);
         });
         self.enqueue(QueuedJob { job, permit: None }).map_err(|rejected| rejected.full)?;
-        result.await.map_err(|_| PoolFull { waiting: 0, limit: self.limit })
+        result.await.map_err(|_| PoolError::Panicked)
     }
 
     /// Tells the scheduler which device the share's jobs use. It limits the threads per device, so that a hung device
@@ -320,5 +331,12 @@ mod tests {
             thread::yield_now();
         }
         assert_eq!(finished.recv_timeout(TEST_TIMEOUT), Ok(()));
+    }
+
+    #[tokio::test]
+    async fn panicking_job_is_not_reported_as_a_full_pool() {
+        let share = IoPool::start(1, 10).unwrap().share(1, 1);
+        let result: Result<(), PoolError> = share.run(|| panic!("deliberate test panic")).await;
+        assert!(matches!(result, Err(PoolError::Panicked)));
     }
 }

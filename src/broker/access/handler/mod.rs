@@ -24,7 +24,7 @@ use crate::broker::error::Error;
 use crate::broker::runtime::handle::Control;
 use crate::config::{Broker, names_address_key};
 use crate::env::mailbox::Sender;
-use crate::env::{Device, Env, PoolFull, TaskKind};
+use crate::env::{Device, Env, PoolError, TaskKind};
 use crate::protocol::codes::{own, request};
 use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
@@ -70,7 +70,7 @@ pub(crate) async fn load(
     config: &Arc<Broker>,
     (env, device): (&Env, &Device),
     context: &AccessContext,
-) -> Result<Result<Storage, LoadError>, PoolFull> {
+) -> Result<Result<Storage, LoadError>, PoolError> {
     let share = env.pool.share(1, POOL_JOBS_MAX);
     share.set_device(device);
     let (config, table, now) = (Arc::clone(config), context.table.clone(), env.clock.now_millis());
