@@ -190,8 +190,12 @@ fn write_output_files(env: &Env, dir: &Path, report: &Report, markdown: &str) ->
 
 /// Returns the command line with directories stripped from its arguments, because they may be private.
 fn sanitized_command(arguments: impl Iterator<Item = String>) -> String {
-    let name = |argument: String| argument.rsplit('/').find(|part| !part.is_empty()).unwrap_or_default().to_owned();
-    arguments.map(name).collect::<Vec<_>>().join(" ")
+    let name = |path: &str| path.rsplit('/').find(|part| !part.is_empty()).unwrap_or_default().to_owned();
+    let sanitize = |argument: String| match argument.split_once('=') {
+        Some((flag, value)) if flag.starts_with('-') && !flag.contains('/') => format!("{flag}={}", name(value)),
+        _ => name(&argument),
+    };
+    arguments.map(sanitize).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
@@ -205,5 +209,11 @@ mod tests {
             sanitized_command(command_line.map(str::to_owned).into_iter()),
             "mqcontainer bench colocated --java rocketmq"
         );
+    }
+
+    #[test]
+    fn the_recorded_command_keeps_a_flag_that_is_joined_to_its_path() {
+        let command_line = ["/home/user=me/mqcontainer", "--java=/opt/x"];
+        assert_eq!(sanitized_command(command_line.map(str::to_owned).into_iter()), "mqcontainer --java=x");
     }
 }
