@@ -124,7 +124,7 @@ impl Sessions {
         let state = Mutex::new(State { last_contact: now, ..State::default() });
         let key: Arc<str> = key.into();
         // A Java broker keeps lite subscriptions by client id alone, so the ids of different users must differ.
-        let id = grant.user().map_or_else(|| Arc::clone(&key), |(user, _)| format!("{user}/{id}").into());
+        let id = qualified_client_id(grant.user().map(|(user, _)| user), id);
         let session = Arc::new(Session { key, id, owner: grant.with_rights([]), remote, language, state });
         table.insert(Arc::clone(&session.key), Arc::clone(&session));
         Ok(session)
@@ -147,6 +147,16 @@ impl Sessions {
 
     pub(super) fn all(&self) -> Vec<Arc<Session>> {
         locked(&self.table).values().cloned().collect()
+    }
+}
+
+/// Returns the client id that brokers see: `user/id`, or `id` for an anonymous client. Slashes in `id` are
+/// percent-encoded, so that no part of it can pass for a user name.
+fn qualified_client_id(user: Option<&str>, id: &str) -> Arc<str> {
+    let id = id.replace('%', "%25").replace('/', "%2F");
+    match user {
+        Some(user) => format!("{user}/{id}").into(),
+        None => id.into(),
     }
 }
 
@@ -243,6 +253,25 @@ impl Drop for StreamGuard<'_> {
         state.open_streams -= 1;
         if state.open_streams == 0 && std::mem::take(&mut state.has_aborted_stream) {
             state.unregister();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn different_clients_have_different_ids_on_brokers() {
+        for (user, id, expected) in [
+            (None, "host@1", "host@1"),
+            (Some("a"), "b", "a/b"),
+            (None, "a/b", "a%2Fb"),
+            (None, "a%2Fb", "a%252Fb"),
+            (Some("a"), "b/c", "a/b%2Fc"),
+            (Some("a/b"), "c", "a/b/c"),
+        ] {
+            assert_eq!(&*qualified_client_id(user, id), expected);
         }
     }
 }
