@@ -187,8 +187,8 @@ pub(super) const KEYS: &[Key] = &[
         "grpcClientConsumerMinLongPollingTimeoutMillis",
         millis(0, DAY_MILLIS),
         "5s",
-        "Minimum long polling time. A call whose deadline is too close for this minimum waits for the time that it \
-         requests.",
+        "Minimum long polling time; a shorter requested time is raised to it. The minimum is ignored if the call's \
+         deadline is too close to allow it.",
     ),
     Key::new(
         "grpcClientConsumerMaxLongPollingTimeoutMillis",
@@ -262,14 +262,15 @@ pub(super) const KEYS: &[Key] = &[
         "limits.request_bytes",
         bytes(1 << 20, 1 << 40),
         "512MiB",
-        "Maximum total size of in-flight gRPC requests. A connection may use only as much as it leaves free for \
-         others. The stored heartbeats of remoting clients may use half as much again.",
+        "Maximum total size of in-flight gRPC requests. One connection may use about half of the space that the other \
+         connections leave free. The stored heartbeats of remoting clients have a separate limit of half this value.",
     ),
     Key::new(
         "limits.response_bytes",
         bytes(1 << 20, 1 << 40),
         "256MiB",
-        "Maximum total size of unsent gRPC responses. A connection may use only as much as it leaves free for others.",
+        "Maximum total size of unsent gRPC responses. One connection may use about half of the space that the other \
+         connections leave free.",
     ),
 ];
 
