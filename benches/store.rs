@@ -47,7 +47,7 @@ fn run(batch_size: usize) {
         reput_time += start.elapsed();
         arrivals.clear();
         let start = Instant::now();
-        for job in store.jobs(Now { wall: now, steady: Moment(now.0) }) {
+        for job in store.take_due_jobs(Now { wall: now, steady: Moment(now.0) }) {
             // Skip fsync jobs, which would measure the device rather than the store.
             if job.device().is_none() {
                 let done = job.run(disk.as_ref());

@@ -173,7 +173,7 @@ fn run_mqadmin(arguments: &mqadmin::Arguments, log: Option<&str>) -> ExitCode {
         return fail(&error, EXIT_CONFIG);
     }
     let invocation = arguments.parse().unwrap_or_else(|error| error.exit());
-    match java_commands::mqadmin_host() {
+    match java_commands::mqadmin_host_env() {
         Ok(host_env) => shell_exit_code(invocation.run(&host_env)),
         Err(error) => fail(&error, EXIT_CONFIG),
     }

@@ -7,7 +7,7 @@ use mqcontainer::java_commands::arguments::{Arguments, BROKER_WITH_PROXY};
 
 fuzz_target!(|line: &str| {
     let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-    if let Ok(Arguments { options, loose_words }) = Arguments::parse(BROKER_WITH_PROXY, &words) {
-        assert!(options.iter().map(|(_, value)| value).chain(&loose_words).all(|value| line.contains(value)));
+    if let Ok(Arguments { options, positional }) = Arguments::parse(BROKER_WITH_PROXY, &words) {
+        assert!(options.iter().map(|(_, value)| value).chain(&positional).all(|value| line.contains(value)));
     }
 });

@@ -137,7 +137,7 @@ impl AdminClient {
             if applied.is_empty() {
                 return Err(Error::not_found("group", group));
             }
-            match self.remove_topic(&topic_name::retry_topic(group)).await {
+            match self.delete_topic_without_precheck(&topic_name::retry_topic(group)).await {
                 Ok(deletion) => errors.extend(deletion.errors),
                 Err(Error::NotFound { .. }) => {}
                 Err(error) => errors.push(error),

@@ -299,8 +299,8 @@ impl AdminClient {
         Ok((ranges.collect(), stats.topic_put_tps))
     }
 
-    /// Creates a topic on the masters in `scope` that do not have it, and waits until clients can find it. A broker that
-    /// has the topic with other settings is left unchanged and reported as an error.
+    /// Creates a topic on the masters in `scope` that do not have it, and waits until clients can find it. A broker
+    /// that has the topic with other settings is left unchanged and reported as an error.
     ///
     /// # Errors
     /// The name or the scope is invalid, or no NameServer responds.
@@ -425,7 +425,7 @@ impl AdminClient {
     /// The topic does not exist, no NameServer responds, or a NameServer does not accept the credentials.
     pub async fn delete_topic(&self, topic: &str) -> Result<Partial<Vec<Applied>>, Error> {
         self.ensure_route_can_be_deleted().await?;
-        self.remove_topic(topic).await
+        self.delete_topic_without_precheck(topic).await
     }
 
     /// Like [`AdminClient::delete_topic`], for one cluster. It also succeeds if the topic does not exist.
@@ -440,7 +440,7 @@ impl AdminClient {
 
     /// Like `delete_topic`, but does not first check that the NameServers accept the credentials. The masters may
     /// therefore delete the topic while its route remains.
-    pub(super) async fn remove_topic(&self, topic: &str) -> Result<Partial<Vec<Applied>>, Error> {
+    pub(super) async fn delete_topic_without_precheck(&self, topic: &str) -> Result<Partial<Vec<Applied>>, Error> {
         let brokers = self.brokers_to_query_for(topic, &Scope::default()).await?;
         Ok(self.remove_topic_from(brokers, topic, None).await)
     }

@@ -43,7 +43,7 @@ pub struct RecordScope(Option<Box<str>>);
 impl RecordScope {
     /// Returns whether [`bind_to_named_topic`] has marked the request.
     #[must_use]
-    pub fn is_bound(command: &Command) -> bool {
+    pub fn is_bound_to_named_topic(command: &Command) -> bool {
         TopicBinding::decode(&command.ext).is_ok_and(|binding| binding.is_bound)
     }
 
@@ -51,7 +51,7 @@ impl RecordScope {
     /// also unrestricted if the request names no topic, because such a request was authorized for all topics.
     #[must_use]
     pub fn new(command: &Command, topic: Option<&str>) -> RecordScope {
-        let topic = super::rights::named(topic).filter(|_| RecordScope::is_bound(command));
+        let topic = super::rights::non_blank(topic).filter(|_| RecordScope::is_bound_to_named_topic(command));
         RecordScope(topic.map(|topic| lite::topic_of(topic).into()))
     }
 

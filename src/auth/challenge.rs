@@ -59,7 +59,7 @@ impl Transcript {
 
     /// Checks a proof in constant time.
     #[must_use]
-    pub fn is_proof(&self, proof: &Proof, side: Side, credentials: &Credentials) -> bool {
+    pub fn is_valid_proof(&self, proof: &Proof, side: Side, credentials: &Credentials) -> bool {
         self.proof(side, credentials).ct_eq(proof).into()
     }
 }
@@ -85,13 +85,13 @@ mod tests {
         };
         let (original, credentials) = (transcript([1, 2, 3]), Credentials::new("cluster", "secret"));
         let proof = original.proof(Side::Dialer, &credentials);
-        assert!(original.is_proof(&proof, Side::Dialer, &credentials));
-        assert!(!original.is_proof(&proof, Side::Acceptor, &credentials));
+        assert!(original.is_valid_proof(&proof, Side::Dialer, &credentials));
+        assert!(!original.is_valid_proof(&proof, Side::Acceptor, &credentials));
         for other in [[9, 2, 3], [1, 9, 3], [1, 2, 9], [2, 1, 3]] {
-            assert!(!transcript(other).is_proof(&proof, Side::Dialer, &credentials));
+            assert!(!transcript(other).is_valid_proof(&proof, Side::Dialer, &credentials));
         }
         for other in [Credentials::new("other", "secret"), Credentials::new("cluster", "other")] {
-            assert!(!original.is_proof(&proof, Side::Dialer, &other));
+            assert!(!original.is_valid_proof(&proof, Side::Dialer, &other));
         }
     }
 }

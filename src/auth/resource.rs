@@ -258,7 +258,7 @@ impl<'a> Right<'a> {
     /// Returns the rights to add a message of `topic` to the light message queues in `list`, a value of the property
     /// `INNER_MULTI_DISPATCH`. If they were not required, a user who may send to any one topic could put messages into
     /// every light message queue.
-    pub fn dispatch(topic: &str, list: &'a str) -> impl Iterator<Item = Right<'a>> + use<'a> {
+    pub fn publish_to_light_queues(topic: &str, list: &'a str) -> impl Iterator<Item = Right<'a>> + use<'a> {
         let is_dispatched = lmq::is_dispatched_from(topic);
         lmq::elements(list).filter(move |name| is_dispatched && lmq::is_light_queue(name)).map(Right::publish)
     }

@@ -120,7 +120,7 @@ fn producer_request_rights<'a>(command: &'a Command, cluster: &'a str) -> Result
         // Clients before 5.2 name no topic, so their request needs no right. To keep a user from ending the
         // transactions of others, the broker verifies that every request gives the id of its half message (see
         // `binding.rs`).
-        END_TRANSACTION => named(transaction::EndTransaction::decode(ext)?.topic),
+        END_TRANSACTION => non_blank(transaction::EndTransaction::decode(ext)?.topic),
         code => return Err(RightsError::NoRule(code)),
     };
     Ok(topic.map(|topic| rights_to_send_to(topic, cluster)).unwrap_or_default())
@@ -131,7 +131,9 @@ fn light_queue_rights(header: &send::SendRequest<'_>, command: &Command) -> Vec<
     let mut rights = Vec::new();
     let mut add = |properties: &str| {
         let list = lmq::dispatch_list(properties.as_bytes());
-        rights.extend(list.into_iter().flat_map(|list| Right::dispatch(header.topic, list)).map(Right::into_owned));
+        rights.extend(
+            list.into_iter().flat_map(|list| Right::publish_to_light_queues(header.topic, list)).map(Right::into_owned),
+        );
     };
     add(header.properties.unwrap_or_default());
     if header.batch {
@@ -175,7 +177,7 @@ fn request_resources(command: &Command) -> Result<Resources<'_>, RightsError> {
             from_header!(command, offset::UpdateConsumerOffsetRequest, |h| topic_and_group(h.topic, h.consumer_group))
         }
         UNREGISTER_CLIENT => {
-            from_header!(command, client::UnregisterClientRequest, |h| named(h.consumer_group).map(group))
+            from_header!(command, client::UnregisterClientRequest, |h| non_blank(h.consumer_group).map(group))
         }
         GET_CONSUMER_LIST_BY_GROUP | GET_CONSUMER_CONNECTION_LIST => {
             from_header!(command, client::ConsumerGroupRequest, |h| [group(h.consumer_group)])
@@ -212,7 +214,7 @@ fn topic_admin_resources(command: &Command) -> Result<Resources<'_>, RightsError
             from_header!(command, topic_admin::ConsumeTimeSpanRequest, |h| topic_and_group(h.topic, h.group))
         }
         QUERY_CONSUME_QUEUE => from_header!(command, stats_admin::ConsumeQueueRequest, |h| {
-            [Some(topic(h.topic)), named(h.consumer_group).map(group)].into_iter().flatten()
+            [Some(topic(h.topic)), non_blank(h.consumer_group).map(group)].into_iter().flatten()
         }),
         RESUME_CHECK_HALF_MESSAGE => from_header!(command, transaction::ResumeCheck, |h| [topic_of_record(h.topic)]),
         GET_PARENT_TOPIC_INFO | GET_LITE_TOPIC_INFO => {
@@ -245,18 +247,18 @@ fn group_admin_resources(command: &Command) -> Result<Resources<'_>, RightsError
             from_header!(command, group_admin::ResetOffsetRequest, |h| topic_and_group(h.topic, h.group))
         }
         CLONE_GROUP_OFFSET => from_header!(command, group_admin::CloneGroupOffsetRequest, |h| {
-            [group(h.src_group), group(h.dest_group)].into_iter().chain(named(h.topic).map(topic))
+            [group(h.src_group), group(h.dest_group)].into_iter().chain(non_blank(h.topic).map(topic))
         }),
         GET_CONSUME_STATS => from_header!(command, group_admin::ConsumeStatsRequest, |h| {
             let listed = h.topic_list.unwrap_or_default().split(';').map(str::trim).filter(|name| !name.is_empty());
-            listed.chain(named(h.topic)).map(topic).chain([group(h.consumer_group)])
+            listed.chain(non_blank(h.topic)).map(topic).chain([group(h.consumer_group)])
         }),
         QUERY_CORRECTION_OFFSET => from_header!(command, group_admin::CorrectionOffsetRequest, |h| {
             let filtered = h.filter_groups.unwrap_or_default().split(',').filter(|name| !name.is_empty());
             filtered.map(group).chain(topic_and_group(h.topic, h.compare_group))
         }),
         QUERY_SUBSCRIPTION_BY_CONSUMER => from_header!(command, group_admin::QuerySubscriptionRequest, |h| {
-            named(h.topic).map(topic).into_iter().chain([group(h.group)])
+            non_blank(h.topic).map(topic).into_iter().chain([group(h.group)])
         }),
         GET_CONSUMER_RUNNING_INFO => {
             from_header!(command, client::ConsumerRunningInfoRequest, |h| [group(h.consumer_group)])
@@ -324,7 +326,7 @@ fn decode_body<T: DeserializeOwned>(command: &Command) -> Result<T, RightsError>
 }
 
 /// Returns the name unless it is absent or blank.
-pub(super) fn named(name: Option<&str>) -> Option<&str> {
+pub(super) fn non_blank(name: Option<&str>) -> Option<&str> {
     name.filter(|name| !name.trim().is_empty())
 }
 
@@ -340,11 +342,11 @@ fn popped_topic_and_group<'a>(stored_in: &'a str, group: &'a str) -> [Resource<'
 
 /// Returns the original topic if `stored_in` is a POP retry topic of `group`, and otherwise `stored_in`.
 fn popped_topic<'a>(stored_in: &'a str, group: &str) -> &'a str {
-    named(Some(Source::popped_topic(stored_in, group))).unwrap_or(stored_in)
+    non_blank(Some(Source::popped_topic(stored_in, group))).unwrap_or(stored_in)
 }
 
 /// Returns the resource for a request that addresses a message by commit log offset: the topic that it names, or all
 /// topics if it names none, because the offset may then point into any topic.
 fn topic_of_record(topic: Option<&str>) -> Resource<'_> {
-    named(topic).map_or(Resource::all(ResourceKind::Topic), Resource::topic)
+    non_blank(topic).map_or(Resource::all(ResourceKind::Topic), Resource::topic)
 }

@@ -82,7 +82,7 @@ pub use runtime::actor::LocalLinks;
 pub use runtime::handle::{Exit, Handle, StartedBroker};
 pub use runtime::readers::{offsets_by_time, read_delayed_entries};
 pub use runtime::replication_tasks::link_options;
-pub use runtime::startup::{NameServers, PeerChannels, StartError, needs_resync, open, owner, start};
+pub use runtime::startup::{NameServers, PeerChannels, StartError, needs_resync, open, start, store_owner};
 
 // Former paths of public modules, kept for existing users of the library. This crate uses the current paths only.
 #[doc(hidden)]

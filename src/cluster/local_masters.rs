@@ -121,7 +121,7 @@ pub(crate) fn upstream(
     reported: Option<Upstream>,
     current: Upstream,
 ) -> Upstream {
-    if is_master(broker) || broker.is_elected() {
+    if is_master(broker) || broker.uses_elections() {
         return current;
     }
     let mut upstream = choose_upstream(local_master, reported, current, broker.group.acting_master);
@@ -161,7 +161,7 @@ fn choose_upstream(
 /// Returns whether the broker is configured as a master. Brokers whose role is elected do not count: members of DLedger
 /// groups find their leader by themselves, and Java's container does not count them as masters either.
 fn is_master(broker: &config::Broker) -> bool {
-    broker.identity.id == BrokerId::MASTER && !broker.is_elected()
+    broker.identity.id == BrokerId::MASTER && !broker.uses_elections()
 }
 
 fn group_key(identity: &BrokerIdentity) -> (String, String) {

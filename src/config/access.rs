@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use serde_json::{Map, Value as Json, json};
 
-use super::encoding::properties;
+use super::encoding::decode_properties_text;
 use super::error::Error;
 use super::host_env::HostEnv;
 use super::keys::Section;
@@ -167,8 +167,7 @@ pub(super) fn read_tools_credentials(values: &mut Values, host_env: &HostEnv, di
         return;
     }
     let content = (host_env.read)(&conf_dir(host_env).join("tools.yml")).ok();
-    // `properties` only decodes the file's bytes as text.
-    match content.and_then(|content| serde_saphyr::from_str::<ToolsFile>(&properties(&content)).ok()) {
+    match content.and_then(|content| serde_saphyr::from_str::<ToolsFile>(&decode_properties_text(&content)).ok()) {
         Some(file) => {
             let text = json!({ "accessKey": file.access_key, "secretKey": file.secret_key }).to_string();
             values

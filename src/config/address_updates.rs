@@ -26,14 +26,14 @@ const ADDRESS_KEYS: [&str; 9] = [
 
 /// Returns whether the properties in `text` name a key that holds an address. A key counts even if it repeats the
 /// current value, because another request may change that value before this request is applied.
-pub(crate) fn names_address_key(text: &str) -> bool {
+pub(crate) fn contains_address_key(text: &str) -> bool {
     let request = read_properties(&Path::new("request").into(), text).entries;
     request.iter().any(|entry| ADDRESS_KEYS.contains(&&*entry.key))
 }
 
 /// The facts about the rest of a broker's process that restrict changes at run time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Surroundings {
+pub(super) struct UpdateConstraints {
     /// The ports of the components that are not brokers.
     ports: Vec<u16>,
     /// Whether a Proxy has its own list of NameServers, and so would not follow the broker's.
@@ -43,15 +43,16 @@ pub(super) struct Surroundings {
 }
 
 impl Config {
-    /// Gives each broker its [`Surroundings`].
-    pub(super) fn record_surroundings(&mut self) {
+    /// Gives each broker its [`UpdateConstraints`].
+    pub(super) fn record_update_constraints(&mut self) {
         let ports = process_port_numbers(self);
         let proxy_has_own_name_servers = self.proxy.as_ref().is_some_and(|proxy| !proxy.namesrv_addrs.is_empty());
         let file_of = |broker: &Broker| Some(normalize(&self.current_dir.join(broker.origin.as_ref()?)));
         let files: Vec<_> = self.brokers.iter().map(file_of).collect();
         for (broker, file) in self.brokers.iter_mut().zip(&files) {
             let shares_file = file.is_some() && files.iter().filter(|other| *other == file).count() > 1;
-            broker.surroundings = Surroundings { ports: ports.clone(), proxy_has_own_name_servers, shares_file };
+            broker.update_constraints =
+                UpdateConstraints { ports: ports.clone(), proxy_has_own_name_servers, shares_file };
         }
     }
 }
@@ -71,7 +72,8 @@ impl Broker {
             Some(_) => ("the port in dLegerPeers", i64::from(self.ports.ha)),
             None => ("haListenPort", if is_ha_port_set { next_start.number("haListenPort") } else { main + 1 }),
         };
-        let others = self.surroundings.ports.iter().map(|port| ("another port of this process", i64::from(*port)));
+        let others =
+            self.update_constraints.ports.iter().map(|port| ("another port of this process", i64::from(*port)));
         let mut taken: Vec<_> = others.collect();
         for (owner, port) in [("listenPort", main), ("the VIP port (listenPort - 2)", main - 2), replication] {
             if let Some((other, _)) = taken.iter().find(|(_, taken_port)| *taken_port == port) {
@@ -95,7 +97,7 @@ impl Broker {
         self.advertised_port = (listen_port != running.ports.main).then_some(listen_port);
         (self.ports.main, self.ports.fast) = (running.ports.main, running.ports.fast);
         (self.is_standalone, self.is_only_broker) = (running.is_standalone, running.is_only_broker);
-        self.surroundings.clone_from(&running.surroundings);
+        self.update_constraints.clone_from(&running.update_constraints);
         for change in changes {
             let problem = match change.key {
                 // Do not save the change. A saved port that collides with another broker's would prevent the next start
@@ -107,7 +109,7 @@ impl Broker {
                 "namesrvAddr" if !self.is_only_broker => {
                     "namesrvAddr applies to all brokers of a container: send the request to the container's admin port"
                 }
-                "namesrvAddr" if self.is_standalone && self.surroundings.proxy_has_own_name_servers => {
+                "namesrvAddr" if self.is_standalone && self.update_constraints.proxy_has_own_name_servers => {
                     "the Proxy in this process would keep its NameServers: restart the process with the new namesrvAddr"
                 }
                 "namesrvAddr" if self.name_servers().is_empty() => {

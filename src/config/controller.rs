@@ -2,15 +2,15 @@
 //! table.
 //!
 //! A `Document` holds the unvalidated TOML tables of a configuration file, and `Values` the validated values of one
-//! table. `member` parses a member id such as `n0` into its number.
+//! table.
 
 use std::net::SocketAddr;
 
-use super::checked::{Controller, Peer, member};
+use super::checked::{Controller, Peer, parse_member_number};
 use super::error::Error;
 use super::file_kind::is_toml;
 use super::host_env::HostEnv;
-use super::java_paths::follow_existing_data;
+use super::java_paths::use_java_paths_that_hold_data;
 use super::keys::{Kind, Section};
 use super::raw::{Document, RawEntry, RawTable};
 use super::resolve::{Diagnostics, resolve};
@@ -59,7 +59,7 @@ pub(super) fn build(
 ) -> Option<Controller> {
     let computed = |key: &str, values: &Values| computed_default(key, values, container, host_env);
     let mut values = resolve(Section::Controller, &table.location, &table.entries, computed, diagnostics)?;
-    follow_existing_data(&mut values, &table.entries, computed, host_env, diagnostics);
+    use_java_paths_that_hold_data(&mut values, &table.entries, computed, host_env, diagnostics);
     let peers: Vec<Peer> = values.list(PEERS_KEY).iter().filter_map(|text| Peer::parse(text)).collect();
     if let Some((key, message)) = find_contradiction(&values, &peers) {
         diagnostics.errors.push(Error::Contradiction { place: values.location(key), what: message });
@@ -95,7 +95,7 @@ fn find_contradiction(values: &Values, peers: &[Peer]) -> Option<(&'static str, 
         }
     }
     match values.text(SELF_ID_KEY) {
-        self_id if peers.iter().any(|peer| Some(peer.member) == member(self_id)) => None,
+        self_id if peers.iter().any(|peer| Some(peer.member) == parse_member_number(self_id)) => None,
         _ if is_jraft(values) && !values.is_set(SELF_ID_KEY) => Some((
             "jRaftServerId",
             "jRaftServerId must be listed in jRaftInitConf, and jRaftControllerRPCAddr must have an address for \

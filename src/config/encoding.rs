@@ -24,7 +24,7 @@ pub fn decode(content: &[u8]) -> Result<Cow<'_, str>, usize> {
 /// Decodes a properties file. Content that is not valid Unicode is read as Latin-1, as in Java, so comments may contain
 /// any bytes.
 #[must_use]
-pub fn properties(content: &[u8]) -> Cow<'_, str> {
+pub fn decode_properties_text(content: &[u8]) -> Cow<'_, str> {
     decode(content).unwrap_or_else(|_| {
         let bytes = content.strip_prefix(UTF8_BYTE_ORDER_MARK).unwrap_or(content);
         normalize_line_endings(bytes.iter().copied().map(char::from).collect::<String>().into())
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     fn check(content: &[u8], expected: &str) {
-        assert_eq!(properties(content), expected, "{content:?}");
+        assert_eq!(decode_properties_text(content), expected, "{content:?}");
     }
 
     #[test]

@@ -21,7 +21,7 @@ const STORE_FILES: [&str; 3] = ["checkpoint", "abort", "config/topics.json"];
 /// reading if the data is only there, and reports an error if both directories hold data. `entries` are the lines from
 /// which the values came. `computed_default` recomputes the default of a key, because it may depend on a path that was
 /// switched.
-pub(super) fn follow_existing_data<'a>(
+pub(super) fn use_java_paths_that_hold_data<'a>(
     values: &mut Values,
     entries: impl IntoIterator<Item = &'a RawEntry>,
     computed_default: impl Fn(&str, &Values) -> Option<Value>,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checked::Config;
-use super::encoding::properties;
+use super::encoding::decode_properties_text;
 use super::error::{Error, Errors, SourceLocation, Warnings};
 use super::file_kind::is_toml;
 use super::host_env::HostEnv;
@@ -132,7 +132,7 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
     let location = start_of_file(file);
     let Some(file) = file else { return Some(RawTable { location, entries: Vec::new() }) };
     let content = (host_env.read)(file).map_err(|error| errors.0.extend(Errors::unreadable(file, &error).0)).ok()?;
-    let text = properties(&content);
+    let text = decode_properties_text(&content);
     if is_json {
         return proxy::read_json(&location.file, &text, errors);
     }

@@ -1,19 +1,19 @@
 //! Loading of a [`Config`] from `container.toml` and the files that it refers to, and of a [`Broker`] from one `.conf`
 //! file.
 //!
-//! A `Document` holds the unvalidated tables of a file, and `Values` the validated values of one table. `properties`
-//! decodes a file's bytes into text. Admin ports of 0 mean that the container opens none.
+//! A `Document` holds the unvalidated tables of a file, and `Values` the validated values of one table. Admin ports of
+//! 0 mean that the container opens none.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checked::{Broker, Config, Container, ContainerPorts, Controller, Http, Namesrv};
 use super::declarations::{BrokerDeclaration, BrokerDeclarations};
-use super::encoding::properties;
+use super::encoding::decode_properties_text;
 use super::error::{Error, Errors, SourceLocation, Warnings};
 use super::file_kind::{detect_section, is_toml};
 use super::host_env::HostEnv;
-use super::java_paths::follow_existing_data;
+use super::java_paths::use_java_paths_that_hold_data;
 use super::java_server::{JavaServer, NO_FILE};
 use super::keys::{Kind, Section};
 use super::properties::read_properties;
@@ -47,7 +47,7 @@ impl Config {
     pub fn load(file: &Path, content: &[u8], host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
         let mut diagnostics = Diagnostics::default();
         let file: Arc<Path> = file.into();
-        let text = properties(content);
+        let text = decode_properties_text(content);
         let file_start = SourceLocation { file: Arc::clone(&file), line: 1 };
         let with_tls_keys = |document| tls::gather_java_keys(document, &file_start, host_env);
         let document = if proxy::is_json(&file, &text) {
@@ -116,7 +116,7 @@ impl Config {
 fn read_requested_conf(path: &Path, host_env: &HostEnv) -> Result<RawTable, Error> {
     let unreadable = |reason: String| Error::Unreadable { place: None, path: path.to_owned(), reason };
     let content = (host_env.read)(path).map_err(|error| unreadable(error.to_string()))?;
-    let text = properties(&content);
+    let text = decode_properties_text(&content);
     let table = read_properties(&path.into(), &text);
     let has_broker_key = table.entries.iter().any(|entry| Section::Broker.knows(&entry.key));
     if text.contains('\0') || !(has_broker_key || table.entries.is_empty()) {
@@ -227,7 +227,7 @@ pub(super) fn build(
         defaults,
         current_dir,
     };
-    config.record_surroundings();
+    config.record_update_constraints();
     check_process_ports(&config, &mut diagnostics.errors);
     warn_unreachable(&config.container, &config.brokers, &mut diagnostics.warnings);
     time_zone::warn_missing_zone(&config.brokers, host_env, &mut diagnostics.warnings);
@@ -304,7 +304,7 @@ fn build_process(
                 resolve(Section::Namesrv, &table.location, &table.entries, computed_default, diagnostics)?;
             // Java reads `.conf` files as ISO-8859-1, which garbles non-ASCII paths. If a Java process has left its
             // data under the garbled path, use that path.
-            follow_existing_data(&mut namesrv, &table.entries, computed_default, host_env, diagnostics);
+            use_java_paths_that_hold_data(&mut namesrv, &table.entries, computed_default, host_env, diagnostics);
             Some(Namesrv::from_values(namesrv))
         }
         None => None,
@@ -490,7 +490,7 @@ pub(super) fn read_conf(
     errors: &mut Errors,
 ) -> Option<RawTable> {
     match (host_env.read)(path) {
-        Ok(content) => Some(read_properties(&path.into(), &properties(&content))),
+        Ok(content) => Some(read_properties(&path.into(), &decode_properties_text(&content))),
         Err(error) => {
             errors.push(Error::Unreadable {
                 place: referenced_at.cloned(),
@@ -521,7 +521,7 @@ fn build_broker(
     let mut values = values?;
     // Java reads `.conf` files as ISO-8859-1, which garbles non-ASCII paths. If a Java process has left its data under
     // the garbled path, use that path.
-    follow_existing_data(&mut values, entries, computed_default, host_env, diagnostics);
+    use_java_paths_that_hold_data(&mut values, entries, computed_default, host_env, diagnostics);
     let values = secrets::load(values, host_env, diagnostics)?;
     access::check(&values, diagnostics);
     check_broker(&values, &mut diagnostics.errors);

@@ -53,7 +53,7 @@ mod update;
 mod update_request;
 mod values;
 
-pub(crate) use address_updates::names_address_key;
+pub(crate) use address_updates::contains_address_key;
 pub use checked::{
     Addresses, Broker, BrokerLimits, Config, Container, ContainerLimits, ContainerPorts, Controller, DelayLevels,
     Dledger, Flush, FlushDiskType, Group, Http, KeyIndex, Lite, LogFile, Namesrv, Peer, Pop, Ports, Proxy,
@@ -62,7 +62,7 @@ pub use checked::{
 };
 pub use checked::{BrokerAccess, PortAccess, Security, Whitelist};
 pub use checked::{ClientNetworks, ControllerMode};
-pub use encoding::properties as text_of_properties;
+pub use encoding::decode_properties_text as text_of_properties;
 #[expect(deprecated, reason = "the former name stays reachable")]
 pub use error::Place;
 pub use error::{Error, Errors, PathCollision, SourceLocation, Warning, Warnings};

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use super::checked::{DelayLevels, Peer, member};
+use super::checked::{DelayLevels, Peer, parse_member_number};
 use super::keys::Kind;
 use super::quotas::parse_rate;
 use super::raw::RawValue;
@@ -40,7 +40,7 @@ impl Kind {
             },
             Kind::Peers => validated_list(raw, |text| Peer::parse(text).is_some()),
             // A list of DLedger member ids such as `n0`.
-            Kind::Members => validated_list(raw, |text| member(text).is_some()),
+            Kind::Members => validated_list(raw, |text| parse_member_number(text).is_some()),
             // A range of two durations, written as `shorter;longer` or as a list.
             Kind::Span { min, max } => parse_time_range(min, max, raw),
             Kind::HoursOfDay => match raw {
@@ -85,7 +85,9 @@ impl Kind {
             Kind::Host => parse_host(text),
             // An `Address` is `host:port` and may use a host name. An `Endpoint` must be `ip:port`.
             Kind::Address => (text.is_empty() || is_host_and_port(text)).then(|| Value::Text(text.to_owned())),
-            Kind::Member => (text.is_empty() || member(text).is_some()).then(|| Value::Text(text.to_owned())),
+            Kind::Member => {
+                (text.is_empty() || parse_member_number(text).is_some()).then(|| Value::Text(text.to_owned()))
+            }
             Kind::Endpoint => text.parse().ok().map(Value::Endpoint),
             Kind::Delays => parse_delay_levels(text),
             Kind::Secret => Some(Value::Secret(Secret::new(text))),

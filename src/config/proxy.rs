@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json};
 
 use super::Tls;
 use super::checked::{Container, Proxy};
-use super::encoding::properties;
+use super::encoding::decode_properties_text;
 use super::error::{Error, Errors, SourceLocation};
 use super::host_env::HostEnv;
 use super::keys::{Kind, Section};
@@ -144,7 +144,7 @@ pub fn build(
 fn read_include(location: &SourceLocation, path: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<RawTable> {
     let path = resolve_relative_to(location, path);
     match (host_env.read)(&path) {
-        Ok(content) => read_json(&path.into(), &properties(&content), errors),
+        Ok(content) => read_json(&path.into(), &decode_properties_text(&content), errors),
         Err(error) => {
             errors.push(Error::Unreadable { place: Some(location.clone()), path, reason: error.to_string() });
             None

@@ -158,7 +158,7 @@ fn code_span(text: &str) -> String {
 /// Appends the section's unimplemented Java keys, sorted and wrapped so that they take a few lines instead of hundreds.
 fn push_unimplemented_keys(out: &mut String, section: Section) {
     const WIDTH: usize = 118;
-    let mut names: Vec<&str> = section.known_to_java().collect();
+    let mut names: Vec<&str> = section.unimplemented_java_keys().collect();
     names.sort();
     names.dedup();
     let mut column = 0;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::checked::member;
+use super::checked::parse_member_number;
 use super::error::{Error, Errors, SourceLocation, Warnings};
 use super::host_env::HostEnv;
 use super::keys::{Default, Key, Kind, Section};
@@ -97,7 +97,7 @@ fn select_implemented_entries<'a>(
             }
         } else if let Some((_, remark)) = section.obsolete_keys().iter().find(|(key, _)| *key == name) {
             diagnostics.warnings.push(&entry.location, name, remark);
-        } else if section.known_to_java().any(|known| known == name) {
+        } else if section.unimplemented_java_keys().any(|known| known == name) {
             const WARNING: &str = "known to Java, not implemented here";
             diagnostics.warnings.push(&entry.location, name, WARNING);
         } else if name.starts_with(security::PREFIX) || name == "security" {
@@ -201,7 +201,7 @@ impl Substitutions {
         let is_dledger_member =
             explicit_entries.get("enableDLegerCommitLog").is_some_and(|entry| equals_keyword(&entry.value, "true"));
         let member_number = match explicit_entries.get("dLegerSelfId").map(|entry| &entry.value) {
-            Some(RawValue::Text(id)) if is_dledger_member => member(id),
+            Some(RawValue::Text(id)) if is_dledger_member => parse_member_number(id),
             _ => None,
         };
         let value = |name: &&'static str| {

@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
-use super::checked::{Broker, ClientNetworks, Config, Container, Peer, member, parse_network_addresses};
+use super::checked::{Broker, ClientNetworks, Config, Container, Peer, parse_member_number, parse_network_addresses};
 use super::error::{Error, Errors, PathCollision, SourceLocation, Warnings};
 use super::values::Values;
 
@@ -95,7 +95,8 @@ fn check_dledger(values: &Values, errors: &mut Errors) {
             report("dLegerPeers", format!("dLegerPeers has two members at {}", peer.address));
         }
     }
-    let is_peer = |id: &str| member(id).is_some_and(|number| peers.iter().any(|peer| peer.member == number));
+    let is_peer =
+        |id: &str| parse_member_number(id).is_some_and(|number| peers.iter().any(|peer| peer.member == number));
     match values.text("dLegerSelfId") {
         "" => report(
             "dLegerSelfId",
@@ -115,7 +116,7 @@ fn check_dledger(values: &Values, errors: &mut Errors) {
             report(key, format!("{key} = {id} is one of raft.learners: it never leads"));
         }
     }
-    let is_learner = |peer: &Peer| learners.iter().any(|id| member(id) == Some(peer.member));
+    let is_learner = |peer: &Peer| learners.iter().any(|id| parse_member_number(id) == Some(peer.member));
     if peers.iter().all(is_learner) {
         report("raft.learners", "raft.learners lists all of dLegerPeers, so no member can become leader".into());
     }

@@ -73,7 +73,7 @@ impl Broker {
     /// Returns the `.conf` file in which changes are saved. A file that several brokers include is never written,
     /// because the change would spread to all of them at the next start.
     pub(super) fn own_file(&self) -> Option<&Path> {
-        self.origin.as_deref().filter(|_| !self.surroundings.shares_file)
+        self.origin.as_deref().filter(|_| !self.update_constraints.shares_file)
     }
 }
 
@@ -81,7 +81,7 @@ impl Container {
     /// Returns a response remark that warns that `changes` are not saved, as is always the case for container keys.
     /// Returns `None` unless the container was started from a properties file, because only then does an operator
     /// expect the file to be rewritten, as in Java.
-    pub(crate) fn remark_on(&self, changes: &[Change]) -> Option<String> {
+    pub(crate) fn not_saved_remark(&self, changes: &[Change]) -> Option<String> {
         let file = &self.values.location.file;
         let is_properties_file = file.as_os_str() != NO_FILE && file.extension().is_none_or(|it| it != "toml");
         let keys: Vec<&str> = changes.iter().map(|change| change.key).collect();
@@ -133,7 +133,7 @@ pub fn rewrite(text: &str, file: &Path, changes: &[Change]) -> String {
 /// Like [`rewrite`], for the bytes of the file. A file in ISO-8859-1 stays in that encoding, because Java would misread
 /// the non-ASCII paths and names in a converted file.
 pub(crate) fn rewrite_content(content: &[u8], file: &Path, changes: &[Change]) -> Vec<u8> {
-    let text = rewrite(&encoding::properties(content), file, changes);
+    let text = rewrite(&encoding::decode_properties_text(content), file, changes);
     let bytes: Vec<u8> = match encoding::decode(content) {
         Ok(_) => text.into_bytes(),
         // Every character fits, because new values are written in ASCII.
@@ -152,7 +152,7 @@ pub(super) fn is_blacklisted(values: &Values, name: &str) -> bool {
 }
 
 /// Returns whether a change of `key` takes effect while the process runs.
-pub(super) fn is_live(values: &Values, key: &Key) -> bool {
+pub(super) fn is_reloadable(values: &Values, key: &Key) -> bool {
     let is_failover_mode = || values.bool("enableDLegerCommitLog") || values.bool("enableControllerMode");
     key.reloadable && !(FIXED_IN_FAILOVER_MODES.contains(&key.name) && is_failover_mode())
 }
@@ -195,7 +195,7 @@ fn validate_change(
     let section = values.section;
     let name = request.key.as_str();
     let Some(key) = section.key(name) else {
-        let known = section.known_to_java().any(|known| known == name)
+        let known = section.unimplemented_java_keys().any(|known| known == name)
             || section.refused().iter().any(|refused| refused.name == name);
         return Err(if known {
             Error::NotImplemented { key: name.to_owned() }
@@ -225,7 +225,7 @@ fn validate_change(
     if let Some(reason) = key.idle {
         return Err(Error::NoEffect { key: key.name, why: reason });
     }
-    if !is_live(values, key) {
+    if !is_reloadable(values, key) {
         return Err(needs_restart(name, conf_file.unwrap_or(&location.file)));
     }
     let set_at = old.and_then(|old| old.location.clone());

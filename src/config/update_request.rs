@@ -15,7 +15,7 @@ use super::load::STANDALONE_CONTAINER_KEYS;
 use super::properties::{properties_text, read_properties};
 use super::raw::{RawEntry, RawValue};
 use super::rules::check_broker;
-use super::update::{Change, NOT_SAVED, is_blacklisted, is_live, needs_restart};
+use super::update::{Change, NOT_SAVED, is_blacklisted, is_reloadable, needs_restart};
 use super::values::Entry;
 
 /// Keys that an existing store depends on. If one of them changed, the next start would refuse the store or open a
@@ -68,14 +68,14 @@ pub(crate) struct BrokerUpdate {
     pub after_restart: Vec<Change>,
     /// Set if the request's only key already has the requested value. The value is still written to the broker's file,
     /// which may have been edited since it was loaded.
-    pub confirmed: Option<Change>,
+    pub unchanged_to_save: Option<Change>,
     /// Keys that were applied in memory only, although the operator would expect them to be saved: the broker has a
     /// `.conf` file, and container.toml does not override them.
     pub not_saved: Vec<&'static str>,
     /// The keys that have no effect in mqcontainer.
     pub skipped: Vec<String>,
     /// Whether the request names a key that lists the members of a DLedger group, even with its current value.
-    pub names_members: bool,
+    pub has_membership_key: bool,
 }
 
 impl BrokerUpdate {
@@ -159,22 +159,22 @@ impl Broker {
         }
         // An unchanged value is saved only if it is the request's only key. A request with several keys may repeat the
         // whole configuration, and saving that would fill the file with defaults.
-        let confirmed = immediate.keys().next().filter(|_| request.len() == 1 && applied.is_empty());
-        let confirmed = confirmed.and_then(|name| self.resave_current_value(name));
+        let unchanged_to_save = immediate.keys().next().filter(|_| request.len() == 1 && applied.is_empty());
+        let unchanged_to_save = unchanged_to_save.and_then(|name| self.resave_current_value(name));
         // `origin` is the broker's `.conf` file.
         let not_saved = applied.iter().filter(|change| change.file.is_none()).map(|change| change.key);
         let not_saved =
             not_saved.filter(|key| self.origin.is_some() && (self.is_standalone || !self.is_set_elsewhere(key)));
         let not_saved = not_saved.collect();
-        let names_members = ["dLegerPeers", "raft.learners"].iter().any(|key| request.contains_key(key));
+        let has_membership_key = ["dLegerPeers", "raft.learners"].iter().any(|key| request.contains_key(key));
         errors.into_result(Some(BrokerUpdate {
             config,
             applied,
             after_restart,
-            confirmed,
+            unchanged_to_save,
             not_saved,
             skipped,
-            names_members,
+            has_membership_key,
         }))
     }
 
@@ -247,6 +247,6 @@ impl Broker {
         let location = running.and_then(|running| running.location.clone());
         let from = saved.or(running).map_or_else(String::new, |old| old.value.to_string());
         let change = Change { key: key.name, from, to: value.to_string(), file: Some(file) };
-        (!is_live(&self.values, key)).then_some(Treatment::SaveForRestart(change, Entry { value, location }))
+        (!is_reloadable(&self.values, key)).then_some(Treatment::SaveForRestart(change, Entry { value, location }))
     }
 }

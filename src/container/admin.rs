@@ -220,7 +220,7 @@ impl AdminState {
             if !changes.is_empty() {
                 current.version.next(Millis(self.env.clock.now_millis()), 0);
             }
-            let mut response = Command { remark: container.remark_on(&changes), ..success() };
+            let mut response = Command { remark: container.not_saved_remark(&changes), ..success() };
             current.container = container;
             response.ext.set("version", current.version_text());
             (response, current.container.namesrv_addrs.clone())

@@ -15,7 +15,7 @@ use super::StartError;
 use super::supervisor::status::raft_role_name;
 use crate::config;
 use crate::controller::{self, AppendStats, COMMIT_BOUNDS_MILLIS, GroupStatus, Status};
-use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, OpenPort, Rpc};
+use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, OpenPort, RpcLabels};
 use crate::env::Env;
 use crate::observe::catalogue::{self as series, Family};
 use crate::observe::exposition::{Buckets, Exposition, Source, to_sample};
@@ -137,7 +137,7 @@ impl Controller {
 }
 
 /// Returns a callback that records each completed request in the process-wide recorder.
-fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> impl Fn(Rpc, Duration) + use<> {
+fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> impl Fn(RpcLabels, Duration) + use<> {
     let to_label = |value: &str| SharedString::from_shared(value.into());
     let base_labels = [config.address_of(config.me), &config.group, &config.id_of(config.me)].map(to_label);
     move |rpc, latency| {
@@ -173,7 +173,7 @@ impl ControllerSamples<'_> {
     }
 
     fn histogram(&mut self, family: &'static Family, labels: &[&str], buckets: Buckets<'_, u64>) {
-        self.out.histogram(family, None, &[&self.base_labels, labels].concat(), buckets);
+        self.out.add_histogram(family, None, &[&self.base_labels, labels].concat(), buckets);
     }
 
     fn add_group(&mut self, group: &GroupStatus) {

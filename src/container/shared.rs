@@ -84,7 +84,7 @@ impl Shared {
         EscapeContext {
             env: env.clone(),
             client: self.broker_client(broker),
-            server_client: self.server_client(broker),
+            namesrv_client: self.server_client(broker),
             masters: masters.clone(),
             registrar: registrar.clone(),
         }

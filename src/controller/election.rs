@@ -9,8 +9,7 @@
 //!
 //! A lease is a period, renewed by heartbeat responses, during which a mqcontainer master may accept writes and no
 //! other master is elected. "Leader" means the Raft leader of the Controllers. A native replica is a mqcontainer
-//! broker, as opposed to a Java broker. `life` identifies one incarnation (one run) of a broker, and is `None` for a
-//! Java broker.
+//! broker, as opposed to a Java broker. An incarnation is one run of a native replica.
 //!
 //! A native replica adds a report to each heartbeat. In it, `unfit` means that the replica should not be master because
 //! its disk is full or hangs, `in_doubt` means that it may have lost acknowledged messages, and `spent_epoch` is the
@@ -76,7 +75,7 @@ impl Election<'_> {
         let has_fit_successor = is_unfit(master.id) && self.best_in_sync().is_some_and(|other| !is_unfit(other));
         // A lease is tied to the elected incarnation, which a Java Controller does not record. An mqcontainer master
         // that a Java Controller elected therefore gets no lease, and must hand over to trigger a new election.
-        let lacks_lease = master.life.is_none()
+        let lacks_lease = master.incarnation.is_none()
             && self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.report.is_some());
         self.liveness.master_state.is_handing_over =
             self.liveness.master_state.is_handover_requested || has_fit_successor || lacks_lease || preferred.is_some();
@@ -123,7 +122,7 @@ impl Election<'_> {
     /// up first.
     fn preferred_replica(&self, master: Master) -> Option<i64> {
         let master_heartbeat = self.liveness.live_heartbeat(master.id, self.context.now)?;
-        if master.life.is_none() || master_heartbeat.incarnation() != master.life {
+        if master.incarnation.is_none() || master_heartbeat.incarnation() != master.incarnation {
             return None;
         }
         let preferred = self.candidates().filter(|(id, heartbeat)| {
@@ -207,7 +206,7 @@ impl Election<'_> {
             return Err(Error::NotElected);
         }
         let may_write = |master: Master| {
-            master.life.is_some()
+            master.incarnation.is_some()
                 && self.departure_reason(master).is_none()
                 && self.context.now < self.lease_end(master)
         };
@@ -222,7 +221,7 @@ impl Election<'_> {
     pub(super) fn renew_lease_and_respond(&mut self, id: i64, incarnation: i64) -> Command {
         let (now, hand_over) = (self.context.now, self.liveness.master_state.is_handing_over);
         let lease_holder =
-            self.group.master.filter(|master| master.id == id && master.life == Some(incarnation) && !hand_over);
+            self.group.master.filter(|master| master.id == id && master.incarnation == Some(incarnation) && !hand_over);
         // Refresh the master's address from its heartbeat. A delayed registration from the master's previous
         // incarnation may have stored an old address, to which its slaves would then connect.
         if let (Some(_), Some(heartbeat)) = (lease_holder, self.liveness.heartbeats.get(&id))
@@ -239,7 +238,7 @@ impl Election<'_> {
             master_epoch: self.group.master_epoch,
             master_id: self.group.master_id().map(BrokerId),
             master_address: self.group.master_address(),
-            master_life: self.group.master.and_then(|master| master.life),
+            master_life: self.group.master.and_then(|master| master.incarnation),
             lease_millis: until.map_or(0, |until| until.since(now).max(0)),
             hand_over,
             elects_unclean: self.context.elects_unclean,
@@ -257,7 +256,7 @@ impl Election<'_> {
             return Some("the master gave up its epoch");
         }
         let is_elected_process =
-            heartbeat.incarnation() == master.life && self.group.master_address() == Some(&heartbeat.address);
+            heartbeat.incarnation() == master.incarnation && self.group.master_address() == Some(&heartbeat.address);
         (is_elected_process && heartbeat.connection_state == ConnectionState::ProcessEnded)
             .then_some("the master's process ended")
     }
@@ -329,7 +328,7 @@ impl Election<'_> {
             tracing::warn!(broker = self.group.name, id, "the new master was not in sync: messages may be lost");
         }
         self.group.master_epoch = self.next_epoch();
-        self.group.master = Some(Master { id, life: incarnation, lease_millis });
+        self.group.master = Some(Master { id, incarnation, lease_millis });
         // If the new master is an in-sync mqcontainer broker, the SyncStateSet stays as it is: the master asks to
         // shrink the set only after it has fsynced its own log. Any other new master becomes the only member.
         self.group.set_in_sync(if was_in_sync && incarnation.is_some() {

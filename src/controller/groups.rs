@@ -55,9 +55,9 @@ pub(super) struct Replica {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Master {
     pub(super) id: i64,
-    /// The incarnation (one run of the broker) that was elected. `None` for a Java broker, which takes no lease. The
-    /// field's name is part of the state file's format.
-    pub(super) life: Option<i64>,
+    /// The incarnation (one run of the broker) that was elected. `None` for a Java broker, which takes no lease.
+    #[serde(rename = "life")]
+    pub(super) incarnation: Option<i64>,
     /// The longest lease that any Controller leader grants this master.
     pub(super) lease_millis: i64,
 }

@@ -110,8 +110,8 @@ fn apply(groups: &mut Groups, kind: u16, mut event: Event) {
         ELECT_MASTER => {
             group.clear_master();
             if let Some(id) = event.new_master_broker_id {
-                // `life` identifies one run of an mqcontainer broker, so a master from a Java log has none.
-                group.master = Some(Master { id, life: None, lease_millis: LEASE_MILLIS_MAX });
+                // An incarnation is one run of an mqcontainer broker, so a master from a Java log has none.
+                group.master = Some(Master { id, incarnation: None, lease_millis: LEASE_MILLIS_MAX });
                 group.set_in_sync(vec![id]);
             }
         }

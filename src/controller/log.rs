@@ -298,7 +298,7 @@ impl Log {
                     self.replicated_log.tick(self.extent(), &mut self.effects);
                 }
                 // A new leader appends a marker entry as the first entry of its term.
-                Effect::Mark { term, .. } => {
+                Effect::AppendMarker { term, .. } => {
                     self.append();
                     self.replicated_log.on_marker_appended(self.extent(), term, Ok(self.end()), &mut self.effects);
                 }
@@ -306,19 +306,19 @@ impl Log {
                     let committed = self.uncommitted.partition_point(|(index, _)| *index <= end);
                     self.uncommitted
                         .drain(..committed)
-                        .for_each(|(_, at)| self.append_stats.committed(self.now.since(at)));
+                        .for_each(|(_, at)| self.append_stats.record_commit(self.now.since(at)));
                 }
-                Effect::StepsDown { term, .. } => {
+                Effect::StepDown { term, .. } => {
                     tracing::info!(%term, "this Controller is no longer the leader");
                     self.append_stats.abandoned += std::mem::take(&mut self.uncommitted).len() as u64;
                     self.followers.clear();
                 }
-                Effect::Leads { term } => tracing::info!(%term, "this Controller is now the leader"),
-                Effect::Follows { term, leader: Some(leader) } => {
+                Effect::BecameLeader { term } => tracing::info!(%term, "this Controller is now the leader"),
+                Effect::Follow { term, leader: Some(leader) } => {
                     tracing::info!(%term, %leader, "this Controller is now a follower")
                 }
                 Effect::Fail { reason } => tracing::error!(reason, "this Controller cannot participate in its group"),
-                Effect::Follows { .. } | Effect::Members { .. } => {}
+                Effect::Follow { .. } | Effect::MembershipChanged { .. } => {}
             }
         }
     }

@@ -92,7 +92,7 @@ impl PeerAccess {
         let proof = Proof::try_from(proof).ok()?;
         let transcript = Transcript { dialer_nonce: *dialer_nonce, acceptor_nonce, channel_binding: CHANNEL_BINDING };
         let mut accepted = self.security.accepted_credentials();
-        let credentials = accepted.find(|credentials| transcript.is_proof(&proof, Side::Dialer, credentials))?;
+        let credentials = accepted.find(|credentials| transcript.is_valid_proof(&proof, Side::Dialer, credentials))?;
         Some(transcript.proof(Side::Acceptor, credentials))
     }
 
@@ -118,7 +118,7 @@ impl PeerAccess {
         let body = [&dialer_nonce[..], &transcript.proof(Side::Dialer, credentials)].concat();
         let prove_response = call(PROVE, body).await.map_err(|error| error.to_string())?;
         match Proof::try_from(&*prove_response.body.to_bytes()) {
-            Ok(proof) if transcript.is_proof(&proof, Side::Acceptor, credentials) => Ok(()),
+            Ok(proof) if transcript.is_valid_proof(&proof, Side::Acceptor, credentials) => Ok(()),
             _ => Err("it has other credentials in [security]".to_owned()),
         }
     }

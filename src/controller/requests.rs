@@ -20,7 +20,7 @@ use crate::protocol::headers::controller::{
     AlterSyncStateSetRequest, AlterSyncStateSetResponse, ApplyBrokerIdRequest, CleanBrokerDataRequest,
     ElectMasterRequest, GroupName, NextBrokerIdResponse, RegisterReplicaRequest, ReplicaInfoRequest,
 };
-use crate::protocol::headers::lease::{AlterFence, ReplicaReport};
+use crate::protocol::headers::lease::{FencingFlag, ReplicaReport};
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json::{from_request, to_java};
@@ -52,14 +52,14 @@ impl LeaderHandler<'_> {
                 let header = AlterSyncStateSetRequest::decode(ext)?;
                 let set = from_request(&command.body.to_bytes())?;
                 // A native master always sets this flag, and a Java master never does.
-                let is_native = AlterFence::decode(ext)?.fences;
+                let is_native = FencingFlag::decode(ext)?.fences;
                 self.alter_sync_state_set(&header, set, is_native)
             }
             request::CONTROLLER_GET_NEXT_BROKER_ID => Ok(self.next_broker_id_response(&GroupName::decode(ext)?)),
             request::CONTROLLER_APPLY_BROKER_ID => {
                 let header = ApplyBrokerIdRequest::decode(ext)?;
                 // In this request, a native broker sets the flag if it applies for the id that it already has.
-                let is_reapplying = AlterFence::decode(ext)?.fences;
+                let is_reapplying = FencingFlag::decode(ext)?.fences;
                 self.apply_broker_id(&header, is_reapplying)
             }
             request::CONTROLLER_REGISTER_BROKER => self.register(&RegisterReplicaRequest::decode(ext)?),

@@ -69,7 +69,7 @@ pub struct AppendStats {
 
 impl AppendStats {
     /// Records an entry that was committed `millis` after it was appended.
-    pub(super) fn committed(&mut self, millis: i64) {
+    pub(super) fn record_commit(&mut self, millis: i64) {
         let millis = millis.unsigned_abs();
         self.committed[COMMIT_BOUNDS_MILLIS.partition_point(|bound| *bound < millis)] += 1;
         self.total_millis += millis;

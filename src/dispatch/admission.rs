@@ -27,7 +27,7 @@ use crate::remoting::{
 };
 
 use super::large_requests::LargeRequestQueue;
-use super::latency::{Latencies, Rpc};
+use super::latency::{Latencies, RpcLabels};
 
 /// The start of the remark of every rejection, in the Java broker's words.
 const BUSY_REMARK: &str = "[OVERLOAD]system busy, start flow control for a while";
@@ -80,7 +80,7 @@ pub struct AdmissionLimits {
     /// can still try another broker.
     pub stall_timeout: Duration,
     /// Whether the limits come from a broker's configuration. If so, a rejection names the key that sets the limit.
-    pub has_keys: bool,
+    pub is_configurable: bool,
 }
 
 impl Default for AdmissionLimits {
@@ -91,7 +91,7 @@ impl Default for AdmissionLimits {
             fetch: LaneLimits { requests: 100_000, bytes: 64 * MIB },
             control: LaneLimits { requests: 10_000, bytes: 64 * MIB },
             stall_timeout: Duration::from_secs(2),
-            has_keys: false,
+            is_configurable: false,
         }
     }
 }
@@ -146,14 +146,14 @@ struct LaneUsage {
 }
 
 /// Callback that receives each completed request and its latency.
-type Observer = Box<dyn Fn(Rpc, Duration) + Send + Sync>;
+type Observer = Box<dyn Fn(RpcLabels, Duration) + Send + Sync>;
 
 /// Counts and times the requests of one broker, across all its ports, from arrival to response.
 pub struct Admission {
     /// The kind of port, whose request table assigns each request code to a lane.
     port: Port,
     lanes: [LaneUsage; Lane::ALL.len()],
-    has_keys: bool,
+    is_configurable: bool,
     /// The bytes of the send lane that are reserved for large requests which are still being received.
     reserved_bytes: Arc<AtomicUsize>,
     large_requests: LargeRequestQueue,
@@ -188,7 +188,7 @@ impl Admission {
         Arc::new(Admission {
             port,
             lanes,
-            has_keys: limits.has_keys,
+            is_configurable: limits.is_configurable,
             reserved_bytes: Arc::default(),
             large_requests: LargeRequestQueue::new(limits.stall_timeout),
             latencies: Latencies::default(),
@@ -219,11 +219,11 @@ impl Admission {
     /// Records a request that got the response code `response` before it reached admission control.
     pub(super) fn record_unadmitted(&self, request: &Command, response: i32) {
         let outcome = RequestOutcome { response, oneway: request.is_oneway(), given_up: false, suspended: false };
-        self.latencies.record(Rpc::new(request.code, outcome), Duration::ZERO);
+        self.latencies.record(RpcLabels::new(request.code, outcome), Duration::ZERO);
     }
 
-    /// Admits and counts a request, or returns the reason for its rejection. An empty lane admits a request of any size,
-    /// so that none is rejected forever.
+    /// Admits and counts a request, or returns the reason for its rejection. An empty lane admits a request of any
+    /// size, so that none is rejected forever.
     fn try_admit(&self, candidate: Candidate) -> Result<(), String> {
         let Candidate { lane, bytes, peer_requests, share, has_reservation } = candidate;
         let usage = &self.lanes[lane as usize];
@@ -235,7 +235,7 @@ impl Admission {
             LaneLimits { requests: requests_max.saturating_sub(requests), bytes: bytes_max.saturating_sub(held) };
         let label = lane.label();
         let (server, (requests_key, bytes_key)) =
-            if self.has_keys { ("broker", limit_keys(lane)) } else { ("server", ("fixed", "fixed")) };
+            if self.is_configurable { ("broker", limit_keys(lane)) } else { ("server", ("fixed", "fixed")) };
         let reason = if requests >= requests_max {
             format!("the {server} has {requests} {label} requests in flight, limit {requests_max} ({requests_key})")
         } else if has_reservation {
@@ -265,7 +265,7 @@ impl Admission {
     fn try_reserve(&self, connection: &Connection, bytes: usize) -> Option<Reservation> {
         let lane = &self.lanes[Lane::Send as usize];
         let used = self.reserved_bytes.load(Ordering::SeqCst) + lane.bytes.load(Ordering::Relaxed);
-        let limit = lane.limits.bytes.min(connection.unreserved_request_share());
+        let limit = lane.limits.bytes.min(connection.unreserved_lane_byte_limit());
         (used <= limit / 4 * 3).then(|| Reservation::new(connection, bytes, &self.reserved_bytes))
     }
 
@@ -284,7 +284,7 @@ impl Gate for Admission {
             self.large_requests.notify_released();
         }
         let latency = self.clock.monotonic().saturating_sub(ticket.entered);
-        let rpc = Rpc::new(ticket.code, outcome);
+        let rpc = RpcLabels::new(ticket.code, outcome);
         match &self.observer {
             Some(observer) => observer(rpc, latency),
             None => self.latencies.record(rpc, latency),
@@ -314,7 +314,8 @@ impl Service for AdmissionService {
         }
         let (lane, polls) = (policy.lane, connection.polls_in_flight());
         let peer_requests = if lane == Lane::Fetch { polls + 1 } else { connection.in_flight().saturating_sub(polls) };
-        let (share, has_reservation) = (connection.request_share(), lane == Lane::Send && connection.has_reservation());
+        let (share, has_reservation) =
+            (connection.lane_byte_limit(), lane == Lane::Send && connection.has_reservation());
         if let Err(reason) = self.admission.try_admit(Candidate { lane, bytes, peer_requests, share, has_reservation })
         {
             return request.reply.respond(busy_response(&reason));
@@ -327,7 +328,7 @@ impl Service for AdmissionService {
         }
         let ticket = Ticket { lane: lane as usize, bytes, code, entered: self.admission.clock.monotonic() };
         // Attach the ticket, so that the capacity is released when the request is finished.
-        request.reply.pass(Arc::clone(&self.admission) as Arc<dyn Gate>, ticket);
+        request.reply.attach_ticket(Arc::clone(&self.admission) as Arc<dyn Gate>, ticket);
         self.service.request(request);
     }
 
@@ -368,7 +369,7 @@ mod tests {
         fetch: LaneLimits { requests: 1, bytes: 100 },
         control: LaneLimits { requests: 1, bytes: 100 },
         stall_timeout: Duration::ZERO,
-        has_keys: true,
+        is_configurable: true,
     };
 
     /// A byte share that is large enough never to be the limit.

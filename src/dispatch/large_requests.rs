@@ -38,7 +38,8 @@ impl LargeRequestQueue {
         LargeRequestQueue { stall_timeout, stall_timer, has_progressed, has_waiter, released }
     }
 
-    /// Waits until the caller is first in the queue and `try_reserve` succeeds. Returns `None` if the broker is stalled.
+    /// Waits until the caller is first in the queue and `try_reserve` succeeds. Returns `None` if the broker is
+    /// stalled.
     pub(super) async fn wait<T>(&self, mut try_reserve: impl FnMut() -> Option<T>) -> Option<T> {
         let mut stall_timer = self.stall_timer.lock().await;
         loop {

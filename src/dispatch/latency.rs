@@ -40,7 +40,7 @@ const UNKNOWN_CODE: i32 = -1;
 /// The key of a latency histogram. All codes that Java does not define share one value, so a peer cannot create an
 /// unbounded number of histograms by sending arbitrary codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Rpc {
+pub struct RpcLabels {
     /// The request code, or -1 if Java does not define it.
     pub request: i32,
     /// The response code, or -1 if Java does not define it.
@@ -74,9 +74,9 @@ impl RpcResult {
     }
 }
 
-impl Rpc {
-    pub(super) fn new(request: i32, outcome: RequestOutcome) -> Rpc {
-        Rpc {
+impl RpcLabels {
+    pub(super) fn new(request: i32, outcome: RequestOutcome) -> RpcLabels {
+        RpcLabels {
             request: codes::request_name(request).map_or(UNKNOWN_CODE, |_| request),
             response: codes::response_name(outcome.response).map_or(UNKNOWN_CODE, |_| outcome.response),
             result: match outcome {
@@ -134,11 +134,11 @@ impl LatencyHistogram {
 /// write lock once.
 #[derive(Debug, Default)]
 pub struct Latencies {
-    histograms: RwLock<BTreeMap<Rpc, Arc<LatencyHistogram>>>,
+    histograms: RwLock<BTreeMap<RpcLabels, Arc<LatencyHistogram>>>,
 }
 
 impl Latencies {
-    pub(super) fn record(&self, rpc: Rpc, latency: Duration) {
+    pub(super) fn record(&self, rpc: RpcLabels, latency: Duration) {
         if let Some(histogram) = self.histograms.read().unwrap_or_else(PoisonError::into_inner).get(&rpc) {
             return histogram.record(latency);
         }
@@ -164,7 +164,7 @@ impl Latencies {
 
     /// Returns every histogram with its key.
     #[must_use]
-    pub fn all(&self) -> Vec<(Rpc, Arc<LatencyHistogram>)> {
+    pub fn all(&self) -> Vec<(RpcLabels, Arc<LatencyHistogram>)> {
         let histograms = self.histograms.read().unwrap_or_else(PoisonError::into_inner);
         histograms.iter().map(|(rpc, histogram)| (*rpc, Arc::clone(histogram))).collect()
     }
@@ -180,7 +180,7 @@ mod tests {
     /// key: request name, response name, result label, and whether the request was a suspended long poll.
     fn check(code: i32, outcome: RequestOutcome, latency: Duration, expected: (&str, &str, &str, bool), bucket: usize) {
         let latencies = Latencies::default();
-        latencies.record(Rpc::new(code, outcome), latency);
+        latencies.record(RpcLabels::new(code, outcome), latency);
         let actual: Vec<_> = latencies
             .all()
             .into_iter()
@@ -228,7 +228,7 @@ mod tests {
         for (code, response) in
             [(10, 2), (310, 2), (320, 13), (310, 1), (310, 14), (310, 16), (310, 17), (310, 0), (310, 10), (11, 2)]
         {
-            latencies.record(Rpc::new(code, RequestOutcome { response, ..SUCCEEDED }), Duration::ZERO);
+            latencies.record(RpcLabels::new(code, RequestOutcome { response, ..SUCCEEDED }), Duration::ZERO);
         }
         assert_eq!(latencies.refused_sends(), by_reason([2, 1, 1, 1, 1, 1]));
     }

@@ -45,7 +45,7 @@ pub(crate) use clock::sleep_or_pending;
 pub use clock::{Clock, SystemClock};
 pub use disk::{DeviceId, DirEntry, Disk, DiskSpace, File, Inodes, LockGuard, OpenMode, Volume, is_disk_full};
 pub use entropy::{Entropy, SystemEntropy};
-pub use file_holder::OpenFiles;
+pub use file_holder::FdUsage;
 pub use host_name::host_name;
 pub use local_address::local_address;
 pub use memory_guard::{MemoryGuard, MemoryShortage};

@@ -87,7 +87,7 @@ impl Stream {
     ///
     /// # Errors
     /// The operating system rejects a socket option.
-    pub fn detect_vanished_peer(&self) -> io::Result<()> {
+    pub fn enable_keepalive(&self) -> io::Result<()> {
         let socket = SockRef::from(self.socket());
         socket
             .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL))?;

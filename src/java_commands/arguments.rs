@@ -78,7 +78,7 @@ pub struct Arguments {
     /// The options in their order. A switch has an empty value.
     pub options: Vec<(Flag, String)>,
     /// The words that belong to no option.
-    pub loose_words: Vec<String>,
+    pub positional: Vec<String>,
 }
 
 impl Arguments {
@@ -91,9 +91,9 @@ impl Arguments {
         let mut words = words.iter().peekable();
         while let Some(word) = words.next() {
             if word == "--" {
-                arguments.loose_words.extend(words.by_ref().cloned());
+                arguments.positional.extend(words.by_ref().cloned());
             } else if word == "-" || !word.starts_with('-') {
-                arguments.loose_words.push(word.clone());
+                arguments.positional.push(word.clone());
             } else {
                 let (flag, attached) = find_flag(flags, word).ok_or_else(|| Error::Unknown(word.clone()))?;
                 let value = match (flag.value_name, attached) {

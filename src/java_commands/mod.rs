@@ -101,7 +101,7 @@ pub(crate) fn run(command: Command, log_filter: Option<&str>) -> Result<Finished
 
 /// Returns the host environment for `mqadmin`. If a deployment mounts the credentials file `conf/tools.yml` under the
 /// directory of another RocketMQ version (`conf_dir.rs`), ROCKETMQ_HOME is set to that directory.
-pub(crate) fn mqadmin_host() -> Result<HostEnv, Error> {
+pub(crate) fn mqadmin_host_env() -> Result<HostEnv, Error> {
     Ok(plan::with_mounted_tools_file(container::host_env(), &SystemDisk)?)
 }
 

@@ -69,7 +69,7 @@ impl Plan {
         }
 
         let mut warnings: Vec<String> = properties.warnings().collect();
-        warnings.extend(arguments.loose_words.iter().map(|word| match word.split_once('=') {
+        warnings.extend(arguments.positional.iter().map(|word| match word.split_once('=') {
             Some((key, _)) => format!("the argument {key}=... is ignored, as in Java; set the key in the file"),
             None => format!("the argument {word:?} is ignored, as in Java"),
         }));

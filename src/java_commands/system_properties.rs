@@ -55,7 +55,8 @@ impl SystemProperties {
         overrides.collect()
     }
 
-    /// Returns a warning for each property of RocketMQ that has no effect here. It omits the value, which may be secret.
+    /// Returns a warning for each property of RocketMQ that has no effect here. It omits the value, which may be
+    /// secret.
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         let is_supported = |name: &str| {
             name == PROXY_CONFIG_PATH || VARIABLES.iter().chain(&DISK_RATIOS).any(|(property, _)| *property == name)

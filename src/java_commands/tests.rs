@@ -80,7 +80,7 @@ fn options_accept_the_syntax_of_apache_commons_cli() {
     }
     let arguments = parse("a=b -pc p -n first & -n second -- -x").unwrap();
     assert_eq!((arguments.value(PROXY_CONFIG), arguments.value(NAMESRV)), (Some("p"), Some("first")));
-    assert_eq!(arguments.loose_words, ["a=b", "&", "-x"]);
+    assert_eq!(arguments.positional, ["a=b", "&", "-x"]);
     for unknown in ["-x", "--print", "-p=1", "-é", "--=", "-Dx=1"] {
         assert_eq!(parse(unknown), Err(arguments::Error::Unknown(unknown.into())));
     }
@@ -95,9 +95,9 @@ proptest! {
 
     #[test]
     fn parsed_values_are_substrings_of_the_arguments(words in prop::collection::vec("-{0,2}[cnpmbé=\"]{0,4}", 0..5)) {
-        if let Ok(Arguments { options, loose_words }) = Arguments::parse(BROKER_WITH_PROXY, &words) {
-            prop_assert!(options.len() + loose_words.len() <= words.len());
-            for value in options.iter().map(|(_, value)| value).chain(&loose_words) {
+        if let Ok(Arguments { options, positional }) = Arguments::parse(BROKER_WITH_PROXY, &words) {
+            prop_assert!(options.len() + positional.len() <= words.len());
+            for value in options.iter().map(|(_, value)| value).chain(&positional) {
                 prop_assert!(words.iter().any(|word| word.contains(value)));
             }
         }

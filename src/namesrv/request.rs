@@ -146,7 +146,7 @@ pub struct BrokerAddress {
 
 /// Returns the broker name of a registration, unregistration or change of write permission, and otherwise `None`.
 #[must_use]
-pub fn registrant_name(command: &Command) -> Option<&str> {
+pub fn affected_broker_name(command: &Command) -> Option<&str> {
     match command.code {
         code::REGISTER_BROKER
         | code::UNREGISTER_BROKER

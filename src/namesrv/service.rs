@@ -265,7 +265,7 @@ impl Service for Handle {
             let handle = self.clone();
             return self.parse_queues.submit_after_all(Computation::new(0, move || handle.parse_and_queue(request)));
         }
-        let Some(broker_name) = request::registrant_name(&request.command).map(str::to_owned) else {
+        let Some(broker_name) = request::affected_broker_name(&request.command).map(str::to_owned) else {
             return self.parse_and_queue(request);
         };
         let (handle, topic_count) = (self.clone(), request::estimate_topic_count(&request.command));

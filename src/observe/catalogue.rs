@@ -228,7 +228,7 @@ families! {
          of the replica's own series, or the host of a Java slave.";
     SLAVE_CONNECTED = "mqcontainer_following" Gauge Broker []
         "1 while a slave is connected to its master.";
-    ACTING = "mqcontainer_acting" Gauge Broker []
+    ACTING_MASTER = "mqcontainer_acting" Gauge Broker []
         "1 while a slave is the acting master (enableSlaveActingMaster).";
     RAFT_TERM = "mqcontainer_raft_term" Gauge Broker ["member"]
         "Raft term of a DLedger member; the member label is its member name, such as n1.";
@@ -310,7 +310,7 @@ families! {
         "1 if changed certificate, key or trust files cannot be used, so that the previous ones are still in use.";
     REQUEST_BYTES = "mqcontainer_request_bytes" Gauge Process []
         "Bytes of the requests in flight on all ports.";
-    PARTIAL_BYTES = "mqcontainer_partial_frame_bytes" Gauge Process []
+    PARTIAL_FRAME_BYTES = "mqcontainer_partial_frame_bytes" Gauge Process []
         "Bytes of frames that have not arrived completely.";
     OUTBOUND_BYTES = "mqcontainer_outbound_bytes" Gauge Process []
         "Bytes buffered for peers that read slowly.";
@@ -320,7 +320,7 @@ families! {
         "Threads of the I/O pool that are running a job.";
     POOL_WAITING = "mqcontainer_io_pool_waiting" Gauge Process []
         "Jobs waiting for a thread of the I/O pool.";
-    POOL_SYNCS = "mqcontainer_log_syncs_total" Counter Process []
+    LOG_SYNCS = "mqcontainer_log_syncs_total" Counter Process []
         "Disk syncs (fsync) for commit logs. One sync may cover several brokers on the same device.";
     RAFT_STREAMS = "mqcontainer_members_streams" Gauge Process []
         "Streams to other containers. Each carries the traffic of all DLedger groups with members in both containers.";
@@ -379,7 +379,7 @@ families! {
         "Threads; their number does not depend on the number of brokers.";
     BUILD_INFO = "mqcontainer_build_info" Gauge Process ["version"]
         "1, with the version of the program.";
-    SERIES_LEFT_OUT = "mqcontainer_series_left_out" Gauge Process []
+    AGGREGATED_SERIES = "mqcontainer_series_left_out" Gauge Process []
         "Topics and topic-group pairs that have no series of their own; their values are summed under (others).";
 }
 

@@ -119,7 +119,7 @@ impl Exposition {
 
     /// Adds a histogram whose values are already counted into buckets. A recorder accepts only individual values, so
     /// this calls the exporter's formatting functions directly.
-    pub fn histogram<B: Display>(
+    pub fn add_histogram<B: Display>(
         &mut self,
         family: &'static Family,
         owner: Option<&OwnerLabels>,
@@ -311,7 +311,7 @@ mod tests {
             let source: Source = Box::new(move |out| {
                 out.add(&catalogue::REPLICA_LAG_BYTES, Some(&owner(value, "0")), &[value], 1.0);
                 let buckets = Buckets { bounds: &[1], counts: &[0, 0], sum: 0.0 };
-                out.histogram(&catalogue::STAGE_SECONDS, Some(&owner(value, "0")), &[value], buckets);
+                out.add_histogram(&catalogue::STAGE_SECONDS, Some(&owner(value, "0")), &[value], buckets);
             });
             let out = text(Format::Text, vec![source]);
             assert_eq!(out.matches(&format!("=\"{escaped}\"")).count(), 2 * 5, "{out}");
@@ -335,7 +335,7 @@ mod tests {
             let buckets = Buckets { bounds: &[0.25, 3.0], counts: &[2, 0, 1], sum: 4.375 };
             let counted = text(
                 format,
-                vec![Box::new(move |exposition| exposition.histogram(family, None, &["7", "OK"], buckets))],
+                vec![Box::new(move |exposition| exposition.add_histogram(family, None, &["7", "OK"], buckets))],
             );
             assert_eq!(String::from_utf8(recorded).unwrap(), counted);
             for (bound, count) in [("0.25", 2), (bound, 2), ("+Inf", 3)] {
@@ -351,7 +351,7 @@ mod tests {
         check(
             |out| {
                 let buckets = Buckets { bounds: &[0.25, 3.0], counts: &[2, 0, 5], sum: 10.5 };
-                out.histogram(&catalogue::MESSAGE_SIZE, Some(&owner("a", "0")), &["t", "normal", "false"], buckets);
+                out.add_histogram(&catalogue::MESSAGE_SIZE, Some(&owner("a", "0")), &["t", "normal", "false"], buckets);
             },
             &[
                 &format!("rocketmq_message_size_bucket{{{base},le=\"0.25\"}} 2"),
@@ -391,9 +391,9 @@ mod tests {
 
     #[test]
     fn openmetrics_strips_total_from_headers_and_ends_with_eof() {
-        let source: Source = Box::new(|out| out.add(&catalogue::POOL_SYNCS, None, &[], 7.0));
+        let source: Source = Box::new(|out| out.add(&catalogue::LOG_SYNCS, None, &[], 7.0));
         let out = text(Format::OpenMetrics, vec![source]);
-        let help = catalogue::POOL_SYNCS.help;
+        let help = catalogue::LOG_SYNCS.help;
         let expected = format!(
             "# HELP mqcontainer_log_syncs {help}\n# TYPE mqcontainer_log_syncs counter\nmqcontainer_log_syncs_total \
              7\n# EOF\n"

@@ -141,9 +141,9 @@ mod tests {
     #[test]
     fn containers_of_one_process_do_not_share_series() {
         let [one, other] = [(); 2].map(|()| ProcessMetrics::new(Vec::new()));
-        one.counter(&catalogue::POOL_SYNCS, &[]).increment(2);
-        one.counter(&catalogue::POOL_SYNCS, &[]).increment(3);
-        other.counter(&catalogue::POOL_SYNCS, &[]).increment(1);
+        one.counter(&catalogue::LOG_SYNCS, &[]).increment(2);
+        one.counter(&catalogue::LOG_SYNCS, &[]).increment(3);
+        other.counter(&catalogue::LOG_SYNCS, &[]).increment(1);
         assert!(one.render().contains("\nmqcontainer_log_syncs_total 5\n"));
         assert!(other.render().contains("\nmqcontainer_log_syncs_total 1\n"));
     }

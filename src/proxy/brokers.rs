@@ -1,6 +1,4 @@
 //! Connection pools for requests to brokers, and a record of the brokers that failed recently.
-//!
-//! A `Grant` tells access control on whose behalf a request is sent: a client or the Proxy itself.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -10,7 +8,7 @@ use hashbrown::HashMap;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
-use super::access::{Access, Grant};
+use super::access::{Access, Requester};
 use super::api::Code;
 use super::routes::{Master, Routes};
 use super::{Error, locked};
@@ -96,27 +94,32 @@ impl Brokers {
     /// Sends a request that stores a message, using the pool for sends.
     pub(super) fn send(
         &self,
-        grant: &Grant,
+        requester: &Requester,
         master: &Master,
         command: Command,
         timeout: Duration,
     ) -> impl Future<Output = CallResult> {
-        self.call(CallKind::Send, grant, master, command, timeout)
+        self.call(CallKind::Send, requester, master, command, timeout)
     }
 
     /// Sends a request that is neither a message send nor a long poll.
-    pub(super) fn request(&self, grant: &Grant, master: &Master, command: Command) -> impl Future<Output = CallResult> {
-        self.request_with_timeout(grant, master, command, RESPONSE_TIMEOUT)
+    pub(super) fn request(
+        &self,
+        requester: &Requester,
+        master: &Master,
+        command: Command,
+    ) -> impl Future<Output = CallResult> {
+        self.request_with_timeout(requester, master, command, RESPONSE_TIMEOUT)
     }
 
     pub(super) fn request_with_timeout(
         &self,
-        grant: &Grant,
+        requester: &Requester,
         master: &Master,
         command: Command,
         timeout: Duration,
     ) -> impl Future<Output = CallResult> {
-        self.call(CallKind::Other, grant, master, command, timeout)
+        self.call(CallKind::Other, requester, master, command, timeout)
     }
 
     /// Opens a connection to `master` that is dedicated to the client at `client_address`. It also creates the broker's
@@ -157,14 +160,14 @@ impl Brokers {
     async fn call(
         &self,
         kind: CallKind,
-        grant: &Grant,
+        requester: &Requester,
         master: &Master,
         mut command: Command,
         timeout: Duration,
     ) -> CallResult {
         // `prepare` checks the rights and quotas, and signs the request. It returns the quotas that fetched messages
         // would be charged to. That result is ignored here, because no pooled request fetches messages.
-        self.access.prepare(grant, master, &mut command).await?;
+        self.access.prepare(requester, master, &mut command).await?;
         let permits = self.permits_for(master);
         let calls = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_CALL).unwrap_or(u32::MAX);
         let mut connections = self.clients[kind as usize].iter().zip(&permits[kind as usize]);

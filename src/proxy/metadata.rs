@@ -1,12 +1,10 @@
 //! Topic and consumer group configuration, fetched from brokers and cached. `Shared` is the Proxy's state that all
 //! calls share.
-//!
-//! A `Grant` tells access control on whose behalf a request is sent: a client or the Proxy itself.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::access::Grant;
+use super::access::Requester;
 use super::api::MessageType;
 use super::brokers::{RESPONSE_TIMEOUT, SHORT_TIMEOUT, command, command_with_body, decode_body};
 use super::cache::Cache;
@@ -83,10 +81,10 @@ pub(super) async fn message_types(
 }
 
 /// Returns a consumer group's configuration. A cached value is refreshed once it is `max_age` old, from the brokers of
-/// `route`, or from any broker if there is no route. A missing group is created on behalf of `grant`.
+/// `route`, or from any broker if there is no route. A missing group is created on behalf of `requester`.
 pub(super) async fn group(
     shared: &Shared,
-    grant: &Grant,
+    requester: &Requester,
     name: &str,
     route: Option<&Route>,
     max_age: Duration,
@@ -94,15 +92,15 @@ pub(super) async fn group(
     shared
         .metadata
         .groups
-        .get(name, shared.monotonic_now(), max_age, || Box::pin(load_group(shared, grant, name, route)))
+        .get(name, shared.monotonic_now(), max_age, || Box::pin(load_group(shared, requester, name, route)))
         .await
 }
 
 /// Creates a topic on the brokers that allow automatic topic creation, and waits for its route. As with a remoting
 /// producer, the client needs the right to send to it.
-pub(super) async fn create_topic(shared: &Shared, grant: &Grant, topic: &str) -> Result<Arc<Route>, Error> {
+pub(super) async fn create_topic(shared: &Shared, requester: &Requester, topic: &str) -> Result<Arc<Route>, Error> {
     let missing = || Error::NoRoute(topic.to_owned());
-    let grant = grant.with_rights([Right::publish(topic)]);
+    let requester = requester.with_rights([Right::publish(topic)]);
     let header = CreateTopicRequest {
         topic,
         default_topic: Some(AUTO_CREATE),
@@ -116,11 +114,11 @@ pub(super) async fn create_topic(shared: &Shared, grant: &Grant, topic: &str) ->
         // Check with the broker first. A NameServer that has just started may not know an existing topic, whose
         // configuration must not be overwritten.
         if let Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. }) =
-            shared.brokers.request(&Grant::Proxy, &master, topic_config_request(topic)).await
+            shared.brokers.request(&Requester::Proxy, &master, topic_config_request(topic)).await
         {
             shared
                 .brokers
-                .request(&grant, &master, command(request::UPDATE_AND_CREATE_TOPIC, |ext| header.encode(ext)))
+                .request(&requester, &master, command(request::UPDATE_AND_CREATE_TOPIC, |ext| header.encode(ext)))
                 .await?;
         }
     }
@@ -141,7 +139,7 @@ pub(super) fn topic_config_request(topic: &str) -> Command {
 async fn load_message_types(shared: &Shared, topic: &str, route: &Route) -> Result<&'static [MessageType], Error> {
     use MessageType::{Delay, Fifo, Lite, Normal, Priority, Transaction};
     let config: TopicConfig =
-        decode_body(request_any(shared, &Grant::Proxy, &route.masters(), &topic_config_request(topic)).await?)?;
+        decode_body(request_any(shared, &Requester::Proxy, &route.masters(), &topic_config_request(topic)).await?)?;
     Ok(match config.attributes.get("message.type").map(String::as_str) {
         Some("FIFO") => &[Fifo],
         Some("DELAY") => &[Delay],
@@ -154,7 +152,12 @@ async fn load_message_types(shared: &Shared, topic: &str, route: &Route) -> Resu
     })
 }
 
-async fn load_group(shared: &Shared, grant: &Grant, name: &str, route: Option<&Route>) -> Result<Arc<Group>, Error> {
+async fn load_group(
+    shared: &Shared,
+    requester: &Requester,
+    name: &str,
+    route: Option<&Route>,
+) -> Result<Arc<Group>, Error> {
     let masters = match route {
         Some(route) => route.masters(),
         None => shared.routes.masters(&shared.options.cluster).await?,
@@ -167,10 +170,10 @@ async fn load_group(shared: &Shared, grant: &Grant, name: &str, route: Option<&R
     });
     let is_unknown =
         |response: &_| matches!(response, Err(Error::Broker { code: response::SUBSCRIPTION_GROUP_NOT_EXIST, .. }));
-    let mut response = request_any(shared, &Grant::Proxy, &masters, &request).await;
+    let mut response = request_any(shared, &Requester::Proxy, &masters, &request).await;
     if is_unknown(&response) {
-        trigger_group_creation(shared, grant, &masters, name).await?;
-        response = request_any(shared, &Grant::Proxy, &masters, &request).await;
+        trigger_group_creation(shared, requester, &masters, name).await?;
+        response = request_any(shared, &Requester::Proxy, &masters, &request).await;
     }
     if is_unknown(&response) {
         return Err(Error::NoGroup(name.to_owned()));
@@ -180,7 +183,12 @@ async fn load_group(shared: &Shared, grant: &Grant, name: &str, route: Option<&R
 
 /// Joins and then leaves a group, which makes a broker with `autoCreateSubscriptionGroup` create it. Java brokers do
 /// not need this, because they ignore `existing_only` and create the group whenever its configuration is queried.
-async fn trigger_group_creation(shared: &Shared, grant: &Grant, masters: &[Master], group: &str) -> Result<(), Error> {
+async fn trigger_group_creation(
+    shared: &Shared,
+    requester: &Requester,
+    masters: &[Master],
+    group: &str,
+) -> Result<(), Error> {
     let member =
         ConsumerData { group_name: group.to_owned(), consume_type: ConsumeType::ConsumePop, ..ConsumerData::default() };
     let heartbeat = HeartbeatData {
@@ -189,22 +197,27 @@ async fn trigger_group_creation(shared: &Shared, grant: &Grant, masters: &[Maste
         consumer_data_set: vec![member],
         ..HeartbeatData::default()
     };
-    request_any(shared, grant, masters, &command_with_body(request::HEART_BEAT, &heartbeat)).await?;
+    request_any(shared, requester, masters, &command_with_body(request::HEART_BEAT, &heartbeat)).await?;
     let unregister =
         UnregisterClientRequest { client_id: &shared.owner, producer_group: None, consumer_group: Some(group) };
-    request_any(shared, grant, masters, &command(request::UNREGISTER_CLIENT, |ext| unregister.encode(ext)))
+    request_any(shared, requester, masters, &command(request::UNREGISTER_CLIENT, |ext| unregister.encode(ext)))
         .await
         .map(drop)
 }
 
 /// Tries the masters one by one, healthy ones first, and returns the first successful response. If all fail, returns
 /// the first error response from a broker, or else the last failure.
-async fn request_any(shared: &Shared, grant: &Grant, masters: &[Master], request: &Command) -> Result<Command, Error> {
+async fn request_any(
+    shared: &Shared,
+    requester: &Requester,
+    masters: &[Master],
+    request: &Command,
+) -> Result<Command, Error> {
     let (healthy, others): (Vec<_>, Vec<_>) = masters.iter().partition(|master| shared.brokers.is_healthy(master));
     let mut failure = Error::Unreachable("the NameServers know no master to query".to_owned());
     for (master, attempt) in healthy.into_iter().chain(others).zip(1..) {
         let timeout = if attempt < masters.len() { SHORT_TIMEOUT } else { RESPONSE_TIMEOUT };
-        match shared.brokers.request_with_timeout(grant, master, request.clone(), timeout).await {
+        match shared.brokers.request_with_timeout(requester, master, request.clone(), timeout).await {
             Ok(response) => return Ok(response),
             Err(_) if matches!(failure, Error::Broker { .. }) => {}
             Err(error) => failure = error,

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use super::access::Grant;
+use super::access::Requester;
 use super::api::Code;
 use super::brokers::command;
 use super::error::{PROXY_EXCEPTION_PREFIX, require};
@@ -130,7 +130,7 @@ pub(super) struct Delivery<'a> {
     pub(super) lite_topic: Option<&'a str>,
     pub(super) receipt: Receipt<'a>,
     /// On whose behalf the message is acknowledged or changed.
-    pub(super) grant: &'a Grant,
+    pub(super) requester: &'a Requester,
 }
 
 /// A change to the invisible time of a popped message.
@@ -195,10 +195,10 @@ impl<'a> Delivery<'a> {
 
     /// Checks that the commit log offset in a client's receipt handle belongs to the delivery's topic. A Java broker
     /// does not check this, so a forged handle could copy a message of any topic to the client's dead-letter queue.
-    pub(super) async fn confirm_topic(&self, shared: &Shared) -> Result<(), Error> {
+    pub(super) async fn check_offset_belongs_to_topic(&self, shared: &Shared) -> Result<(), Error> {
         // No check is needed unless the Proxy requires credentials. A receipt without an offset is rejected later, by
         // `dead_letter`.
-        if !shared.access.is_closed() || self.receipt.physical_offset.0 < 0 {
+        if !shared.access.requires_credentials() || self.receipt.physical_offset.0 < 0 {
             return Ok(());
         }
         let master = shared.routes.master(self.receipt.handle.broker_name).await;
@@ -206,11 +206,11 @@ impl<'a> Delivery<'a> {
         if !shared.access.must_verify_offset_topic(&master) {
             return Ok(());
         }
-        shared.access.check(self.grant, &master).await?;
+        shared.access.check(self.requester, &master).await?;
         let topic = self.receipt.handle.source.topic(self.topic, self.group);
         let header = ViewMessageRequest { offset: self.receipt.physical_offset, topic: Some(&topic) };
         let request = command(request::VIEW_MESSAGE_BY_ID, |ext| header.encode(ext));
-        let body = shared.brokers.request(&Grant::Proxy, &master, request).await?.body.to_bytes();
+        let body = shared.brokers.request(&Requester::Proxy, &master, request).await?.body.to_bytes();
         require!(
             RecordView::parse(&body, BodyCrc::Trust).is_ok_and(|record| record.topic == topic),
             InvalidReceiptHandle,
@@ -275,7 +275,7 @@ impl<'a> Delivery<'a> {
         };
         let call = async {
             let master = shared.routes.master(self.receipt.handle.broker_name).await?;
-            shared.brokers.request(self.grant, &master, request).await
+            shared.brokers.request(self.requester, &master, request).await
         };
         call.await.map_err(|error| self.classify_failure(shared, error, error_prefix))
     }

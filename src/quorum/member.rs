@@ -45,7 +45,7 @@ pub enum Effect {
     },
     /// Command: step down. Stop appending this replica's own entries, and notify the requests that are waiting for a
     /// commit.
-    StepsDown {
+    StepDown {
         /// The term in which this member was elected.
         term: Term,
         /// True if the member was serving as leader, false if it was still being promoted.
@@ -58,7 +58,7 @@ pub enum Effect {
         term: Term,
     },
     /// Command: start following. Replicate from `leader`, or wait until a leader is known.
-    Follows {
+    Follow {
         /// The term.
         term: Term,
         /// The leader of the term, if known.
@@ -66,19 +66,19 @@ pub enum Effect {
     },
     /// Command: append the marker as the first entry of the term, then call
     /// [`super::ReplicatedLog::on_marker_appended`].
-    Mark {
+    AppendMarker {
         /// The term.
         term: Term,
         /// Human-readable content of the marker.
         text: String,
     },
     /// Notification: this member is now the leader, so the owner may start serving as one.
-    Leads {
+    BecameLeader {
         /// The term.
         term: Term,
     },
     /// Notification: the members of the group have changed.
-    Members {
+    MembershipChanged {
         /// The new membership.
         membership: Membership,
     },
@@ -249,7 +249,7 @@ impl Member {
         {
             self.stage = Stage::AppendingMarker { term, start };
             let text = format!("term {term} of {}: {} leads", self.group, self.me);
-            effects.push(Effect::Mark { term, text });
+            effects.push(Effect::AppendMarker { term, text });
         }
         self.report_durable(end, extent.durable, effects);
         self.report_disk_space(end, extent.has_disk_space, effects);
@@ -261,7 +261,7 @@ impl Member {
                 raft::Action::Save { hard_state } => Effect::Save { hard_state },
                 raft::Action::Send { to, message } => Effect::Send { to, message },
                 raft::Action::Commit { end } => Effect::Commit { end },
-                raft::Action::Members { membership } => Effect::Members { membership },
+                raft::Action::Members { membership } => Effect::MembershipChanged { membership },
                 raft::Action::Lead { term } => {
                     self.step_down(effects);
                     self.stage = Stage::Promoting { term };
@@ -271,18 +271,18 @@ impl Member {
                 raft::Action::Follow { term, leader } => {
                     self.step_down(effects);
                     self.stage = Stage::Following { term, leader };
-                    Effect::Follows { term, leader }
+                    Effect::Follow { term, leader }
                 }
             };
             effects.push(effect);
         }
     }
 
-    /// Emits `StepsDown` if the member is the leader or is being promoted, so that the log accepts replicated bytes
+    /// Emits `StepDown` if the member is the leader or is being promoted, so that the log accepts replicated bytes
     /// again.
     fn step_down(&self, effects: &mut Vec<Effect>) {
         if !matches!(self.stage, Stage::Following { .. }) {
-            effects.push(Effect::StepsDown { term: self.stage.term(), has_led: self.is_leader() });
+            effects.push(Effect::StepDown { term: self.stage.term(), has_led: self.is_leader() });
         }
     }
 
@@ -307,7 +307,7 @@ impl Member {
         match result {
             Ok(marker_end) => {
                 (self.stage, self.reconcile_at) = (Stage::Leading { term }, self.now.plus(RECONCILE_MILLIS));
-                effects.push(Effect::Leads { term });
+                effects.push(Effect::BecameLeader { term });
                 self.handle_event(end, Event::TermOpened { term, start, end: marker_end }, effects);
                 self.reported_durable = extent.durable;
                 self.handle_event(end, Event::Durable { end: extent.durable }, effects);

@@ -14,18 +14,18 @@
 //!
 //! When a member is elected, its owner receives three effects in this order:
 //! 1. `Elected`: prepare the log for writes, call `on_promoted`, and save the new epoch.
-//! 2. `Mark`: append the marker, which is the first entry of the term (Raft's no-op entry), and call
+//! 2. `AppendMarker`: append the marker, which is the first entry of the term (Raft's no-op entry), and call
 //!    `on_marker_appended`.
-//! 3. `Leads`: start serving as leader.
+//! 3. `BecameLeader`: start serving as leader.
 //!
 //! When a leader is deposed, its owner receives two:
-//! 1. `StepsDown`: stop appending local writes.
-//! 2. `Follows`: replicate from the new leader, or wait until one is known.
+//! 1. `StepDown`: stop appending local writes.
+//! 2. `Follow`: replicate from the new leader, or wait until one is known.
 //!
 //! Invariants:
 //! - A leader's epoch has the number of its term, and is saved to disk before the leader appends anything.
 //! - A member serves as leader only after the marker is in the log.
-//! - The owner receives `StepsDown` before any other effect of the next term.
+//! - The owner receives `StepDown` before any other effect of the next term.
 //!
 //! This module must not depend on messages, topics, requests or sockets. The store owns the bytes of the log.
 

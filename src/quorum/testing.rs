@@ -1,6 +1,5 @@
 //! Test helpers that take a Raft member through every step to becoming leader. They stand in for the broker or
-//! Controller that owns the log, and carry out the effects (actions) that the member requests. The effect `Mark`
-//! appends the first entry of the term.
+//! Controller that owns the log, and carry out the effects (actions) that the member requests.
 
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
 use crate::protocol::raft::{MemberId, Membership, Message, Term};
@@ -47,7 +46,7 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
                     log.on_promoted(PhysicalOffset(end));
                     assert!(log.epoch_log.take_unsaved(now).is_some());
                 }
-                Effect::Mark { term, .. } => {
+                Effect::AppendMarker { term, .. } => {
                     end = 1;
                     log.on_marker_appended(extent_at(end), term, Ok(PhysicalOffset(end)), &mut effects);
                 }
@@ -63,7 +62,7 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
 #[test]
 fn a_single_voter_goes_through_every_step_to_leader() {
     let (log, effect_names) = single_voter_leader(Moment(1_000_000));
-    assert_eq!(effect_names.join(" "), "Follows Save Elected Save Members Mark Leads Commit");
+    assert_eq!(effect_names.join(" "), "Follow Save Elected Save MembershipChanged AppendMarker BecameLeader Commit");
     assert!(log.member.is_some_and(|member| member.has_leader_lease()));
     assert_eq!(log.epoch_log.epochs().list().len(), 1);
 }

@@ -158,13 +158,13 @@ impl Raft {
 
     /// Returns whether the votes elect this member. That takes a majority of voters without suspected log loss, or all
     /// voters, because a unanimous vote shows that no voter has a more complete log. If this member has never known a
-    /// leader (`is_bootstrapping`), conditional votes also count towards the majority, because every member of a new
-    /// group starts with suspected log loss. `has_won_pre_vote` adds a stricter rule for pre-votes.
+    /// leader, conditional votes also count towards the majority, because every member of a new group starts with
+    /// suspected log loss. `has_won_pre_vote` adds a stricter rule for pre-votes.
     fn is_elected_by(&self, tally: &VoteTally) -> bool {
         let all_votes = || tally.trusted.union(&tally.conditional).copied().collect();
         self.is_quorum(&tally.trusted)
             || tally.is_unanimous(&self.saved.membership)
-            || self.is_bootstrapping() && self.is_quorum(&all_votes())
+            || self.has_never_known_leader() && self.is_quorum(&all_votes())
     }
 
     /// Becomes a candidate in a new term. No vote is requested, and its own vote does not count, until the term and

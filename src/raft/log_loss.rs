@@ -88,7 +88,7 @@ impl Raft {
     /// Returns whether this member has never known a leader. Its membership (the list of voters) is then still from
     /// term 0. A voter that has known a leader has a membership from a later term, and refuses candidates with an older
     /// one. A majority for this member therefore shows that the group never had a leader and has no data to lose.
-    pub(super) fn is_bootstrapping(&self) -> bool {
+    pub(super) fn has_never_known_leader(&self) -> bool {
         self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
             && self.saved.membership.id.term == Term(0)
     }

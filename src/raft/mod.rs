@@ -21,11 +21,11 @@
 //!
 //! | Raft (Ongaro, Ousterhout 2014) | This implementation | Section |
 //! |---|---|---|
-//! | currentTerm, votedFor | [`HardState`], on disk before any response ([`Action::Save`], [`Event::Saved`]) | 5.1, 5.2, figure 2 |
-//! | log\[\], entry | the bytes of the commit log; the term of a byte is its epoch's number (`replication::epochs`) | 5.3 |
+//! | currentTerm, votedFor | [`HardState`], on disk before any response ([`Action::Save`]) | 5.1, 5.2, figure 2 |
+//! | log\[\], entry | the commit log's bytes; a byte's term is its epoch's number (`replication::epochs`) | 5.3 |
 //! | lastLogIndex, lastLogTerm | [`LogEnd`]: the log's end offset and the epoch of its last byte | 5.4.1 |
 //! | RequestVote: term, candidateId, lastLog... | [`Message::Vote`], its sender, [`LogEnd`] | 5.2, 5.4.1 |
-//! | AppendEntries: entries, prevLog... | the HA link: its handshake compares epochs and truncates, frames carry bytes | 5.3 |
+//! | AppendEntries: entries, prevLog... | the HA link: its handshake truncates by epoch, frames carry bytes | 5.3 |
 //! | AppendEntries: empty, leaderCommit | [`Message::Heartbeat`] | 5.2, 5.3 |
 //! | nextIndex\[\] | the next offset that the leader sends on the HA link | 5.3 |
 //! | matchIndex\[\] | [`Event::Matched`], only from links of the current term | 5.3, 5.4.2 |
@@ -36,7 +36,7 @@
 //! | leadership transfer, TimeoutNow | [`Event::Transfer`], [`Message::TakeOver`]: `transfer.rs` | thesis 3.10 |
 //! | learner (non-voting member) | [`Membership::learners`] | thesis 4.2.1 |
 //! | stable storage | not assumed; a member may lose acknowledged data: `log_loss.rs` | 5.1 |
-//! | one server at a time (C-old, C-new) | [`Event::Change`]: `membership_change.rs`, without a log record | thesis 4.1 |
+//! | one server at a time (C-old, C-new) | [`Event::Change`]: `membership_change.rs`, no log record | thesis 4.1 |
 //!
 //! The log has Java's format, so it cannot hold membership records. The membership is stored beside the log and
 //! propagated separately, ordered by (term, version), as in MongoDB (Schultz, Dardik, Tripakis: Design and Analysis of

@@ -346,7 +346,7 @@ impl Client {
 
     fn spawn_driver(&self, stream: Stream, service: Arc<dyn Service>, excess: u64) -> io::Result<Connection> {
         let (shared, permit) = (&self.shared, self.acquire_permit(excess)?);
-        if let Err(error) = stream.detect_vanished_peer() {
+        if let Err(error) = stream.enable_keepalive() {
             tracing::debug!(remote = %stream.remote(), %error, "TCP keepalive is not available");
         }
         let driver = Driver::new(

@@ -201,11 +201,11 @@ impl Driver {
         }
         let transport = Arc::clone(self.connection.transport());
         let stream = &mut owned_socket(&mut self.socket)?.stream;
-        let mut read = self.inbound.poll_read(context, stream, self.connection.partial_frame_budget());
+        let mut read = self.inbound.poll_read(context, stream, self.connection.inbound_budgets());
         if let Poll::Ready(Ok(ReadOutcome::NoMemory)) = read {
             transport.partial_frame_budget.register_waiter(self.connection.id(), context.waker());
             // Try again, because budget may have been released just before the waker was registered.
-            read = self.inbound.poll_read(context, stream, self.connection.partial_frame_budget());
+            read = self.inbound.poll_read(context, stream, self.connection.inbound_budgets());
         }
         match read {
             Poll::Pending => Ok(ReadState::Empty),
@@ -260,7 +260,7 @@ impl Driver {
                     }
                 }
                 // The peer's first byte has arrived, and shows whether it starts a TLS handshake.
-                Ok(Decoded::Opening { uses_tls }) => {
+                Ok(Decoded::FirstByte { uses_tls }) => {
                     self.on_opening(uses_tls)?;
                     if self.handshake.is_some() {
                         break ReadState::Progress;
@@ -270,7 +270,7 @@ impl Driver {
                 Err(error) => return Err(self.on_decode_error(&error)),
             }
         };
-        self.inbound.compact_and_account(dispatched > 0, self.connection.partial_frame_budget());
+        self.inbound.compact_and_account(dispatched > 0, self.connection.inbound_budgets());
         self.connection
             .activity()
             .has_partial_frame
@@ -410,7 +410,7 @@ pub(super) fn finish_connection(connection: &Connection, service: &dyn Service, 
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.inbound.clear(self.connection.partial_frame_budget());
+        self.inbound.clear(self.connection.inbound_budgets());
         self.connection.transport().partial_frame_budget.remove_waiter(self.connection.id());
         finish_connection(&self.connection, &*self.service, self.close_reason);
     }

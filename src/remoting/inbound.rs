@@ -102,7 +102,7 @@ pub(super) enum Decoded {
     /// A PROXY header with this source address was consumed; frames follow.
     ProxySource(std::net::SocketAddr),
     /// The first byte after any PROXY header has arrived, and shows whether the peer uses TLS. It was not consumed.
-    Opening {
+    FirstByte {
         uses_tls: bool,
     },
     Incomplete,
@@ -225,7 +225,7 @@ impl Inbound {
             let Some(&first) = self.buffer.first() else { return Ok(Decoded::Incomplete) };
             if self.stage == Stage::Handshake {
                 self.stage = Stage::Frames;
-                return Ok(Decoded::Opening { uses_tls: first == TLS_FIRST_BYTE });
+                return Ok(Decoded::FirstByte { uses_tls: first == TLS_FIRST_BYTE });
             }
             match proxy_header::detect(&self.buffer) {
                 Detected::Incomplete => return Ok(Decoded::Incomplete),

@@ -12,8 +12,8 @@ pub struct Limits {
     /// Maximum number of open connections in the process. Further incoming ones are closed. The outgoing connections
     /// that a `Client` shares among its callers count too, but are opened even above the limit.
     pub connections: u64,
-    /// Maximum number of requests in flight per connection. Reading pauses at the limit. Pulls and pops that have passed
-    /// admission control do not count, because they may be held for a long time.
+    /// Maximum number of requests in flight per connection. Reading pauses at the limit. Pulls and pops that have
+    /// passed admission control do not count, because they may be held for a long time.
     pub inflight_per_connection: u32,
     /// Maximum bytes of requests in flight in the process. Reading pauses at the limit.
     pub request_bytes: usize,

@@ -92,7 +92,7 @@ pub struct ReplySlot {
     suspended: bool,
     /// See [`ReplySlot::count_as_poll`].
     is_poll: bool,
-    /// Whether the slot holds a read permit; see `may_read`.
+    /// Whether the slot holds a read permit; see `acquire_read_permit`.
     holds_read_permit: bool,
     bytes: usize,
     /// `None` once the response has been delivered.
@@ -213,7 +213,7 @@ impl ReplySlot {
     /// Acquires permission to read a large response from the store, waiting until the peer has received most of its
     /// earlier responses. The slot keeps the permission until it responds. Waiters proceed in order of arrival. Returns
     /// `false` if the peer has disconnected.
-    pub async fn may_read(&mut self) -> bool {
+    pub async fn acquire_read_permit(&mut self) -> bool {
         if self.holds_read_permit {
             return true;
         }
@@ -224,14 +224,25 @@ impl ReplySlot {
         true
     }
 
-    /// Acquires the permission of [`may_read`](ReplySlot::may_read) if that is possible without waiting, and returns
-    /// whether it did. If so, `may_read` need not be awaited.
-    pub fn may_read_now(&mut self) -> bool {
+    /// Former name of [`Self::acquire_read_permit`].
+    #[deprecated(note = "renamed to `acquire_read_permit`")]
+    pub async fn may_read(&mut self) -> bool {
+        self.acquire_read_permit().await
+    }
+
+    /// Like [`Self::acquire_read_permit`], but returns `false` instead of waiting.
+    pub fn try_acquire_read_permit(&mut self) -> bool {
         if let Some(Target::Connection(connection)) = &self.target {
             self.holds_read_permit = self.holds_read_permit || connection.try_begin_read();
             return self.holds_read_permit;
         }
         true
+    }
+
+    /// Former name of [`Self::try_acquire_read_permit`].
+    #[deprecated(note = "renamed to `try_acquire_read_permit`")]
+    pub fn may_read_now(&mut self) -> bool {
+        self.try_acquire_read_permit()
     }
 
     /// Returns the connection that receives the response, if there is one.
@@ -253,15 +264,28 @@ impl ReplySlot {
 
     /// Returns the time at which a gate admitted the request, or `None` if it passed no gate.
     #[must_use]
-    pub fn entered(&self) -> Option<Duration> {
+    pub fn admitted_at(&self) -> Option<Duration> {
         self.gate.as_ref().map(|(_, ticket)| ticket.entered)
+    }
+
+    /// Former name of [`Self::admitted_at`].
+    #[deprecated(note = "renamed to `admitted_at`")]
+    #[must_use]
+    pub fn entered(&self) -> Option<Duration> {
+        self.admitted_at()
     }
 
     /// Records that `gate` admitted the request, so that the gate is notified of the response. At most one gate may
     /// admit a request.
-    pub fn pass(&mut self, gate: Arc<dyn Gate>, ticket: Ticket) {
+    pub fn attach_ticket(&mut self, gate: Arc<dyn Gate>, ticket: Ticket) {
         assert!(self.gate.is_none(), "a request passes one gate");
         self.gate = Some((gate, ticket));
+    }
+
+    /// Former name of [`Self::attach_ticket`].
+    #[deprecated(note = "renamed to `attach_ticket`")]
+    pub fn pass(&mut self, gate: Arc<dyn Gate>, ticket: Ticket) {
+        self.attach_ticket(gate, ticket);
     }
 
     /// Passes the response through `filter`, on the responder's task, even if the request is oneway. A request has at

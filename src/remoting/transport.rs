@@ -143,7 +143,7 @@ impl Transport {
 
     /// Returns the bytes of requests that one lane may hold now.
     /// `reserved` bytes count as used in addition to the requests in flight.
-    pub(super) fn request_share(&self, reserved: usize) -> usize {
+    pub(super) fn lane_byte_limit(&self, reserved: usize) -> usize {
         let guaranteed = self.limits.request_bytes / 4;
         let available = (self.limits.request_bytes - guaranteed).saturating_sub(self.request_budget.used() + reserved);
         available.max(guaranteed / self.lane_count.load(Ordering::Relaxed))

@@ -36,7 +36,7 @@ pub struct NotEnoughReplicas {
 ///
 /// # Errors
 /// Returns [`NotEnoughReplicas`] if the message must not be stored.
-pub fn needed(
+pub fn required_slave_acks(
     role: Role,
     options: &Replication,
     group: Option<ReplicaCounts>,
@@ -87,7 +87,7 @@ mod tests {
     /// come from `options(inSyncReplicas, minInSyncReplicas, enableAutoInSyncReplicas)`.
     fn check(options: &Replication, group: Option<(usize, usize)>, expected: Result<usize, (usize, usize)>) {
         let known = group.map(|(alive, in_sync)| ReplicaCounts { alive, in_sync });
-        let actual = needed(Role::SyncMaster, options, known, true);
+        let actual = required_slave_acks(Role::SyncMaster, options, known, true);
         assert_eq!(
             actual,
             expected.map_err(|(in_sync, needed)| NotEnoughReplicas { in_sync, needed }),
@@ -116,8 +116,8 @@ mod tests {
     fn no_acks_are_needed_for_an_async_master_or_without_wait() {
         let group = Some(ReplicaCounts { alive: 1, in_sync: 0 });
         let options = options(3, 1, false);
-        assert_eq!(needed(Role::AsyncMaster, &options, group, true), Ok(0));
-        assert_eq!(needed(Role::Slave, &options, group, true), Ok(0));
-        assert_eq!(needed(Role::SyncMaster, &options, group, false), Ok(0));
+        assert_eq!(required_slave_acks(Role::AsyncMaster, &options, group, true), Ok(0));
+        assert_eq!(required_slave_acks(Role::Slave, &options, group, true), Ok(0));
+        assert_eq!(required_slave_acks(Role::SyncMaster, &options, group, false), Ok(0));
     }
 }

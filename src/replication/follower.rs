@@ -174,7 +174,7 @@ impl Follower {
         let leader_term = welcome.reign.map(|info| info.term);
         if leader_term != self.term {
             // The error's field `now` holds the current term, not a time.
-            return Err(LinkCloseReason::TermMismatch { link: self.term, now: leader_term });
+            return Err(LinkCloseReason::TermMismatch { link_term: self.term, current_term: leader_term });
         }
         self.state = State::Following { dialect: Dialect::Ours };
         if log.end.0 == 0 {
@@ -262,7 +262,7 @@ impl Follower {
         };
         // Report nothing to the leader of an earlier term, because the log may now hold another leader's bytes.
         if log.term != self.term {
-            return Err(LinkCloseReason::TermMismatch { link: self.term, now: log.term });
+            return Err(LinkCloseReason::TermMismatch { link_term: self.term, current_term: log.term });
         }
         if log.rejected_frames != self.rejected_frames {
             // The log rejected a frame. Delay the reconnect, because a new link would fail just as quickly.
@@ -437,7 +437,7 @@ mod tests {
             reign: term.map(|term| LeaderInfo { term: Term(term), requests: ([127, 0, 0, 1], 10_911).into() }),
         };
         let term_mismatch =
-            |now: Option<i32>| LinkCloseReason::TermMismatch { link: Some(Term(3)), now: now.map(Term) };
+            |now: Option<i32>| LinkCloseReason::TermMismatch { link_term: Some(Term(3)), current_term: now.map(Term) };
         for other in [None, Some(2), Some(4)] {
             assert_eq!(
                 follower(&log_with(3)).on_welcome(Moment(1), &welcome(other), &log_with(3)),

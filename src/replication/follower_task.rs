@@ -236,7 +236,7 @@ impl<T> FollowerTask<T> {
         let handshake = async {
             // Use a single write, because a Java master takes the last eight bytes of one read as the start offset.
             self.security.send_first(address, &mut stream, &hello).await.map_err(tcp::to_link_error)?;
-            tcp::read_response(&mut stream).await
+            tcp::read_handshake_response(&mut stream).await
         };
         let handshake = tokio::time::timeout(idle_timeout, handshake).await;
         let response =
@@ -247,7 +247,7 @@ impl<T> FollowerTask<T> {
                 (Dialect::Ours, bytes::BytesMut::new(), welcome.reign)
             }
             HandshakeResponse::Java(_) if leader.term.is_some() => {
-                return Err(LinkCloseReason::TermMismatch { link: leader.term, now: None }.into());
+                return Err(LinkCloseReason::TermMismatch { link_term: leader.term, current_term: None }.into());
             }
             HandshakeResponse::Java(buffer) => {
                 follower.on_java_response(self.now(), &state);
@@ -358,5 +358,9 @@ impl<T> FollowerTask<T> {
 /// Fails if the broker's term is no longer `link`, the term in which the link was opened. A link is valid for only one
 /// term.
 fn check_term(link: Option<Term>, log: &LogState) -> Result<(), LinkCloseReason> {
-    if log.term == link { Ok(()) } else { Err(LinkCloseReason::TermMismatch { link, now: log.term }) }
+    if log.term == link {
+        Ok(())
+    } else {
+        Err(LinkCloseReason::TermMismatch { link_term: link, current_term: log.term })
+    }
 }

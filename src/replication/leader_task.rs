@@ -222,7 +222,7 @@ impl LeaderTask {
         };
         let (dialect, replica, term, first_report) = match hello_kind {
             FollowerHello::Java(_) if !self.log.borrow().accepts_followers => {
-                return self.reject(remote, &LinkCloseReason::TermMismatch { link: None, now: None });
+                return self.reject(remote, &LinkCloseReason::TermMismatch { link_term: None, current_term: None });
             }
             FollowerHello::Java(report) => (Dialect::Java, Replica::Host(remote.ip()), None, Some(report)),
             FollowerHello::Native(hello) | FollowerHello::Learner(hello) => {
@@ -256,7 +256,7 @@ impl LeaderTask {
         };
         let log = self.log.borrow().clone();
         if !log.accepts_followers {
-            return self.reject(remote, &LinkCloseReason::TermMismatch { link: log.term, now: log.term });
+            return self.reject(remote, &LinkCloseReason::TermMismatch { link_term: log.term, current_term: log.term });
         }
         let replica = if is_learner { Replica::Learner(broker) } else { Replica::Broker(broker) };
         // `from_last_file` asks for Java's behaviour, in which an empty slave receives only the newest file. On this
@@ -321,7 +321,7 @@ impl LeaderTask {
         tracing::debug!(broker = %self.owner, replica = %hello.broker, end = %hello.end, "received a slave's hello");
         let log = self.log.borrow();
         if hello.term != log.term || !log.accepts_followers {
-            return Err(LinkCloseReason::TermMismatch { link: hello.term, now: log.term });
+            return Err(LinkCloseReason::TermMismatch { link_term: hello.term, current_term: log.term });
         }
         let leader_info = hello.term.map(|term| LeaderInfo { term, requests: self.request_address });
         // `reign` tells the follower this leader's term and request address.
@@ -375,13 +375,13 @@ impl LeaderTask {
 
     /// Reads up to `max` bytes of the log. Returns `None` if they have been deleted.
     async fn read(&self, at: PhysicalOffset, max: usize) -> Result<Option<Bytes>, DisconnectReason> {
-        match self.view.log_bytes(at, max, ReadMode::CacheOnly) {
+        match self.view.read_log_bytes(at, max, ReadMode::CacheOnly) {
             Ok(bytes) => return Ok(bytes),
             Err(ReadError::WouldBlock) => {}
             Err(error) => return Err(DisconnectReason::Read(error.to_string())),
         }
         let view = self.view.clone();
-        let read = self.share.run(move || view.log_bytes(at, max, ReadMode::Blocking)).await;
+        let read = self.share.run(move || view.read_log_bytes(at, max, ReadMode::Blocking)).await;
         match read {
             Ok(Ok(bytes)) => Ok(bytes),
             Ok(Err(error)) => Err(DisconnectReason::Read(error.to_string())),

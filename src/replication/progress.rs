@@ -35,7 +35,7 @@ pub enum Replica {
     Broker(BrokerId),
     /// A broker in Controller mode whose acknowledgements are never awaited (`asyncLearner`). `Progress` counts it like
     /// any other replica. That does not affect sends: in Controller mode they wait for the SyncStateSet instead
-    /// (`Leadership::replicated_offset`), which a learner never joins.
+    /// (`HaState::replicated_offset`), which a learner never joins.
     Learner(BrokerId),
     /// Java slaves of one host.
     Host(IpAddr),

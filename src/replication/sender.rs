@@ -160,12 +160,12 @@ pub enum LinkCloseReason {
     #[error("the received data could not be appended; see the broker's log output")]
     AppendRejected,
     /// The link's term differs from that of this member or its peer, or the leader has stepped down.
-    #[error("{}", describe_term_mismatch(*.link, *.now))]
+    #[error("{}", describe_term_mismatch(*.link_term, *.current_term))]
     TermMismatch {
         /// The term of the link.
-        link: Option<Term>,
+        link_term: Option<Term>,
         /// This member's current term, or the term that the peer sent.
-        now: Option<Term>,
+        current_term: Option<Term>,
     },
 }
 
@@ -278,7 +278,7 @@ impl Sender {
     fn check_term(&self, log: &LogState) -> Result<(), LinkCloseReason> {
         let is_deposed = self.term.is_some() && !log.accepts_followers;
         match is_deposed || log.term != self.term {
-            true => Err(LinkCloseReason::TermMismatch { link: self.term, now: log.term }),
+            true => Err(LinkCloseReason::TermMismatch { link_term: self.term, current_term: log.term }),
             false => Ok(()),
         }
     }
@@ -497,7 +497,8 @@ mod tests {
             assert_eq!(sender.step(Moment(0), &log).map(drop), expected);
             assert_eq!(sender.on_report(Moment(0), report(1_880), &log).map(drop), expected);
         };
-        let term_mismatch = |now| Err(LinkCloseReason::TermMismatch { link: Some(Term(3)), now: Some(Term(now)) });
+        let term_mismatch =
+            |now| Err(LinkCloseReason::TermMismatch { link_term: Some(Term(3)), current_term: Some(Term(now)) });
         check(true, 3, Ok(()));
         check(false, 3, term_mismatch(3));
         check(true, 4, term_mismatch(4));

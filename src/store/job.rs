@@ -302,7 +302,7 @@ fn write_queues(
         let Some(write) = queue.prepare_write(selection) else { continue };
         match shared.queues.write(disk, &write) {
             Ok(files) => {
-                written.unit_count += queue.complete_write(&write, files.first().map_or(0, |file| file.first_unit));
+                written.unit_count += queue.complete_write(&write, files.first().map_or(0, |file| file.file_start));
                 written.files.extend(files.into_iter().map(|file| QueueFile { queue: Arc::clone(queue), file }));
             }
             Err(error) => {
@@ -324,12 +324,12 @@ impl CheckpointWork {
         disk: &dyn Disk,
         index: Option<&index::IndexWriteResult>,
     ) -> Result<Checkpoint, Error> {
-        let id = |written: &QueueFile| (written.queue.serial, written.file.first_unit);
+        let id = |written: &QueueFile| (written.queue.serial, written.file.file_start);
         shared.persist_deletions(disk)?;
         for queue in &self.queues_to_trim {
-            shared.queues.trim(disk, queue)?;
+            shared.queues.erase_stale_entries(disk, queue)?;
         }
-        self.queue_files.retain(|written| written.queue.uses_file(written.file.first_unit));
+        self.queue_files.retain(|written| written.queue.uses_file(written.file.file_start));
         // Among duplicates of a file, sort the one marked as new first so that it survives `dedup_by_key`.
         self.queue_files.sort_by_key(|written| (id(written), !written.file.is_new));
         self.queue_files.dedup_by_key(|written| id(written));
@@ -339,7 +339,7 @@ impl CheckpointWork {
             let root = &shared.options.store.root;
             shared.volume.sync().map_err(Error::io("sync the file system of", root))?;
             // This fsync flushes the device's write cache on file systems where a file system sync does not.
-            shared.queues.sync(&self.queue_files[0].queue, self.queue_files[0].file.first_unit)?;
+            shared.queues.sync(&self.queue_files[0].queue, self.queue_files[0].file.file_start)?;
         } else {
             self.sync_files(shared, disk)?;
         }
@@ -352,7 +352,7 @@ impl CheckpointWork {
     fn sync_files(&self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
         let mut dirs: Vec<PathBuf> = Vec::new();
         for written in &self.queue_files {
-            shared.queues.sync(&written.queue, written.file.first_unit)?;
+            shared.queues.sync(&written.queue, written.file.file_start)?;
             if written.file.is_new {
                 // The queue directory, the topic directory and `consumequeue` itself may be new as well.
                 dirs.extend(shared.queues.queue_dir(&written.queue).ancestors().take(3).map(PathBuf::from));

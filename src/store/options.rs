@@ -22,7 +22,7 @@ pub struct Options {
     /// Where the initial commit offset comes from, or `None` if the log has no commit offset. In DLedger and Controller
     /// mode, the commit offset is the point up to which enough replicas hold the log. Records beyond the commit offset
     /// do not become readable, neither at run time nor in recovery. Records that were already readable stay so.
-    pub commits: Option<CommitOffsetSource>,
+    pub commit_offset_source: Option<CommitOffsetSource>,
     /// Whether committed data may still be truncated, because a Controller may elect a replica that lacks it.
     pub revocable_commits: bool,
     /// Whether the store is resyncing: it has discarded its log in order to replicate it afresh from another broker.
@@ -53,7 +53,7 @@ impl Options {
             timers: None,
             physical_memory_bytes: DEFAULT_PHYSICAL_MEMORY_BYTES,
             open_files_max: STORE_FILES,
-            commits: None,
+            commit_offset_source: None,
             revocable_commits: false,
             is_resyncing: false,
             owner: None,

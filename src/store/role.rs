@@ -32,7 +32,7 @@ pub(super) enum Role {
 pub(super) enum Promotion {
     /// No promotion is requested, so the store stays a follower.
     NotRequested,
-    /// `lead` was called, but the queues' next offsets are not known yet.
+    /// `try_promote` was called, but the queues' next offsets are not known yet.
     Requested,
     /// A job is scanning the undispatched records for their queue offsets.
     ScanningOffsets,
@@ -40,7 +40,7 @@ pub(super) enum Promotion {
 
 impl Store {
     /// Makes the store a follower, written through [`Store::append_raw`] instead of [`Store::append`]. A store opens as
-    /// a leader, so a slave must call this before the first call of [`Store::jobs`].
+    /// a leader, so a slave must call this before the first call of [`Store::take_due_jobs`].
     pub fn follow_master(&mut self) {
         match &mut self.role {
             Role::Leading { .. } => {
@@ -51,7 +51,7 @@ impl Store {
                 // On a leader, a queue without local messages starts at the max offset that another broker reported for
                 // it (see `become_leader`). Move such queues back to 0. Otherwise, replicated messages with lower
                 // offsets would lie before the start of the queue and appear expired.
-                self.shared.queues.adopt_reported_ends(false);
+                self.shared.queues.set_reported_ends_applied(false);
             }
             Role::Following { promotion, .. } => *promotion = Promotion::NotRequested,
         }
@@ -63,11 +63,11 @@ impl Store {
     /// Appends are accepted once the queue offsets of all records in the log are known. That is immediate if all
     /// records are dispatched, which a preceding [`Store::reput`] makes likely. Otherwise a job scans them, and
     /// [`Event::Leading`] reports the promotion.
-    pub fn lead(&mut self) -> bool {
+    pub fn try_promote(&mut self) -> bool {
         if let Role::Following { promotion: promotion @ Promotion::NotRequested, .. } = &mut self.role {
             *promotion = Promotion::Requested;
-            self.flush.request();
-            self.restart_stream();
+            self.flush.request_sync();
+            self.reset_replication_stream();
         }
         self.try_to_lead();
         self.is_leading()
@@ -75,7 +75,7 @@ impl Store {
 
     /// Requests an immediate fsync of the log, even with `ASYNC_FLUSH`.
     pub fn request_flush(&mut self) {
-        self.flush.request();
+        self.flush.request_sync();
     }
 
     /// Returns whether the store's role allows [`Store::append`].
@@ -84,7 +84,8 @@ impl Store {
         matches!(self.role, Role::Leading { .. })
     }
 
-    /// Returns whether the store is a follower, which it remains until the promotion by [`Store::lead`] completes.
+    /// Returns whether the store is a follower, which it remains until the promotion by [`Store::try_promote`]
+    /// completes.
     #[must_use]
     pub fn is_following(&self) -> bool {
         !self.is_leading()
@@ -131,7 +132,7 @@ impl Store {
         next_offsets.apply(&self.shared, self.reput.dispatched());
         // Queues without local messages continue at the max offsets that another broker reported, so that the offsets
         // of messages that this store never received are not used again.
-        self.shared.queues.adopt_reported_ends(true);
+        self.shared.queues.set_reported_ends_applied(true);
         // The former master's records may include topic deletions (tombstones) that are not dispatched yet.
         self.shared.tombstones.set_inherited_end(from);
         self.undispatched_metadata_changes = next_offsets.metadata_changes;

@@ -53,9 +53,9 @@ pub enum Event {
     /// The end of the log could not be copied to quarantine ([`Store::quarantine_and_truncate`]), so the log was not
     /// truncated.
     QuarantineFailed(Error),
-    /// The store now assigns offsets and accepts messages ([`Store::lead`]).
+    /// The store now assigns offsets and accepts messages ([`Store::try_promote`]).
     Leading,
-    /// A batch of timer messages is due, and the broker must deliver it ([`Store::deliver_timers`]).
+    /// A batch of timer messages is due, and the broker must deliver it ([`Store::set_timer_delivery`]).
     TimersDue(DueBatch),
     /// The last job has finished. The store must not be used any more.
     Stopped,
@@ -83,7 +83,7 @@ pub struct Store {
     /// The failure that made the store reject writes. It persists until the store is reopened.
     poisoned: Option<String>,
     /// Whether the log was shorter than its group's commit offset when the store was opened.
-    has_lost_committed: bool,
+    has_lost_committed_data: bool,
     /// The disk space and inode limits for appends.
     pub(super) admission: Admission,
     /// Whether appends are rejected because their epoch (the number of this broker's period as master) is not yet on
@@ -123,10 +123,10 @@ impl Store {
         // that it lacks: Java does not write the file, and an earlier save may have hit a full disk.
         shared.queues.ends_file.mark_expired_for_save(&shared.queues.all());
         // A store opens as a leader, so queues without local messages continue at their saved max offsets.
-        shared.queues.adopt_reported_ends(true);
+        shared.queues.set_reported_ends_applied(true);
         let mut flush = FlushState::new(shared.options.store.flush.clone(), end, now);
         if let Some(committed) = committed {
-            flush.enable_commits(committed, dispatched);
+            flush.enable_commit_tracking(committed, dispatched);
         }
         Store {
             writer: Writer::new(Arc::clone(&shared), end),
@@ -143,7 +143,7 @@ impl Store {
             device,
             shared,
             poisoned: None,
-            has_lost_committed: committed.is_some_and(|committed| committed > end),
+            has_lost_committed_data: committed.is_some_and(|committed| committed > end),
             admission: Admission::default(),
             awaits_epoch: false,
             stopping: false,
@@ -329,7 +329,7 @@ impl Store {
         std::mem::take(&mut self.metadata_changes)
     }
 
-    /// Takes the metadata change records that were still undispatched when [`Store::lead`] scanned the log.
+    /// Takes the metadata change records that were still undispatched when [`Store::try_promote`] scanned the log.
     pub fn take_undispatched_metadata_changes(&mut self) -> Vec<(PhysicalOffset, Bytes)> {
         std::mem::take(&mut self.undispatched_metadata_changes)
     }
@@ -342,7 +342,7 @@ impl Store {
 
     /// Returns the jobs to start now and marks them as running. Run each once and pass its result to
     /// [`Store::complete`].
-    pub fn jobs(&mut self, now: Now) -> Vec<Job> {
+    pub fn take_due_jobs(&mut self, now: Now) -> Vec<Job> {
         let steady = now.steady;
         let mut jobs = Vec::new();
         if self.poisoned.is_some() || self.stopping && self.lock.is_none() {
@@ -409,7 +409,7 @@ impl Store {
         Job { shared: Arc::clone(&self.shared), device, work }
     }
 
-    /// Returns when [`Store::jobs`] must next be called if nothing else happens first.
+    /// Returns when [`Store::take_due_jobs`] must next be called if nothing else happens first.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
         if self.poisoned.is_some() || self.stopping {
@@ -440,7 +440,7 @@ impl Store {
             WorkResult::CreateSegment(result) => {
                 self.maintenance.creating_segment = None;
                 match result {
-                    Ok(base) => self.writer.prepared(base),
+                    Ok(base) => self.writer.on_file_created(base),
                     // The append that needs the file retries and reports the error to its producer.
                     Err(error) => {
                         tracing::warn!(%error, "cannot create the next commit log file in advance; the append that needs it will retry")
@@ -576,17 +576,17 @@ impl Store {
             && !self.timers.is_running
     }
 
-    /// Stops accepting writes and requests an immediate fsync. Keep running [`Store::jobs`] until
+    /// Stops accepting writes and requests an immediate fsync. Keep running [`Store::take_due_jobs`] until
     /// [`Store::is_drained`].
     pub fn drain(&mut self) {
         self.stopping = true;
-        self.flush.request();
+        self.flush.request_sync();
     }
 
     /// Creates the last job, which writes and fsyncs everything, saves the checkpoint and releases the lock. It removes
     /// the `abort` file, whose presence signals a crash to the next start, only if nothing failed and all confirmed
     /// messages are in their queues. No other job may be running.
-    pub fn stopping(&mut self, now: Now) -> Job {
+    pub fn create_final_job(&mut self, now: Now) -> Job {
         self.stopping = true;
         let is_healthy = self.poisoned.is_none();
         let is_clean = is_healthy && self.reput.dispatched() == self.flush.confirmed();
@@ -623,7 +623,7 @@ impl Store {
 
     /// Records that the replication group has committed everything below `to`. Those records may then be dispatched and
     /// are never truncated. `to` is capped at the local end of the log. Does nothing without a group
-    /// ([`super::Options::commits`]).
+    /// ([`super::Options::commit_offset_source`]).
     pub fn commit(&mut self, to: PhysicalOffset) {
         self.flush.commit(to);
     }
@@ -631,8 +631,8 @@ impl Store {
     /// Returns whether the log was shorter than its group's commit offset when opened, so that data which other members
     /// rely on is missing here.
     #[must_use]
-    pub fn has_lost_committed(&self) -> bool {
-        self.has_lost_committed
+    pub fn has_lost_committed_data(&self) -> bool {
+        self.has_lost_committed_data
     }
 
     /// Returns the group's commit offset as known locally, or 0 for a log outside a group.
@@ -643,7 +643,7 @@ impl Store {
 
     /// Returns the failure that made the store reject writes, if any.
     #[must_use]
-    pub fn poisoned(&self) -> Option<&str> {
+    pub fn write_failure(&self) -> Option<&str> {
         self.poisoned.as_deref()
     }
 }

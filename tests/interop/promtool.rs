@@ -71,7 +71,12 @@ fn promtool_reports_nothing_new_about_any_series_of_the_catalogue() -> TestResul
             let (owner, labels) = ((family.scope != Scope::Process).then_some(&owner), family.labels);
             match family.kind {
                 Kind::Histogram => {
-                    exposition.histogram(family, owner, labels, Buckets { bounds: &[1], counts: &[1, 0], sum: 1.0 });
+                    exposition.add_histogram(
+                        family,
+                        owner,
+                        labels,
+                        Buckets { bounds: &[1], counts: &[1, 0], sum: 1.0 },
+                    );
                 }
                 Kind::Counter | Kind::Gauge => exposition.add(family, owner, labels, 1.0),
             }

@@ -80,7 +80,7 @@ fn listed_records(view: &View, restarts: Restarts) -> Result<BTreeMap<String, En
     let mut rest = bytes::Bytes::new();
     while position < view.dispatched() {
         if rest.is_empty() {
-            rest = view.log_bytes(position, 1 << 24, ReadMode::Blocking).unwrap().unwrap();
+            rest = view.read_log_bytes(position, 1 << 24, ReadMode::Blocking).unwrap().unwrap();
         }
         let record = match RecordView::parse(&rest, BodyCrc::Trust) {
             Err(RecordError::Blank { .. }) => {

@@ -63,7 +63,7 @@ pub(in crate::admin) enum Step {
     Idle,
     /// The offset was outside the queue, and the cursor has moved to the min or max offset. The error describes the
     /// gap.
-    Moved(Error),
+    OffsetOutOfRange(Error),
 }
 
 impl Cursor {
@@ -89,7 +89,7 @@ impl Cursor {
         while self.buffer.is_empty() && self.next < self.end {
             match self.pull_within_quota().await? {
                 Step::Advanced => {}
-                Step::Moved(gap) => {
+                Step::OffsetOutOfRange(gap) => {
                     // If the queue has shrunk, its former end can no longer be reached.
                     let Source { admin, topic, .. } = &*self.source;
                     self.end = self.end.min(admin.max_offset(&self.broker, topic, self.queue).await?);
@@ -158,7 +158,8 @@ impl Cursor {
 /// an offset beyond the end of the queue, a broker may suggest the queue's start, which would repeat every message.
 fn advance(broker: &Broker, queue: i32, from: i64, code: i32, offsets: &PullResponse) -> (i64, Step) {
     let (next, min, max) = (offsets.next_begin_offset.0, offsets.min_offset.0, offsets.max_offset.0);
-    let moved = |what: String| Step::Moved(Error::Invalid(format!("queue {queue} of {}: {what}", broker.name)));
+    let moved =
+        |what: String| Step::OffsetOutOfRange(Error::Invalid(format!("queue {queue} of {}: {what}", broker.name)));
     if from < min && code != response::SUCCESS {
         (min, moved(format!("{} messages were deleted before they could be read", min - from)))
     } else if code == response::PULL_OFFSET_MOVED && from > max {
@@ -207,7 +208,7 @@ mod tests {
         assert_eq!(pull_at(12, response::PULL_NOT_FOUND, [12, 0, 9]), (12, Step::Idle), "a new leader is catching up");
         // After a reset of the group's consumer offset, the broker suggests that offset. The cursor must ignore it.
         assert_eq!(pull_at(3, response::PULL_OFFSET_MOVED, [8, 0, 9]), (3, Step::Idle));
-        assert!(matches!(pull_at(3, response::PULL_OFFSET_MOVED, [5, 5, 9]), (5, Step::Moved(_))));
-        assert!(matches!(pull_at(12, response::PULL_OFFSET_MOVED, [0, 0, 9]), (9, Step::Moved(_))));
+        assert!(matches!(pull_at(3, response::PULL_OFFSET_MOVED, [5, 5, 9]), (5, Step::OffsetOutOfRange(_))));
+        assert!(matches!(pull_at(12, response::PULL_OFFSET_MOVED, [0, 0, 9]), (9, Step::OffsetOutOfRange(_))));
     }
 }

@@ -316,7 +316,7 @@ impl Reader {
         match event {
             LiveEvent::Pulled(mut cursor, step) => {
                 match step {
-                    Ok(Step::Moved(gap)) => self.ready.push_back(ReadEvent::Gap(gap)),
+                    Ok(Step::OffsetOutOfRange(gap)) => self.ready.push_back(ReadEvent::Gap(gap)),
                     Ok(Step::Advanced | Step::Idle) => _ = self.failing.remove(&cursor.broker.name),
                     Err(error) => self.report_failure(&cursor.broker.name, error),
                 }

@@ -187,7 +187,7 @@ impl PlainAcl {
     /// Returns whether requests from `source` need no signature, because `source` matches `globalWhiteRemoteAddresses`
     /// or the `whiteRemoteAddress` of the account `access_key`.
     #[must_use]
-    pub fn lists_address(&self, access_key: Option<&str>, source: IpAddr) -> bool {
+    pub fn is_whitelisted(&self, access_key: Option<&str>, source: IpAddr) -> bool {
         let account_addresses = access_key.and_then(|access_key| self.accounts.get(access_key)?.addresses.as_ref());
         self.global_addresses.iter().chain(account_addresses).any(|pattern| pattern.matches(source))
     }

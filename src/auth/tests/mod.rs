@@ -13,7 +13,7 @@ use proptest::test_runner::RngSeed;
 use crate::protocol::command::Command;
 
 /// Returns a property test configuration with a fixed seed.
-fn seeded() -> ProptestConfig {
+fn fixed_seed_config() -> ProptestConfig {
     ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() }
 }
 

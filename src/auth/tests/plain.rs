@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{any_request, ip, seeded, served_codes};
+use super::{any_request, fixed_seed_config, ip, served_codes};
 use crate::auth::*;
 use crate::protocol::codes::request::*;
 use crate::protocol::command::Command;
@@ -148,7 +148,7 @@ fn matching(pattern: &str) -> impl Strategy<Value = String> + use<> {
 }
 
 proptest! {
-    #![proptest_config(seeded())]
+    #![proptest_config(fixed_seed_config())]
 
     #[test]
     fn migration_grants_no_new_rights_and_keeps_the_rights_to_send_and_consume(

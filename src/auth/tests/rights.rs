@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use super::{any_request, command, seeded, served_codes};
+use super::{any_request, command, fixed_seed_config, served_codes};
 use crate::auth::{RightsError, required_rights};
 use crate::protocol::batch::{self, BatchMessage};
 use crate::protocol::codes::own;
@@ -131,7 +131,7 @@ fn authorization_parses_bodies_as_leniently_as_the_handlers() {
 }
 
 proptest! {
-    #![proptest_config(seeded())]
+    #![proptest_config(fixed_seed_config())]
 
     #[test]
     fn unusual_topic_and_group_names_do_not_bypass_authorization(

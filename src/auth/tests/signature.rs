@@ -6,7 +6,7 @@
 
 use proptest::prelude::*;
 
-use super::{command, seeded};
+use super::{command, fixed_seed_config};
 use crate::auth::AuthenticationError::*;
 use crate::auth::{AccessTable, AuthenticationError, CODE_FIELD, Credentials, Secret, Signature};
 use crate::protocol::body::access::UserInfo;
@@ -154,7 +154,7 @@ fn debug_output_has_no_secret() {
 }
 
 proptest! {
-    #![proptest_config(seeded())]
+    #![proptest_config(fixed_seed_config())]
 
     #[test]
     fn any_change_of_a_value_or_the_body_breaks_the_signature(

@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use super::{ip, seeded};
+use super::{fixed_seed_config, ip};
 use crate::auth::*;
 use crate::protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 
@@ -138,7 +138,7 @@ fn addresses_match_regardless_of_their_notation() {
 }
 
 proptest! {
-    #![proptest_config(seeded())]
+    #![proptest_config(fixed_seed_config())]
 
     #[test]
     fn a_table_round_trips_through_json(

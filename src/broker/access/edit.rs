@@ -4,13 +4,13 @@
 //! delivered it already. Java instead refuses to create an existing user or to delete absent policies.
 //!
 //! The ledger holds the users and policies in a form that replicas can merge: each value has a stamp, which is the time
-//! of its last change. `Named` lists the values that a request sets explicitly. They get a new stamp even if this
-//! replica already has the same values, so that a merge prefers them to differing values on other replicas.
+//! of its last change. The values that a request sets explicitly get a new stamp even if this replica already has the
+//! same values, so that a merge prefers them to differing values on other replicas.
 
 use serde::de::DeserializeOwned;
 
 use super::caller::Caller;
-use super::ledger::{Ledger, Named};
+use super::ledger::{ExplicitValues, Ledger};
 use crate::auth::{AccessTable, Credentials, EditError, NAME_BYTES_MAX};
 use crate::broker::error::Error;
 use crate::protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
@@ -45,7 +45,7 @@ pub(super) fn apply(
         request::AUTH_UPDATE_USER => {
             let info = user_info(command)?;
             edited.update_user(&info, is_super)?;
-            (info.username.clone(), Some(Named::Fields(info)))
+            (info.username.clone(), Some(ExplicitValues::Fields(info)))
         }
         request::AUTH_DELETE_USER => {
             let name = UserRequest::decode(&command.ext)?.username;
@@ -76,14 +76,16 @@ pub(super) fn apply(
     };
     ledger.put(stamp, edited.user(&name).ok_or(EditError::UnknownUser)?);
     if let Some(named) = named {
-        ledger.confirm(stamp, &name, &named);
+        ledger.stamp_explicit_values(stamp, &name, &named);
     }
     Ok(())
 }
 
 /// Returns the entries that an AUTH_DELETE_ACL request deletes, or `None` if its arguments are malformed.
-fn deleted_entries(policy_type: Option<&str>, resource: Option<&str>) -> Option<Named> {
-    let Some(resource) = resource.filter(|text| !text.trim().is_empty()) else { return Some(Named::AllEntries) };
+fn deleted_entries(policy_type: Option<&str>, resource: Option<&str>) -> Option<ExplicitValues> {
+    let Some(resource) = resource.filter(|text| !text.trim().is_empty()) else {
+        return Some(ExplicitValues::AllEntries);
+    };
     // Only the resource and the policy type matter. The action and the decision are placeholders.
     let entry = PolicyEntryInfo {
         actions: vec!["All".to_owned()],
@@ -96,12 +98,12 @@ fn deleted_entries(policy_type: Option<&str>, resource: Option<&str>) -> Option<
 
 /// Returns the entries that `policies` set. They are imported into a placeholder user, because the import normalizes
 /// policy types and resources to the spelling that the ledger uses.
-fn normalized_entries(policies: &[PolicyInfo]) -> Option<Named> {
+fn normalized_entries(policies: &[PolicyInfo]) -> Option<ExplicitValues> {
     let info =
         UserInfo { username: "placeholder".to_owned(), password: Some("unused".to_owned()), ..UserInfo::default() };
     let mut table = AccessTable::default();
     table.import(&info, policies).ok()?;
-    table.user(&info.username).cloned().map(Named::Entries)
+    table.user(&info.username).cloned().map(ExplicitValues::Entries)
 }
 
 fn user_info(command: &Command) -> Result<UserInfo, Error> {

@@ -96,7 +96,7 @@ impl Fields {
 }
 
 /// The values of a user that a request sets or deletes explicitly.
-pub(super) enum Named {
+pub(super) enum ExplicitValues {
     /// The fields that are not blank in this `UserInfo`.
     Fields(UserInfo),
     /// The policy entries that the request names. The `User` only carries them, and only their policy types and
@@ -150,7 +150,7 @@ impl Ledger {
     }
 
     /// Returns whether the ledger has anything other than users from the configuration.
-    pub(super) fn has_changes(&self) -> bool {
+    pub(super) fn has_admin_changes(&self) -> bool {
         self.0.values().any(|record| record.newest_stamp() > Stamp(0))
     }
 
@@ -186,10 +186,10 @@ impl Ledger {
 
     /// Stamps the values that a request set explicitly, even if they did not change. It is called after
     /// [`Ledger::put`], which stamps only changed values.
-    pub(super) fn confirm(&mut self, at: Stamp, name: &str, named: &Named) {
+    pub(super) fn stamp_explicit_values(&mut self, at: Stamp, name: &str, named: &ExplicitValues) {
         let Some(fields) = self.0.get_mut(name).and_then(|record| record.user.as_mut()) else { return };
         match named {
-            Named::Fields(info) => {
+            ExplicitValues::Fields(info) => {
                 for (field, given) in [
                     (&mut fields.password, &info.password),
                     (&mut fields.user_type, &info.user_type),
@@ -200,12 +200,12 @@ impl Ledger {
                     }
                 }
             }
-            Named::Entries(user) => {
+            ExplicitValues::Entries(user) => {
                 for key in entries_by_key(user).into_keys() {
                     fields.entries.entry(key).or_insert(Stamped { at, value: None }).at = at;
                 }
             }
-            Named::AllEntries => fields.clear_entries_before(Some(at)),
+            ExplicitValues::AllEntries => fields.clear_entries_before(Some(at)),
         }
     }
 
@@ -225,7 +225,7 @@ impl Ledger {
     }
 
     /// Forgets the oldest deletions that exceed `TOMBSTONE_BYTES_MAX`.
-    pub(super) fn trim(&mut self) {
+    pub(super) fn forget_oldest_deletions(&mut self) {
         self.trim_to(TOMBSTONE_BYTES_MAX);
     }
 
@@ -282,7 +282,7 @@ pub fn merge_user_ledgers(ledgers: &[&[u8]]) -> Option<AccessTable> {
     for json in ledgers {
         merged.merge(serde_json::from_slice(json).ok()?);
     }
-    merged.trim();
+    merged.forget_oldest_deletions();
     Some(merged.to_table().0)
 }
 
@@ -347,17 +347,17 @@ mod tests {
     fn revocation_on_an_outdated_replica_covers_what_it_has_not_seen() {
         let shared = with_user(&Ledger::default(), 1, &user("u", "p", &[]));
         let ahead = with_user(&shared, 2, &user("u", "unseen", &["a", "b"]));
-        let merge_edit = |named: Named| {
+        let merge_edit = |named: ExplicitValues| {
             let mut outdated = shared.clone();
-            outdated.confirm(Stamp(3), "u", &named);
+            outdated.stamp_explicit_values(Stamp(3), "u", &named);
             merged(&ahead, &outdated)
         };
-        assert_eq!(describe(&merge_edit(Named::Entries(user("u", "p", &["a"])))), ["u:unseen Topic:b"]);
+        assert_eq!(describe(&merge_edit(ExplicitValues::Entries(user("u", "p", &["a"])))), ["u:unseen Topic:b"]);
         let password = UserInfo { password: Some("p".to_owned()), ..UserInfo::default() };
-        assert_eq!(describe(&merge_edit(Named::Fields(password))), ["u:p Topic:a Topic:b"]);
-        assert_eq!(describe(&merge_edit(Named::Fields(UserInfo::default()))), ["u:unseen Topic:a Topic:b"]);
+        assert_eq!(describe(&merge_edit(ExplicitValues::Fields(password))), ["u:p Topic:a Topic:b"]);
+        assert_eq!(describe(&merge_edit(ExplicitValues::Fields(UserInfo::default()))), ["u:unseen Topic:a Topic:b"]);
 
-        let cleared = merge_edit(Named::AllEntries);
+        let cleared = merge_edit(ExplicitValues::AllEntries);
         assert_eq!(describe(&cleared), ["u:unseen"]);
         let granted = with_user(&cleared, cleared.next_stamp(Millis(0)).0, &user("u", "unseen", &["a"]));
         assert_eq!(describe(&merged(&granted, &cleared)), ["u:unseen Topic:a"]);
@@ -372,7 +372,7 @@ mod tests {
         let mut deleted = Ledger::default();
         deleted.delete(Stamp(1), "u");
         assert_eq!(describe(&merged(&first, &deleted)), [""; 0]);
-        assert!(deleted.has_changes() && !first.has_changes());
+        assert!(deleted.has_admin_changes() && !first.has_admin_changes());
     }
 
     #[test]

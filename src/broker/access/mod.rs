@@ -2,7 +2,7 @@
 //! (Java: `AuthenticationMetadataManager` and `AuthorizationMetadataManager`, which replicate nothing).
 //!
 //! ```text
-//! 3001-3010 --caller.rs, edit.rs--> Ledger --storage.rs--> users.json, and the SharedTable that requests are checked by
+//! 3001-3010 --caller.rs, edit.rs--> Ledger --storage.rs--> users.json, and the SharedTable for request checks
 //!                                    ^  |
 //!     handler/slave.rs: long poll ---+  +--> handler/master.rs: responds, and counts confirmations (replicas.rs)
 //! ```

@@ -97,7 +97,7 @@ impl Replicas {
     }
 
     /// Returns the replicas of the commit log that do not fetch users.
-    pub(super) fn unsupported<'a>(&'a self, view: &'a GroupView) -> impl Iterator<Item = Option<BrokerId>> + 'a {
+    pub(super) fn not_fetching_users<'a>(&'a self, view: &'a GroupView) -> impl Iterator<Item = Option<BrokerId>> + 'a {
         let overdue = view.links.iter().filter(|(_, age)| *age >= FIRST_REQUEST_TIMEOUT).map(|(id, _)| *id);
         overdue.filter(|id| id.is_none_or(|id| !self.0.contains_key(&id)))
     }
@@ -107,10 +107,10 @@ impl Replicas {
         match &view.mode {
             Mode::Static { required_slaves, .. } => {
                 let saved = self.0.keys().filter(|id| self.has_saved(**id, revision)).count();
-                saved + self.unsupported(view).count() >= *required_slaves
+                saved + self.not_fetching_users(view).count() >= *required_slaves
             }
             Mode::Controller { sync_state_set, is_fenced } => {
-                let is_unsupported = |id| self.unsupported(view).any(|unsupported| unsupported == Some(id));
+                let is_unsupported = |id| self.not_fetching_users(view).any(|unsupported| unsupported == Some(id));
                 !is_fenced && sync_state_set.iter().all(|id| self.has_saved(*id, revision) || is_unsupported(*id))
             }
             Mode::Dledger { voters } => self.count_saved(voters, revision) >= voters.len().div_ceil(2),

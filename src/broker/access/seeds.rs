@@ -37,7 +37,7 @@ pub(super) fn add_seeds(ledger: &mut Ledger, config: &Broker, disk: &dyn Disk, n
         tracing::info!(%broker, user = name, is_super = user.is_super, "created a user from the configuration");
     }
     // `IDENTITY` is a file of the RocksDB database in which a Java broker keeps its users.
-    if !ledger.has_changes() && disk.exists(&config.store.config_dir().join("users/IDENTITY")) {
+    if !ledger.has_admin_changes() && disk.exists(&config.store.config_dir().join("users/IDENTITY")) {
         tracing::warn!(
             %broker,
             "this store holds users and policies in RocksDB (config/users/, config/acls/), which are not read. Copy \

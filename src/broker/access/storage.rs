@@ -132,7 +132,7 @@ impl Storage {
         self.run(move |state| {
             let (before, table) = (state.content.clone(), state.table.get());
             let result = change(&mut state.content, &table);
-            state.content.users.trim();
+            state.content.users.forget_oldest_deletions();
             if state.content != before {
                 state.is_saved = false;
                 state.publish();

@@ -420,7 +420,7 @@ fn admin_requests_are_forwarded_to_clients() {
         [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", offset_id.as_str()), ("topic", "t")];
     broker.send_from(2, command(CONSUME_MESSAGE_DIRECTLY, &consume_directly_fields, ""));
     let calls = broker.recorded_actions.iter().map(|action| match action {
-        Action::CallClient { to, command, then } => (to.0, command.code, *then == id, command.body.len() > 90),
+        Action::CallClient { to, command, reply_to } => (to.0, command.code, *reply_to == id, command.body.len() > 90),
         other => panic!("{other:?}"),
     });
     // Each call is (connection, request code, whether it belongs to the first request, whether it carries a message).
@@ -439,10 +439,10 @@ fn status_request_targets(broker: &mut TestBroker, group: &str, client: &str) ->
     if let Some(response) = broker.take_response(id) {
         return if response.code == 0 { Ok(Vec::new()) } else { Err(response.remark.unwrap()) };
     }
-    let [Action::CallClients { clients, command, then }] = broker.recorded_actions.as_slice() else {
+    let [Action::CallClients { clients, command, reply_to }] = broker.recorded_actions.as_slice() else {
         panic!("{:?}", broker.recorded_actions)
     };
-    assert_eq!((command.code, *then), (GET_CONSUMER_STATUS_FROM_CLIENT, id));
+    assert_eq!((command.code, *reply_to), (GET_CONSUMER_STATUS_FROM_CLIENT, id));
     let header = (command.ext.get("topic"), command.ext.get("group"), command.ext.get("clientAddr"));
     assert_eq!(header, (Some("t"), Some(group), None));
     Ok(clients.iter().map(|(_, connection)| connection.0).collect())

@@ -57,7 +57,7 @@ fn by_topic(listed: Vec<SubscriptionData>) -> Subscriptions {
 
 /// The state of a connection while one of its heartbeats is being decoded outside the actor.
 #[derive(Debug, Default)]
-pub(super) struct MembershipQueue {
+pub(super) struct DeferredClientRequests {
     /// The connection's later HEART_BEAT and UNREGISTER_CLIENT requests, which wait so that they take effect in order.
     /// Admission control limits their number and size.
     pub(super) waiting: VecDeque<(RequestId, Command)>,

@@ -16,7 +16,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use heartbeat::MembershipQueue;
+use heartbeat::DeferredClientRequests;
 use lock_quorum::LockVotes;
 use locks::Locks;
 use notifier::ChangeNotifier;
@@ -37,7 +37,7 @@ pub struct Clients {
     pub notifier: ChangeNotifier,
     /// For each connection whose heartbeat is being decoded outside the actor, the later HEART_BEAT and
     /// UNREGISTER_CLIENT requests that wait behind that heartbeat.
-    membership_queues: BTreeMap<ConnectionId, MembershipQueue>,
+    deferred_requests: BTreeMap<ConnectionId, DeferredClientRequests>,
     /// The queue locks of ordered consumers.
     pub locks: Locks,
     /// Queue lock requests that wait until a majority of the brokers with this broker name has granted them
@@ -50,7 +50,7 @@ impl Clients {
     pub fn on_connection_closed(&mut self, connection: ConnectionId, now: Moment) {
         self.producers.on_connection_closed(connection);
         self.notifier.on_changed(self.consumers.on_connection_closed(connection), now);
-        if let Some(queue) = self.membership_queues.get_mut(&connection) {
+        if let Some(queue) = self.deferred_requests.get_mut(&connection) {
             queue.is_closed = true;
         }
     }

@@ -120,7 +120,7 @@ fn later_requests_of_a_connection_do_not_overtake_a_large_heartbeat() {
         assert!(ids.iter().all(|id| broker.take_response(*id).unwrap().code == 0));
         let clients = &broker.machine.core.clients;
         assert_eq!(clients.consumers.get("g").map(|group| group.subscriptions.len()), expected);
-        assert!(clients.membership_queues.is_empty());
+        assert!(clients.deferred_requests.is_empty());
     }
 }
 

@@ -136,7 +136,7 @@ pub enum Action {
         /// The request.
         command: Command,
         /// The original request, which receives the client's response.
-        then: RequestId,
+        reply_to: RequestId,
     },
     /// Pushes a reply message (request-reply messaging) to the requesting client. The result is `Event::ReplyPushed`.
     PushReply {
@@ -155,7 +155,7 @@ pub enum Action {
         /// The request, the same for all.
         command: Command,
         /// The original request, which receives the merged response.
-        then: RequestId,
+        reply_to: RequestId,
     },
     /// Writes a metadata file atomically. The result is `Event::Persisted`.
     Persist {

@@ -4,8 +4,7 @@
 //! Anything that may block is an action whose result returns as an event. A feature is one area of the broker, such as
 //! POP or transactions. A turn is the handling of one batch of events. `Catalogue` holds the topic and group tables,
 //! and `Schedule` the delayed and timer messages. In the names of the core's methods, "member" refers to DLedger mode
-//! and "replica" to Controller mode. The configuration's `is_elected()` is true in both modes, whatever the broker's
-//! role.
+//! and "replica" to Controller mode.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +33,7 @@ use crate::broker::clients::handler::lock;
 use crate::broker::clients::handler::{heartbeat, notify_changed_groups};
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::acting_master::GroupState;
 use crate::broker::ha::acting_master::handler::{advance_pre_online, on_live_members_reported};
 use crate::broker::ha::acting_master::known_slaves::SlavesFile;
@@ -120,7 +119,7 @@ pub struct Core {
     pub(crate) pop: PopState,
     pub(crate) schedule: Schedule,
     /// High-availability state: how the role is decided, and the progress of the group's other replicas.
-    pub ha: Leadership,
+    pub ha: HaState,
     pub(crate) responses: PendingResponses,
     pub(crate) stats: Stats,
     /// Counts the JSON that the current turn has processed, so that the actor yields before it delays other tasks.
@@ -177,11 +176,11 @@ impl Core {
         let unique_ids = UniqueIds::new(config.addresses.client, seed);
         let initial_end = view.log_range().1;
         let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
-        let ha = Leadership {
+        let ha = HaState {
             divergence: new_divergence_detector(&config, &group_state, initial_end),
             group: group_state,
             log: ReplicatedLog::new(EpochLog::new(loaded.epochs.clone(), EpochSeed::new(now, seed))),
-            replica: None,
+            controller_replica: None,
             links: ReplicationLinks::default(),
             catch_up: CatchUp::default(),
             queue_ends: QueueEndsFetcher::default(),
@@ -234,7 +233,7 @@ impl Core {
             Event::ConnectionClosed(connection) => self.on_connection_closed(connection, actions),
             Event::CongestionCleared(connection) => self.pop.on_connection_drained(connection),
             Event::PullCompleted(pulled) => self.on_pull_completed(&pulled),
-            Event::Pop(scanned) => pop::handler::scanned(self, scanned, actions),
+            Event::Pop(scanned) => pop::handler::on_scan_result(self, scanned, actions),
             Event::PullEmpty { pull, read } => {
                 on_empty_pull(&mut self.consumption, &self.ha, &mut self.stats, &self.turn, pull, &read, actions)
             }
@@ -305,7 +304,7 @@ impl Core {
             _ => self.ha.check_still_leader(&self.turn, result),
         };
         match then {
-            AfterAppend::TermMarker { term } if self.ha.replica().is_some() => {
+            AfterAppend::TermMarker { term } if self.ha.controller_replica().is_some() => {
                 self.on_epoch_marker_appended(term, actions)
             }
             AfterAppend::TermMarker { term } => self.on_term_marker_appended(now, term, result, actions),
@@ -440,7 +439,7 @@ impl Core {
             self.ha.pre_online_deadline(),
             self.transactions.next_deadline(&self.turn),
             self.lite.next_deadline(),
-            self.ha.replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
+            self.ha.controller_replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
             deferred_queries_deadline(&self.ha, &self.deferred_queries, &self.turn),
             self.ha.queue_ends.next_deadline(),
             self.ha.links.shutdown_deadline,
@@ -477,7 +476,7 @@ impl Core {
         self.stats.record_delivery(now, &pulled.topic, &pulled.group, messages, pulled.bytes as u64);
         self.stats.delivered.add(now, messages);
         self.stats.pulls_found.add(now, 1);
-        self.consumption.offsets.pulled(&pulled.topic, &pulled.group, pulled.queue, pulled.next);
+        self.consumption.offsets.record_pull_offset(&pulled.topic, &pulled.group, pulled.queue, pulled.next);
     }
 
     fn on_record_read(
@@ -489,7 +488,7 @@ impl Core {
         let (to, outcome) = match then {
             AfterRecord::SendBack(send_back) => {
                 let outcome = record.map_err(|reason| Error::Read { reason }).and_then(|record| {
-                    let record = record.filter(|record| send_back.may_reach(record, self.pop.leases()));
+                    let record = record.filter(|record| send_back.is_authorized_for_record(record, self.pop.leases()));
                     on_send_back_record(
                         &mut self.metadata,
                         &self.schedule,
@@ -537,7 +536,7 @@ impl Core {
         self.on_durability_advanced(DurabilityAdvanced::Flushed(flushed), actions);
         // In DLedger and Controller mode, the delivery of a delayed message is durable only once the group has
         // committed it. In those modes, `on_committed` notifies the delay levels instead.
-        if !self.turn.config.is_elected() {
+        if !self.turn.config.uses_elections() {
             self.schedule.delays.on_flushed(flushed);
         }
     }

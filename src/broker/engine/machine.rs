@@ -313,7 +313,7 @@ impl Machine {
         if self.store.is_disk_check_due(now.steady) {
             self.store.set_backlog(retention_backlog(&self.core.consumption, &self.core.schedule, &self.core.turn));
         }
-        self.store.jobs(now).into_iter().for_each(|job| host.submit_job(job));
+        self.store.take_due_jobs(now).into_iter().for_each(|job| host.submit_job(job));
     }
 
     /// Tells the timer wheel which timers were delivered without a record in this commit log, as by an acting master,
@@ -322,8 +322,8 @@ impl Machine {
         while let Some(progress) = self.core.schedule.timers.take_pending_progress() {
             self.store.add_external_timer_progress(&progress);
         }
-        self.core.schedule.timers.is_wheel_behind = self.store.has_unsaved_timer_progress();
-        self.store.deliver_timers(update_delivery_mode(&mut self.core.schedule, &self.core.ha, &self.core.turn));
+        self.core.schedule.timers.has_unsaved_wheel_progress = self.store.has_unsaved_timer_progress();
+        self.store.set_timer_delivery(update_delivery_mode(&mut self.core.schedule, &self.core.ha, &self.core.turn));
     }
 
     fn execute_all(&mut self, now: Now, actions: &mut Vec<Action>, host: &mut impl Host) {
@@ -404,7 +404,7 @@ impl Machine {
     /// reused.
     fn try_become_leader(&mut self, now: Now) -> bool {
         let became_leader = self.core.ha.is_awaiting_promotion()
-            && self.store.lead()
+            && self.store.try_promote()
             // DLedger need not wait for the flush, because a Raft term is never reused.
             && (self.core.ha.dledger_member().is_some() || self.store.flushed() == self.store.written());
         if became_leader {
@@ -423,7 +423,7 @@ impl Machine {
     /// this check, a leader would keep its role although it can never commit again.
     fn check_store_failure(&mut self, now: Now, actions: &mut Vec<Action>) {
         if self.failure.is_none()
-            && let Some(reason) = self.store.poisoned().map(str::to_owned)
+            && let Some(reason) = self.store.write_failure().map(str::to_owned)
         {
             self.on_store_failed(now, reason, actions);
         }

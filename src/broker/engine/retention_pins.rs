@@ -3,15 +3,14 @@
 //! Open transactions and delayed messages in a file that is about to expire are copied forward, that is, appended to
 //! the log again. This module also decides which appends are still accepted when the disk is nearly full.
 //!
-//! `Leadership` is the broker's replication state in any role, `AfterAppend` says what an append is for, and `turn`
-//! holds the configuration and a view of the store.
+//! `AfterAppend` says what an append is for, and `turn` holds the configuration and a view of the store.
 
 use super::action::AfterAppend;
 use super::consumption::Consumption;
 use super::context::Turn;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::scheduled::Schedule;
-use crate::broker::transactions::GROUP;
+use crate::broker::transactions::CHECKPOINT_GROUP;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::topic_name::{TRANSACTION_HALF, WHEEL_TIMER};
 use crate::store::{Backlog, Priority};
@@ -21,14 +20,14 @@ use crate::store::{Backlog, Priority};
 /// ([`crate::store::View::expiring_before`]) once those have been copied forward and the copies are durable.
 pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> Backlog {
     Backlog {
-        half_message: Some(consumption.offsets.get(TRANSACTION_HALF, GROUP, QueueId(0)).unwrap_or_default()),
+        half_message: Some(consumption.offsets.get(TRANSACTION_HALF, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default()),
         // Delayed messages are copied forward as timer messages. With timers disabled they cannot be copied, so they
         // are left out.
         delay_levels: schedule.delays.undelivered().filter(|_| turn.config.timers.enabled).collect(),
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Returns the offset up to which the commit log is flushed, committed by the group, and replicated to every
     /// connected slave. A consumer or delivery offset that passes a message because of a new record, such as the
     /// message's copy, may be saved only once that record is below this offset. Slaves count because they sync saved

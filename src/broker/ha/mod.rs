@@ -8,11 +8,11 @@
 //! - `dledger/` applies when the role comes from a Raft election.
 //! - `controller_mode/` applies when the role comes from a Controller.
 //!
-//! [`Leadership`] holds the state of all these modules, and its methods are defined in the modules' handlers. The
+//! [`HaState`] holds the state of all these modules, and its methods are defined in the modules' handlers. The
 //! modules share `member_group.rs`, `upstream.rs` and `state_error.rs`.
 //!
 //! Invariant: only these handlers change the broker's role and identity (`Turn::role` and `Turn::identity`, in the
-//! context that every handler receives). `Leadership` knows nothing about clients, topics, offsets, delay levels or
+//! context that every handler receives). `HaState` knows nothing about clients, topics, offsets, delay levels or
 //! waiting responses.
 
 pub mod acting_master;
@@ -37,13 +37,13 @@ use replication::queue_ends::QueueEndsFetcher;
 /// The high availability state of a broker: its role among the brokers of the same name, and its replication. Every
 /// broker has one, whether it is a master or a slave.
 #[derive(Debug)]
-pub struct Leadership {
+pub struct HaState {
     /// The pre-online and acting master state of a broker whose role comes from its configuration.
     pub(super) group: GroupState,
     /// The replication state of the commit log. In DLedger mode it includes the Raft member.
     pub(super) log: ReplicatedLog,
     /// The broker's role state machine in Controller mode, or `None` in any other mode.
-    pub(super) replica: Option<Box<Replica>>,
+    pub(super) controller_replica: Option<Box<Replica>>,
     /// The replication links to the other brokers of this name.
     pub(super) links: ReplicationLinks,
     /// Tracks whether this replica has caught up with its master.
@@ -60,11 +60,11 @@ pub struct Leadership {
     pub(super) initial_end: PhysicalOffset,
 }
 
-impl Leadership {
+impl HaState {
     /// Returns the commit log offset up to which at least `followers` slaves or DLedger followers have the log. In
     /// Controller mode, only slaves in the SyncStateSet count.
     pub(super) fn replicated_offset(&self, followers: usize) -> PhysicalOffset {
-        let offset = match &self.replica {
+        let offset = match &self.controller_replica {
             Some(replica) => replica.offset_replicated_to(followers),
             None => self.log.progress.offset_held_by(followers),
         };

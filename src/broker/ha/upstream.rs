@@ -18,7 +18,7 @@ pub struct Upstream {
 impl Upstream {
     /// Returns the endpoint from which the commit log is replicated.
     #[must_use]
-    pub fn leader(&self) -> LeaderEndpoint {
+    pub fn replication_endpoint(&self) -> LeaderEndpoint {
         LeaderEndpoint { address: self.ha_address.clone(), local_link: self.local_link.clone(), term: None }
     }
 }

@@ -27,7 +27,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::pop::{AckRequest, ChangeInvisibleRequest, ChangeInvisibleResponse, ExactHandle};
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::pop::{Handle, ORDERED_REVIVE_QUEUE};
-use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
+use crate::store::{LMQ_QUEUE_ID, ReadError, ReadMode, View};
 
 /// Decides which receipt handles from before a restart or failover are still valid. Their leases are lost, so an ack
 /// with such a handle is accepted only if no offset reset, eviction or deletion can have invalidated the handle since.
@@ -72,8 +72,8 @@ impl Delivery {
         (topic, name): (&str, Option<&str>),
         (offset, handle): (QueueOffset, &str),
     ) -> Result<Delivery, Error> {
-        let topic = attributes::queue(topic, name.unwrap_or_default())?;
-        if offset >= context.turn.view.queue_range(&topic, LITE_QUEUE).max {
+        let topic = attributes::lmq_name(topic, name.unwrap_or_default())?;
+        if offset >= context.turn.view.queue_range(&topic, LMQ_QUEUE_ID).max {
             return Err(Error::NoMessage { reason: format!("the lite topic has no message {offset}") });
         }
         let pop_time = Handle::parse(handle).map_err(|error| Error::Failed { reason: error.to_string() })?.pop_time;
@@ -95,7 +95,7 @@ pub(super) struct InheritedAck {
 impl Scan for InheritedAck {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         let Delivery { pair, offset, pop_time } = &self.delivery;
-        let stored = view.store_time(&pair.topic, LITE_QUEUE, *offset, read_mode)?;
+        let stored = view.store_time(&pair.topic, LMQ_QUEUE_ID, *offset, read_mode)?;
         Ok(ReadOutcome::InheritedAck(self.clone(), Ok(stored.is_some_and(|stored| stored <= *pop_time))).into())
     }
 
@@ -128,7 +128,8 @@ impl Lite {
             });
             return Ok(Some(ok()));
         }
-        let is_already_acked = context.offsets.committed(pair, LITE_QUEUE).is_some_and(|committed| *offset < committed);
+        let is_already_acked =
+            context.offsets.committed(pair, LMQ_QUEUE_ID).is_some_and(|committed| *offset < committed);
         if is_already_acked || !self.inherited_handles.is_inherited(&delivery) {
             return Ok(Some(ok()));
         }
@@ -155,10 +156,10 @@ impl Lite {
             && self.inherited_handles.is_valid(&delivery)
             && self.leases.get(pair).is_none()
             && context.turn.view.lite_serial(&pair.topic) == serial
-            && context.offsets.committed(pair, LITE_QUEUE) == Some(*offset);
+            && context.offsets.committed(pair, LMQ_QUEUE_ID) == Some(*offset);
         let response = match is_same_message {
             Ok(true) if is_valid => {
-                context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LITE_QUEUE, *offset + 1);
+                context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LMQ_QUEUE_ID, *offset + 1);
                 ok()
             }
             Ok(_) => stale_handle_error().to_response(),

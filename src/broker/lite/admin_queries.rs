@@ -24,7 +24,7 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::lite::LiteInfoRequest;
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::lite;
-use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
+use crate::store::{LMQ_QUEUE_ID, ReadError, ReadMode, View};
 
 /// The maximum number of names in one list of a response.
 const LISTED_MAX: usize = 10_000;
@@ -86,7 +86,7 @@ impl Lite {
             "maxLmqNum": context.turn.config.lite.topics_max,
             "currentLmqNum": context.turn.view.lmq_count(),
             "liteSubscriptionCount": self.subscriptions.len(),
-            "orderInfoCount": self.leases.pairs().count(),
+            "orderInfoCount": self.leases.topic_groups().count(),
             "cqTableSize": context.turn.view.topics().len(),
             "offsetTableSize": context.offsets.pair_count(),
             "eventMapSize": self.subscriptions.subscribers.len(),
@@ -113,7 +113,8 @@ impl Lite {
         context: &LiteContext<'_>,
         header: &LiteInfoRequest<'_>,
     ) -> Result<(Value, PendingLookup), Error> {
-        let queue = attributes::queue(attributes::parent_topic(context.catalogue, header.topic)?.0, header.lite_topic)?;
+        let queue =
+            attributes::lmq_name(attributes::parent_topic(context.catalogue, header.topic)?.0, header.lite_topic)?;
         let consumers = self.subscriptions.consumers_of(&queue, None);
         let subscribers: Value = consumers
             .iter()
@@ -138,7 +139,7 @@ fn parent_topic_info(context: &LiteContext<'_>, topic: &str) -> Result<Value, Er
 
 fn group_info(context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result<(Value, PendingLookup), Error> {
     let parent = parent_topic_of_group(context, header.group)?;
-    let consumer_offset = |queue: &str| context.offsets.get(queue, header.group, LITE_QUEUE);
+    let consumer_offset = |queue: &str| context.offsets.get(queue, header.group, LMQ_QUEUE_ID);
     let lookup = if header.lite_topic.is_empty() {
         let queues = context.turn.view.lite_queues(Some(parent)).into_iter();
         PendingLookup::GroupLag(
@@ -146,7 +147,7 @@ fn group_info(context: &LiteContext<'_>, header: &LiteInfoRequest<'_>) -> Result
             list_limit(header),
         )
     } else {
-        let queue = attributes::queue(parent, header.lite_topic)?;
+        let queue = attributes::lmq_name(parent, header.lite_topic)?;
         let offset = consumer_offset(&queue).unwrap_or_default();
         PendingLookup::QueueLag(queue, offset)
     };
@@ -178,14 +179,14 @@ impl Scan for AdminQueryScan {
         if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
-        let max_offset = |queue: &str| view.queue_range(queue, LITE_QUEUE).max;
+        let max_offset = |queue: &str| view.queue_range(queue, LMQ_QUEUE_ID).max;
         let store_time = |queue: &str, offset| {
-            view.store_time(queue, LITE_QUEUE, offset, read_mode).map(|time| time.map_or(-1, |time| time.0))
+            view.store_time(queue, LMQ_QUEUE_ID, offset, read_mode).map(|time| time.map_or(-1, |time| time.0))
         };
         let mut body = self.body.clone();
         match &self.lookup {
             PendingLookup::OffsetRange(queue) => {
-                let range = view.queue_range(queue, LITE_QUEUE);
+                let range = view.queue_range(queue, LMQ_QUEUE_ID);
                 let last = store_time(queue, range.max + -1)?.max(0);
                 body["topicOffset"] =
                     json!({ "minOffset": range.min.0, "maxOffset": range.max.0, "lastUpdateTimestamp": last });
@@ -203,7 +204,7 @@ impl Scan for AdminQueryScan {
             PendingLookup::GroupLag(consumer_offsets, top_k) => {
                 let mut lags = Vec::new();
                 for (queue, offset) in consumer_offsets {
-                    let range = view.queue_range(queue, LITE_QUEUE);
+                    let range = view.queue_range(queue, LMQ_QUEUE_ID);
                     let from = range.min.max(*offset);
                     if let Some((_, name)) = lite::split(queue).filter(|_| from < range.max) {
                         lags.push((store_time(queue, from)?, range.max - from, name));

@@ -78,7 +78,7 @@ impl<'c> LiteGroup<'c> {
 }
 
 /// Validates a lite topic name from a client and returns the name of its queue.
-pub(super) fn queue(parent: &str, name: &str) -> Result<Arc<str>, Error> {
+pub(super) fn lmq_name(parent: &str, name: &str) -> Result<Arc<str>, Error> {
     let queue = lite::queue_name(parent, name);
     let reason = "a lite topic has none of $ , @ / \\ in its name, and at most 248 bytes together with its topic";
     lite::split(&queue).ok_or_else(|| Error::InvalidParameter { reason: reason.to_owned() })?;
@@ -96,7 +96,7 @@ pub(in crate::broker) fn set_dispatch_queue(
         return Ok(());
     }
     let Some(name) = properties::get(properties, key::LITE_TOPIC) else { return Ok(()) };
-    let (queue, limit) = (queue(&topic.topic_name, name)?, turn.config.lite.topics_max);
+    let (queue, limit) = (lmq_name(&topic.topic_name, name)?, turn.config.lite.topics_max);
     turn.check_memory(|| !turn.view.has_lmq(&queue))?;
     if !turn.view.has_capacity_for_lmqs(std::iter::once(&*queue), limit) {
         return Err(Error::LiteTopicsFull { limit });

@@ -18,7 +18,7 @@ use crate::broker::metadata::snapshot::TableSnapshot;
 use crate::env::INLINE_ITEMS_MAX;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
-use crate::store::{LITE_DELETIONS, LITE_QUEUE, LiteDeletion, ReadError, ReadMode, View};
+use crate::store::{LITE_DELETIONS, LMQ_QUEUE_ID, LiteDeletion, ReadError, ReadMode, View};
 
 /// The maximum number of queues that one sweep deletes.
 const EXPIRED_PER_SWEEP_MAX: usize = 1_000;
@@ -73,8 +73,8 @@ impl Scan for ExpirySweep {
                 let Some(serial) = view.lite_serial(&queue).filter(|_| expired.len() < EXPIRED_PER_SWEEP_MAX) else {
                     continue;
                 };
-                let end = view.queue_range(&queue, LITE_QUEUE).max;
-                if view.store_time(&queue, LITE_QUEUE, end + -1, read_mode)? < Some(cutoff) {
+                let end = view.queue_range(&queue, LMQ_QUEUE_ID).max;
+                if view.store_time(&queue, LMQ_QUEUE_ID, end + -1, read_mode)? < Some(cutoff) {
                     expired.push(ExpiredQueue { queue, serial, max_offset: end });
                 }
             }
@@ -125,7 +125,7 @@ impl Lite {
             self.sweeps.next_due = self.sweeps.next_due.min(turn.time.steady.plus(BACKLOG_PAUSE_MILLIS));
         }
         expired.retain(|ExpiredQueue { queue, serial, max_offset: end }| {
-            turn.view.lite_serial(queue) == Some(*serial) && turn.view.next_queue_offset(queue, LITE_QUEUE) == *end
+            turn.view.lite_serial(queue) == Some(*serial) && turn.view.next_queue_offset(queue, LMQ_QUEUE_ID) == *end
         });
         if !expired.is_empty() {
             tracing::info!(broker = %turn.identity, count = expired.len(), "lite topics have expired");

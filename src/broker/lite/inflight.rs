@@ -112,7 +112,7 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    pub(super) fn pairs(&self) -> impl Iterator<Item = &TopicGroup> {
+    pub(super) fn topic_groups(&self) -> impl Iterator<Item = &TopicGroup> {
         self.all.keys()
     }
 
@@ -151,8 +151,8 @@ impl Leases {
         }
     }
 
-    pub(super) fn revoke_all(&mut self, should_revoke: impl Fn(&TopicGroup) -> bool) {
-        for pair in self.pairs().filter(|pair| should_revoke(pair)).cloned().collect::<Vec<_>>() {
+    pub(super) fn revoke_matching(&mut self, should_revoke: impl Fn(&TopicGroup) -> bool) {
+        for pair in self.topic_groups().filter(|pair| should_revoke(pair)).cloned().collect::<Vec<_>>() {
             self.remove(&pair);
         }
         self.clock.tick();

@@ -33,7 +33,7 @@ use crate::protocol::lite;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
 use crate::store::{
-    Append, LITE_DELETIONS, LITE_QUEUE, LiteDeletion, NewMessage, ReadError, ReadMode, ScanLimit, View,
+    Append, LITE_DELETIONS, LMQ_QUEUE_ID, LiteDeletion, NewMessage, ReadError, ReadMode, ScanLimit, View,
 };
 
 /// The maximum body size of a journal record.
@@ -181,7 +181,7 @@ fn read_records(
 /// take effect. The store ignores the record if a message arrived between the decision to expire the queue and the
 /// record.
 fn survived_deletion(view: &View, queue: &str, deletion_offset: PhysicalOffset) -> Result<bool, ReadError> {
-    let first = view.queue_unit(queue, LITE_QUEUE, view.queue_range(queue, LITE_QUEUE).min, ReadMode::Blocking)?;
+    let first = view.queue_unit(queue, LMQ_QUEUE_ID, view.queue_range(queue, LMQ_QUEUE_ID).min, ReadMode::Blocking)?;
     Ok(first.is_some_and(|unit| unit.physical < deletion_offset))
 }
 
@@ -253,7 +253,7 @@ impl Lite {
             let queue_names: Vec<&str> = queues.iter().map(|queue| &**queue).collect();
             let parent_names: Vec<&str> = parents.iter().map(|parent| &**parent).collect();
             context.offsets.remove_lite_topics(now.wall, &queue_names, &parent_names);
-            self.leases.revoke_all(is_deleted);
+            self.leases.revoke_matching(is_deleted);
         }
         if next.0 > 0 {
             context.offsets.commit(now.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, next);

@@ -55,7 +55,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, QueueId};
 use crate::protocol::lite;
 use crate::remoting::ConnectionId;
-use crate::store::{Append, LITE_QUEUE};
+use crate::store::{Append, LMQ_QUEUE_ID};
 
 /// A broker's state for the consumers of lite topics.
 #[derive(Default)]
@@ -87,13 +87,13 @@ impl Lite {
         let lease = self.leases.get(key)?;
         let in_flight =
             InFlight { oldest: lease.consumer_offset(), messages: lease.unacked.len() as i64, next: lease.end };
-        Some([(LITE_QUEUE, in_flight)].into())
+        Some([(LMQ_QUEUE_ID, in_flight)].into())
     }
 
     /// Returns when the next poll or lease expires or the journal must be read. The deadline is immediate if a consumer
     /// with a new poll or ready queue is still waiting to be served.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        if self.journal.is_replayed() && self.subscriptions.has_woken() {
+        if self.journal.is_replayed() && self.subscriptions.has_woken_consumers() {
             return Some(Moment(0));
         }
         let poll = self.polls.next_deadline().map(|until| until.plus(self.poll_grace_millis()));
@@ -136,7 +136,7 @@ impl Lite {
     pub(super) fn housekeeping(&mut self, turn: &Turn) {
         let (now, inactivity_millis_max) = (turn.time.steady, turn.config.lite.silence_millis);
         self.subscriptions.housekeeping(|subscriber| now.since(subscriber.last_contact.steady) > inactivity_millis_max);
-        let abandoned = self.leases.pairs().filter(|key| {
+        let abandoned = self.leases.topic_groups().filter(|key| {
             !self.leases.is_blocked(key, now)
                 && self.subscriptions.consumers_of(&key.topic, Some(&key.group)).is_empty()
         });
@@ -147,7 +147,7 @@ impl Lite {
 
     /// Revokes the leases of a deleted topic. Subscriptions are kept, as they are when a lite topic expires.
     pub(super) fn forget_topic(&mut self, topic: &str) {
-        self.leases.revoke_all(|key| lite::topic_of(&key.topic) == topic);
+        self.leases.revoke_matching(|key| lite::topic_of(&key.topic) == topic);
     }
 }
 
@@ -220,7 +220,7 @@ pub enum LiteEffect {
     /// Append a record to the journal of lite topics. No request waits for it.
     AppendJournal(Append),
     /// Look up the offsets for a timestamp in the parent topic's own queues, to finish an offset reset.
-    FindOffsets(Box<OffsetSearch>),
+    ResetParentOffsets(Box<OffsetSearch>),
     /// Send a one-way request to a client.
     NotifyClient {
         /// The client's connection.

@@ -18,7 +18,7 @@ use crate::protocol::body::lite::{OffsetKind, OffsetOption};
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::{Millis, QueueOffset};
 use crate::protocol::lite;
-use crate::store::{LITE_QUEUE, ReadError, ReadMode, View};
+use crate::store::{LMQ_QUEUE_ID, ReadError, ReadMode, View};
 
 /// `FROM_FIRST` and `FROM_END` are values of [`OffsetKind::Policy`]. Any other value keeps the group's current offset.
 const FROM_FIRST: i64 = 1;
@@ -47,8 +47,8 @@ pub(super) fn resolve_offsets(
     for queue in queues {
         let Some(serial) = view.lite_serial(&queue) else { continue };
         let offset = match time {
-            Some(time) => view.offset_by_time(&queue, LITE_QUEUE, time, Boundary::Lower, ReadMode::Blocking)?,
-            None => view.queue_range(&queue, LITE_QUEUE).max,
+            Some(time) => view.offset_by_time(&queue, LMQ_QUEUE_ID, time, Boundary::Lower, ReadMode::Blocking)?,
+            None => view.queue_range(&queue, LMQ_QUEUE_ID).max,
         };
         resolved.insert(queue, ResolvedOffset { serial, offset });
     }
@@ -83,8 +83,8 @@ impl Lite {
         option: OffsetOption,
         resolved: &ResolvedOffsets,
     ) {
-        let range = context.turn.view.queue_range(&pair.topic, LITE_QUEUE);
-        let current = context.offsets.committed(&pair, LITE_QUEUE);
+        let range = context.turn.view.queue_range(&pair.topic, LMQ_QUEUE_ID);
+        let current = context.offsets.committed(&pair, LMQ_QUEUE_ID);
         let target = match (option.kind, option.value) {
             (OffsetKind::Policy, FROM_FIRST) => Some(range.min),
             (OffsetKind::Policy, FROM_END) => Some(range.max),
@@ -109,7 +109,7 @@ impl Lite {
         resolved: ResolvedOffsets,
     ) -> Result<(), Error> {
         context.catalogue.group(&search.group)?;
-        context.recent_changes.check_order(&search)?;
+        context.recent_changes.check_not_superseded(&search)?;
         let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&search.group) };
         let new_pairs = resolved.keys().filter(|queue| !context.offsets.contains(&pair(queue))).count();
         if new_pairs > 0 && context.offsets.pair_count() + new_pairs > PAIRS_MAX {
@@ -121,7 +121,7 @@ impl Lite {
             }
         }
         // This effect starts the offset reset in the parent topic's own queues.
-        context.effects.push(LiteEffect::FindOffsets(Box::new(search)));
+        context.effects.push(LiteEffect::ResetParentOffsets(Box::new(search)));
         Ok(())
     }
 
@@ -139,7 +139,7 @@ impl Lite {
         let queues: Vec<Arc<str>> =
             context.offsets.topics_of(from).filter(|queue| is_selected(queue)).cloned().collect();
         for topic in queues {
-            if let Some(offset) = context.offsets.get(&topic, from, LITE_QUEUE) {
+            if let Some(offset) = context.offsets.get(&topic, from, LMQ_QUEUE_ID) {
                 self.move_offset_to(context, &TopicGroup { topic, group: Arc::clone(to) }, offset);
             }
         }
@@ -147,13 +147,13 @@ impl Lite {
 
     /// Sets a group's offset and invalidates its in-flight messages, even if the offset does not change.
     fn move_offset_to(&mut self, context: &mut LiteContext<'_>, pair: &TopicGroup, target: QueueOffset) {
-        let range = context.turn.view.queue_range(&pair.topic, LITE_QUEUE);
+        let range = context.turn.view.queue_range(&pair.topic, LMQ_QUEUE_ID);
         // A queue that never had a message is skipped, because an offset stored for it would never be cleaned up.
         if range.max.0 == 0 {
             return;
         }
         let target = target.clamp(range.min, range.max);
-        context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LITE_QUEUE, target);
+        context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LMQ_QUEUE_ID, target);
         self.leases.revoke(pair);
         // Also invalidate the group's receipt handles that were issued before a restart or failover.
         self.inherited_handles.on_offset_reset(&pair.group);

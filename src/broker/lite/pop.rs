@@ -30,7 +30,7 @@ use crate::protocol::ids::{Millis, Moment, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::pop::ORDERED_REVIVE_QUEUE;
 use crate::remoting::ConnectionId;
-use crate::store::{LITE_QUEUE, QueueScan, ReadError, ReadMode, ScanLimit, View};
+use crate::store::{LMQ_QUEUE_ID, QueueScan, ReadError, ReadMode, ScanLimit, View};
 
 /// A response takes no more messages once it has reached this size.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
@@ -171,7 +171,7 @@ impl Scan for LeasedRead {
         let (mut queue_scans, mut bytes) = (Vec::new(), RESPONSE_BYTES_MAX);
         for (pair, from, count) in &self.queues {
             let limit = ScanLimit { messages: if bytes == 0 { 0 } else { *count }, bytes };
-            let queue_scan = view.scan_queue(&pair.topic, LITE_QUEUE, *from, limit, read_mode)?;
+            let queue_scan = view.scan_queue(&pair.topic, LMQ_QUEUE_ID, *from, limit, read_mode)?;
             bytes = bytes
                 .saturating_sub(queue_scan.entries.iter().flat_map(|entry| &entry.record).map(bytes::Bytes::len).sum());
             queue_scans.push(queue_scan);
@@ -266,7 +266,8 @@ impl Lite {
 
     /// Returns how long polls stay suspended past their deadlines: 0, unless the broker is still checking for messages.
     pub(super) fn poll_grace_millis(&self) -> i64 {
-        let is_up_to_date = self.journal.is_replayed() && self.running_listings == 0 && !self.subscriptions.has_woken();
+        let is_up_to_date =
+            self.journal.is_replayed() && self.running_listings == 0 && !self.subscriptions.has_woken_consumers();
         if is_up_to_date { 0 } else { POLL_GRACE_MILLIS }
     }
 
@@ -417,7 +418,7 @@ impl Lite {
                 context.turn.time.wall,
                 &pair.topic,
                 &pair.group,
-                LITE_QUEUE,
+                LMQ_QUEUE_ID,
                 lease.consumer_offset(),
             );
         }
@@ -432,13 +433,13 @@ impl Lite {
 /// message. In Java, it starts at the newest one if retention has already deleted messages of the queue. That rule
 /// would skip messages on failover, because replicas delete files at different times.
 fn unconsumed_range(context: &LiteContext<'_>, pair: &TopicGroup) -> Option<(QueueOffset, QueueOffset)> {
-    let range = context.turn.view.queue_range(&pair.topic, LITE_QUEUE);
-    let from = context.offsets.committed(pair, LITE_QUEUE).unwrap_or_default().max(range.min);
+    let range = context.turn.view.queue_range(&pair.topic, LMQ_QUEUE_ID);
+    let from = context.offsets.committed(pair, LMQ_QUEUE_ID).unwrap_or_default().max(range.min);
     (from < range.max).then_some((from, range.max))
 }
 
 /// Commits `from` as the group's offset. Returns `false` if the offset table is full.
 fn commit_start_offset(context: &mut LiteContext<'_>, pair: &TopicGroup, from: QueueOffset) -> bool {
-    context.offsets.committed(pair, LITE_QUEUE) == Some(from)
-        || context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LITE_QUEUE, from)
+    context.offsets.committed(pair, LMQ_QUEUE_ID) == Some(from)
+        || context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LMQ_QUEUE_ID, from)
 }

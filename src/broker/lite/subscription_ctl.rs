@@ -61,7 +61,7 @@ impl Scan for SubscriptionRequest {
         }
         let find = |change: &LiteSubscription| {
             let Some(time) = start_time(change) else { return Ok(ResolvedOffsets::new()) };
-            let queues = change.lite_topic_set.iter().filter_map(|name| attributes::queue(&change.topic, name).ok());
+            let queues = change.lite_topic_set.iter().filter_map(|name| attributes::lmq_name(&change.topic, name).ok());
             offset_reset::resolve_offsets(view, queues, Some(time))
         };
         let start_offsets = self.changes.iter().map(find).collect::<Result<_, _>>()?;
@@ -220,6 +220,6 @@ fn requested_queues(group: &LiteGroup<'_>, change: &LiteSubscription) -> Result<
         // An empty lite topic name stands for all lite topics of the parent.
         (true, LiteAction::CompleteAdd) => Ok([lite::queue_name(&change.topic, "").into()].into()),
         (true, _) => Err(Error::LiteSubscriptionIllegal { why: "a group with lite.sub.wildcard gets all lite topics" }),
-        (false, _) => change.lite_topic_set.iter().map(|name| attributes::queue(&change.topic, name)).collect(),
+        (false, _) => change.lite_topic_set.iter().map(|name| attributes::lmq_name(&change.topic, name)).collect(),
     }
 }

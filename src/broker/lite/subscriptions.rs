@@ -250,7 +250,7 @@ impl Subscriptions {
 
     /// Returns whether a consumer or a wildcard group was woken by a new ready queue or poll, so that its polls must be
     /// checked.
-    pub(super) fn has_woken(&self) -> bool {
+    pub(super) fn has_woken_consumers(&self) -> bool {
         !self.woken_consumers.is_empty() || !self.woken_wildcards.is_empty()
     }
 

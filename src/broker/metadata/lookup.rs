@@ -74,7 +74,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// The group does not exist and may not be created, or the process has too little memory for it.
-    pub fn require_group(
+    pub fn get_or_create_group(
         &mut self,
         turn: &Turn,
         name: &str,
@@ -90,8 +90,8 @@ impl Catalogue {
         self.require_group_for_retry(turn, name)
     }
 
-    /// Like [`Catalogue::require_group`], but ignores a memory shortage, because an accepted message must reach its
-    /// retry or dead letter topic.
+    /// Like [`Catalogue::get_or_create_group`], but ignores a memory shortage, because an accepted message must reach
+    /// its retry or dead letter topic.
     ///
     /// # Errors
     /// The group does not exist and may not be created.

@@ -88,7 +88,7 @@ impl Persistence {
     /// Returns whether the file has an unfinished write: one that is in progress, that a request waits for, or that
     /// failed and will be retried.
     #[must_use]
-    pub fn is_writing(&self, file: ConfigFile) -> bool {
+    pub fn has_unfinished_write(&self, file: ConfigFile) -> bool {
         self.files
             .get(&file)
             .is_some_and(|state| state.in_progress || state.needs_retry || !state.waiting_for_next_write.is_empty())

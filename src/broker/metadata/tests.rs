@@ -89,7 +89,7 @@ fn recreated_topic_gets_no_pending_messages_of_the_deleted_one() {
     // Each case turns the master into the broker that serves next: itself, itself after a crash, or its promoted slave.
     let promoted: fn(TestBroker) -> TestBroker = |master| {
         let mut slave = slave_of(&master);
-        assert!(slave.machine.store.lead());
+        assert!(slave.machine.store.try_promote());
         slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId::MASTER);
         slave.advance_millis(0);
         slave

@@ -59,7 +59,7 @@ pub struct UncommittedChanges {
     pub(in crate::broker) unsaved_topics: UnsavedChanges,
     pub(in crate::broker) unsaved_groups: UnsavedChanges,
     /// The tables that this member has replaced with a leader's copy since it started.
-    pub(in crate::broker) copied: BTreeSet<ConfigFile>,
+    pub(in crate::broker) copied_from_leader: BTreeSet<ConfigFile>,
 }
 
 impl UnsavedChanges {
@@ -111,8 +111,8 @@ impl UncommittedChanges {
     }
 
     /// Records that this member has adopted a leader's copy of the table.
-    pub fn copied(&mut self, file: ConfigFile) {
-        self.copied.insert(file);
+    pub fn record_copied_from_leader(&mut self, file: ConfigFile) {
+        self.copied_from_leader.insert(file);
     }
 
     fn unsaved_mut(&mut self, file: ConfigFile) -> Option<&mut UnsavedChanges> {

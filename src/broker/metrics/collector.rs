@@ -80,7 +80,7 @@ impl Handle {
         }
         for _ in 0..FIRST_SNAPSHOT_WAITS_MAX {
             let is_first = latest.borrow().snapshot.is_none();
-            if self.stages().time_since_last_turn(env.clock.monotonic()) >= STALLED_AFTER {
+            if self.stage_metrics().time_since_last_turn(env.clock.monotonic()) >= STALLED_AFTER {
                 break;
             }
             let waited = tokio::time::timeout(

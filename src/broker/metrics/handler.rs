@@ -26,7 +26,7 @@ use crate::broker::clients::registry::{ConsumerGroup, Members};
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::table::Table as _;
@@ -246,11 +246,11 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Returns whether this broker reports consumer lag. Only the replica that serves consumers does, so a slave
     /// reports it only while its master is unreachable. A DLedger follower (`log.member` is set) does not report it.
     fn reports_lag(&self, turn: &Turn) -> bool {
-        self.is_delivering(turn)
+        self.performs_master_duties(turn)
             || turn.is_slave() && self.log.member.is_none() && self.upstream_status() == UpstreamStatus::Unreachable
     }
 }

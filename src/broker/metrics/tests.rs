@@ -195,7 +195,7 @@ fn aggregated_topic_totals_never_decrease() {
     let mut broker = TestBroker::new();
     for number in 0..TOPIC_SERIES_MAX + 2 {
         let topic = format!("t{number}").into();
-        broker.machine.core.stats.put(broker.now.steady, &topic, Some(MessageKind::Normal), 1, 1);
+        broker.machine.core.stats.record_put(broker.now.steady, &topic, Some(MessageKind::Normal), 1, 1);
     }
     let others = |broker: &mut TestBroker| {
         let snapshot = broker.snapshot();

@@ -163,7 +163,7 @@ pub fn table_from_file(table: BTreeMap<String, BTreeMap<String, i64>>) -> Offset
     table
         .into_iter()
         .filter_map(|(key, queues)| {
-            let key = TopicGroup::from_file(&key)?;
+            let key = TopicGroup::parse_key(&key)?;
             let queues =
                 queues.iter().filter_map(|(queue, offset)| Some((QueueId(queue.parse().ok()?), QueueOffset(*offset))));
             Some((key, queues.collect()))

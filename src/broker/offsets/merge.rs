@@ -25,7 +25,7 @@ impl ConsumerOffsets {
     /// first sync visits every local pair to find those to keep. Each later sync visits only the rewind records, the
     /// pairs that the previous sync kept, and the pairs added locally since then.
     pub fn sync_from_master(&mut self, master: ConsumerOffsets) -> Computation<()> {
-        let replaced = (self.committed.clone(), self.on_master.clone());
+        let replaced = (self.committed.clone(), self.master_offsets_at_last_sync.clone());
         match self.log_position {
             Some(_) => self.sync_from_leader(&master),
             None => self.adopt_master_table(&master),
@@ -43,7 +43,9 @@ impl ConsumerOffsets {
         // Lite topic offsets that only this slave has are not kept. An expired lite topic restarts at offset 0, so a
         // stale consumer offset on this slave would skip its new messages.
         let is_lite = |topic: &str| lite::split(topic).is_some() || topic == LITE_JOURNAL;
-        let is_slave_only = |key: &TopicGroup| !master.committed.contains_key(key) && !self.on_master.contains_key(key);
+        let is_slave_only = |key: &TopicGroup| {
+            !master.committed.contains_key(key) && !self.master_offsets_at_last_sync.contains_key(key)
+        };
         let mut merged = master.committed.clone();
         merged.track_additions();
         for key in self.committed.added_pairs().into_iter().filter(|key| is_slave_only(key) && !is_lite(&key.topic)) {
@@ -51,7 +53,7 @@ impl ConsumerOffsets {
                 merged.insert(key, queues.clone());
             }
         }
-        self.on_master = master.committed.clone();
+        self.master_offsets_at_last_sync = master.committed.clone();
         self.replace_committed(merged, master);
     }
 

@@ -69,7 +69,7 @@ impl TopicGroup {
     }
 
     /// Parses a `topic@group` key. Only the names of light message queues and `%LMQ%` groups may contain `@`.
-    pub(super) fn from_file(key: &str) -> Option<TopicGroup> {
+    pub(super) fn parse_key(key: &str) -> Option<TopicGroup> {
         let separator = if is_lmq(key) { key.find("@%LMQ%").or_else(|| key.rfind('@')) } else { key.find('@') }?;
         Some(TopicGroup::key(&key[..separator], &key[separator + 1..]))
     }
@@ -101,9 +101,9 @@ pub struct ConsumerOffsets {
     pulled: PairTable,
     /// Offset resets that the client has not received yet. Until then, commits to these queues are ignored, because
     /// they would undo the reset.
-    reset: PairTable,
+    pending_resets: PairTable,
     /// On a slave, the master's table at the last sync.
-    on_master: PairTable,
+    master_offsets_at_last_sync: PairTable,
     /// Recent rewinds and deletions. Unused in a DLedger group, where the commit log orders all changes.
     rewinds: Rewinds,
     /// Whether the table was written by Java or an older release, neither of which records rewinds.
@@ -131,7 +131,7 @@ impl ConsumerOffsets {
 
     /// Returns the number of changes since the table was loaded.
     #[must_use]
-    pub fn changes(&self) -> u64 {
+    pub fn change_count(&self) -> u64 {
         self.changes.count()
     }
 
@@ -148,8 +148,8 @@ impl ConsumerOffsets {
         ConsumerOffsets {
             committed: self.committed.clone(),
             pulled: self.pulled.clone(),
-            reset: self.reset.clone(),
-            on_master: PairTable::default(),
+            pending_resets: self.pending_resets.clone(),
+            master_offsets_at_last_sync: PairTable::default(),
             rewinds: self.rewinds.clone(),
             unlogged: None,
             ..*self
@@ -172,7 +172,7 @@ impl ConsumerOffsets {
     /// yet or the table is full.
     pub fn commit(&mut self, now: Millis, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) -> bool {
         let key = TopicGroup::key(topic, group);
-        if self.reset.get(&key).is_some_and(|queues| queues.contains_key(&queue)) {
+        if self.pending_resets.get(&key).is_some_and(|queues| queues.contains_key(&queue)) {
             return false;
         }
         if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(&key) {
@@ -192,7 +192,7 @@ impl ConsumerOffsets {
     }
 
     /// Records the offset up to which messages were delivered.
-    pub fn pulled(&mut self, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
+    pub fn record_pull_offset(&mut self, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);
         if self.pulled.len() < PAIRS_MAX || self.pulled.contains_key(&key) {
             self.pulled.update(&key, |queues| queues.insert(queue, offset));
@@ -203,7 +203,7 @@ impl ConsumerOffsets {
     #[must_use]
     pub fn get(&self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
         let key = TopicGroup::key(topic, group);
-        let reset = self.reset.get(&key).and_then(|queues| queues.get(&queue));
+        let reset = self.pending_resets.get(&key).and_then(|queues| queues.get(&queue));
         reset.or_else(|| self.committed.get(&key).and_then(|queues| queues.get(&queue))).copied()
     }
 
@@ -224,7 +224,7 @@ impl ConsumerOffsets {
     /// Resets a consumer offset at an operator's request. The next pull on that queue receives the new offset.
     pub fn reset(&mut self, now: Millis, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);
-        self.reset.update(&key, |queues| queues.insert(queue, offset));
+        self.pending_resets.update(&key, |queues| queues.insert(queue, offset));
         let before = self.committed.update(&key, |queues| queues.insert(queue, offset));
         self.pulled.remove(&key);
         if let Some(unlogged) = &mut self.unlogged {
@@ -238,14 +238,14 @@ impl ConsumerOffsets {
 
     /// Removes and returns the pending reset of a queue. Commits to the queue are accepted again afterwards.
     pub fn take_reset(&mut self, topic: &str, group: &str, queue: QueueId) -> Option<QueueOffset> {
-        if self.reset.is_empty() {
+        if self.pending_resets.is_empty() {
             return None;
         }
         let key = TopicGroup::key(topic, group);
-        self.reset.get(&key)?;
-        let (offset, was_last) = self.reset.update(&key, |queues| (queues.remove(&queue), queues.is_empty()));
+        self.pending_resets.get(&key)?;
+        let (offset, was_last) = self.pending_resets.update(&key, |queues| (queues.remove(&queue), queues.is_empty()));
         if was_last {
-            self.reset.remove(&key);
+            self.pending_resets.remove(&key);
         }
         offset
     }
@@ -370,7 +370,7 @@ impl ConsumerOffsets {
         if !removed.is_empty() {
             self.record_rewind(now, removed);
         }
-        for table in [&mut self.pulled, &mut self.reset] {
+        for table in [&mut self.pulled, &mut self.pending_resets] {
             for key in select(table) {
                 table.remove(&key);
             }

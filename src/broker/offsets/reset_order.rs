@@ -31,13 +31,13 @@ struct OffsetChange {
 impl RecentOffsetChanges {
     /// Remembers that `reset` has taken effect.
     pub fn record_reset(&mut self, reset: &OffsetSearch) {
-        let OffsetSearch { to: request, group, topic, queues, .. } = reset.clone();
+        let OffsetSearch { request_id: request, group, topic, queues, .. } = reset.clone();
         self.push(OffsetChange { request, group: Some(group), topic: Some(topic), queues: Some(queues) });
     }
 
     /// Remembers that `request` has replaced or deleted the offsets of `group` in `topic`. `None` stands for all groups
     /// or all topics.
-    pub fn record_clone_or_deletion(&mut self, request: RequestId, group: Option<&str>, topic: Option<&str>) {
+    pub fn record_offsets_replaced_or_deleted(&mut self, request: RequestId, group: Option<&str>, topic: Option<&str>) {
         self.push(OffsetChange { request, group: group.map(Arc::from), topic: topic.map(Arc::from), queues: None });
     }
 
@@ -52,9 +52,9 @@ impl RecentOffsetChanges {
     ///
     /// # Errors
     /// A request that arrived later has already changed the group's offset in one of the same queues.
-    pub fn check_order(&self, reset: &OffsetSearch) -> Result<(), Error> {
+    pub fn check_not_superseded(&self, reset: &OffsetSearch) -> Result<(), Error> {
         let supersedes = |change: &OffsetChange| {
-            change.request > reset.to
+            change.request > reset.request_id
                 && change.group.as_ref().is_none_or(|group| *group == reset.group)
                 && change.topic.as_ref().is_none_or(|topic| *topic == reset.topic)
                 && change.queues.as_ref().is_none_or(|queues| queues.iter().any(|queue| reset.queues.contains(queue)))
@@ -73,7 +73,7 @@ mod tests {
 
     fn reset(request: u64, group: &str, queue: i32) -> OffsetSearch {
         let queues = vec![QueueId(queue)];
-        OffsetSearch { to: RequestId(request), group: group.into(), topic: "t".into(), queues, time: None }
+        OffsetSearch { request_id: RequestId(request), group: group.into(), topic: "t".into(), queues, time: None }
     }
 
     #[test]
@@ -81,6 +81,6 @@ mod tests {
         let mut applied = RecentOffsetChanges::default();
         applied.record_reset(&reset(2, "g", 0));
         let resets = [reset(1, "g", 0), reset(3, "g", 0), reset(1, "other", 0), reset(1, "g", 1)];
-        assert_eq!(resets.map(|reset| applied.check_order(&reset).is_ok()), [false, true, true, true]);
+        assert_eq!(resets.map(|reset| applied.check_not_superseded(&reset).is_ok()), [false, true, true, true]);
     }
 }

@@ -65,7 +65,7 @@ pub fn skipped_queues(target: ResetTarget, resets: &[QueueReset], now: Millis) -
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetSearch {
     /// The request that waits for the result.
-    pub to: RequestId,
+    pub request_id: RequestId,
     /// The group whose offsets will be reset.
     pub group: Arc<str>,
     /// The topic.

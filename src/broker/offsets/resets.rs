@@ -22,7 +22,7 @@ impl Rewinds {
     /// Converts from the file format `{"topic@group":time}`.
     #[must_use]
     pub fn from_file(table: BTreeMap<String, i64>) -> Rewinds {
-        Rewinds(table.into_iter().filter_map(|(key, at)| Some((TopicGroup::from_file(&key)?, Millis(at)))).collect())
+        Rewinds(table.into_iter().filter_map(|(key, at)| Some((TopicGroup::parse_key(&key)?, Millis(at)))).collect())
     }
 
     /// Converts to the file format `{"topic@group":time}`.

@@ -70,7 +70,7 @@ impl PopService {
     /// Commits the group's offset, now or in a later round, after its cursor has advanced or one of its leases has
     /// ended.
     pub fn on_cursor_moved(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
-        self.commit_rounds.moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
+        self.commit_rounds.on_cursor_moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
     }
 
     /// Moves the cursor to the committed offset. The leases of ordered messages are released. Other in-flight messages
@@ -97,7 +97,7 @@ impl PopService {
     fn reset_queue_state(&mut self, queue: &GroupQueue, offsets_to_release: Vec<QueueOffset>) {
         offsets_to_release.into_iter().for_each(|offset| self.release(queue, offset));
         self.commit_rounds.forget(queue);
-        self.journal.reset(queue);
+        self.journal.queue_offset_reset(queue);
         self.polls.invalidate_read(&queue.topic_group);
     }
 

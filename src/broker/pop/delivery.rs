@@ -163,7 +163,7 @@ impl PopService {
                 cx.stats.delivered.add(now, messages.len() as u64);
                 cx.stats.pulls_found.add(now, 1);
             }
-            cx.offsets.pulled(&queue.topic_group.topic, &queue.topic_group.group, queue.id, scanned.end);
+            cx.offsets.record_pull_offset(&queue.topic_group.topic, &queue.topic_group.group, queue.id, scanned.end);
             self.on_cursor_moved(queue, cx);
         }
     }

@@ -81,7 +81,7 @@ pub struct PopState {
     /// Responses to admin operations, held until their effects are in the commit log.
     admin_responses: admin_responses::AdminResponses,
     /// The content of `consumerOrderInfo.json`, until the service has imported it.
-    order_file: Option<Vec<u8>>,
+    order_info_to_import: Option<Vec<u8>>,
     /// The checkpoints and acks that former acting masters have handed over, keyed by their address. They are kept
     /// until the service has applied them.
     handovers: BTreeMap<String, Vec<handover::HandoverRecord>>,
@@ -90,13 +90,13 @@ pub struct PopState {
 impl PopState {
     /// Creates the state of a starting broker from the content of its `consumerOrderInfo.json`, if any.
     #[must_use]
-    pub fn new(order_file: Option<Vec<u8>>) -> PopState {
-        PopState { order_file, ..PopState::default() }
+    pub fn new(order_info_to_import: Option<Vec<u8>>) -> PopState {
+        PopState { order_info_to_import, ..PopState::default() }
     }
 
     /// Returns the content to write to `consumerOrderInfo.json` at shutdown, or `None` if no group has popped.
     #[must_use]
-    pub fn order_file(&self, now: Millis) -> Option<Vec<u8>> {
+    pub fn order_info_to_import(&self, now: Millis) -> Option<Vec<u8>> {
         self.leases().filter(|leases| !leases.cursors().is_empty()).map(|leases| order_info::write(leases, now))
     }
 
@@ -222,7 +222,7 @@ enum AppendPurpose {
     /// announces the copy, and the ack that ends the lease.
     RetryCopy { id: CheckpointId, lease: Lease, topic: Arc<str> },
     /// The copy of an in-flight message whose commit log file is about to be deleted by retention.
-    KeptCopy { id: CheckpointId, lease: Lease },
+    RetentionCopy { id: CheckpointId, lease: Lease },
 }
 
 impl PopAppendTag {

@@ -56,7 +56,7 @@ impl PopService {
         };
         if let Some(previous_key) = self.leases.release(queue, offset) {
             // Queue the ack record that ends the earlier checkpoint in the revive topic.
-            self.journal.ended(previous_key, offset, AckOptions::default());
+            self.journal.queue_ack(previous_key, offset, AckOptions::default());
         }
         self.add_checkpoint(checkpoint.with_deferred_ack());
         if self.leases.cursor(queue).is_some_and(|cursor| !cursor.is_blocked()) {

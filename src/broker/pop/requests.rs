@@ -218,7 +218,7 @@ pub(super) fn check_readable(
     if !perm::is_readable(config.perm) {
         return Err(Error::TopicNotReadable { topic: topic.to_string() });
     }
-    let (group, settings) = cx.catalogue.require_group(cx.turn, group)?;
+    let (group, settings) = cx.catalogue.get_or_create_group(cx.turn, group)?;
     if !settings.consume_enable {
         return Err(Error::GroupDisabled { group: group.to_string() });
     }

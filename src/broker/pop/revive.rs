@@ -209,7 +209,7 @@ impl PopService {
         };
         if checkpoint.phase != Phase::Expired {
             copy.properties = properties_text.into();
-            return cx.effects.push(self.append_effect(smallvec![copy], AppendPurpose::KeptCopy { id, lease }));
+            return cx.effects.push(self.append_effect(smallvec![copy], AppendPurpose::RetentionCopy { id, lease }));
         }
         let Some(destination) = retry_queue(&queue, cx) else { return self.make_visible(id) };
         let key = &checkpoint.key;
@@ -248,7 +248,7 @@ impl PopService {
         let Ok(appended) = result else { return self.make_visible(id) };
         // The append consists of the marker, the copy and the ack, so the copy ends where the ack starts.
         let bytes = appended.physical.get(2).map_or(0, |ack| *ack - appended.physical[1]);
-        cx.stats.put(cx.turn.time.steady, topic, None, 1, bytes.unsigned_abs());
+        cx.stats.record_put(cx.turn.time.steady, topic, None, 1, bytes.unsigned_abs());
         cx.stats.record_revive(&queue.topic_group);
         self.leases.release(&queue, lease.offset);
         // Keep retention from deleting the original until the copy is durable.

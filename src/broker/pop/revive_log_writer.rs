@@ -80,13 +80,13 @@ impl Journal {
         self.resets.is_empty() && self.checkpoints.is_empty() && self.ended.is_empty()
     }
 
-    pub fn reset(&mut self, queue: &GroupQueue) {
+    pub fn queue_offset_reset(&mut self, queue: &GroupQueue) {
         self.resets.push(queue.clone());
     }
 
     /// Queues the ack record for a lease that has ended, merging it with a recent ack of the same checkpoint if
     /// possible.
-    pub fn ended(&mut self, key: CheckpointKey, offset: QueueOffset, options: AckOptions) {
+    pub fn queue_ack(&mut self, key: CheckpointKey, offset: QueueOffset, options: AckOptions) {
         // In an ordered queue, merge only with the queue's latest ack. The acks then stay in order, so a truncated
         // commit log never has a later ack without the earlier ones.
         let is_candidate = |ended: &&mut PendingAck| match key.is_ordered {
@@ -144,7 +144,7 @@ impl PopService {
             }
             let options =
                 AckOptions { needs_timer_ack: records::has_long_invisible_time(&key), counts_in_metrics: true };
-            self.journal.ended(key, offset, options);
+            self.journal.queue_ack(key, offset, options);
             self.revive_log.needs_commit = true;
         }
     }

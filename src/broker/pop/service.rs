@@ -196,7 +196,7 @@ impl PopService {
         // During a shutdown, everything dispatched counts as durable, because the broker flushes all that it has
         // written before it stops.
         let durable_end = if self.is_stopping { cx.turn.view.dispatched() } else { progress.durable_end };
-        let Some(round) = self.commit_rounds.finish(cx.turn.view.log_range().1, durable_end) else { return };
+        let Some(round) = self.commit_rounds.finish_if_durable(cx.turn.view.log_range().1, durable_end) else { return };
         for (queue, position) in round.offsets {
             let cursor = self.leases.cursor_mut(&queue);
             if !offset_commit::commit(cx.turn.time.wall, &queue, position, cursor, cx.offsets) {

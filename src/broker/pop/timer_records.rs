@@ -109,7 +109,7 @@ impl PopService {
             if is_acked {
                 // Write the ack again. After a restart, the replay of the revive topic may start between the early ack
                 // and this checkpoint, and would then miss the ack.
-                self.journal.ended(key.clone(), lease.offset, AckOptions::default());
+                self.journal.queue_ack(key.clone(), lease.offset, AckOptions::default());
             }
             !is_acked && !is_own_twin && !self.timer_records.is_finished(key, lease.offset)
         });
@@ -140,7 +140,7 @@ impl PopService {
             && !self.timer_records.is_finished(handle_key, offset);
         if may_be_in_timer {
             self.timer_records.mark_finished(handle_key, offset);
-            self.journal.ended(
+            self.journal.queue_ack(
                 handle_key.clone(),
                 offset,
                 AckOptions { needs_timer_ack: true, counts_in_metrics: false },

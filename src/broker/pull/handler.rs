@@ -24,11 +24,11 @@ use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
 use crate::broker::filter::sql::SqlSearch;
 use crate::broker::filter::{retry, sql};
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::Stats;
 use crate::broker::offsets::TopicGroup;
-use crate::broker::pull::long_poll::{BrokerSuggestion, Pull, SlavePullPolicy};
+use crate::broker::pull::long_poll::{Pull, PullResponsePolicy, SlavePullPolicy};
 use crate::protocol::body::group::SubscriptionGroupConfig;
 use crate::protocol::body::heartbeat::{MessageModel, SubscriptionData};
 use crate::protocol::codes::response;
@@ -106,7 +106,7 @@ impl Core {
             hold_until,
             topic_sys_flag: config.topic_sys_flag,
             group_sys_flag: settings.group_sys_flag,
-            suggestion: broker_suggestion(&self.ha, &self.turn, &settings),
+            response_policy: broker_suggestion(&self.ha, &self.turn, &settings),
         });
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
             self.consumption.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
@@ -179,7 +179,7 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Returns whether another broker of the group may have delivered messages that this one does not have in its
     /// queues yet. If so, a consumer that is ahead of this broker must not be rewound.
     ///
@@ -188,8 +188,8 @@ impl Leadership {
     /// leader that has a valid leader lease (a period in which no other leader can be elected), has committed an entry
     /// of its own term, and has dispatched everything committed.
     pub(crate) fn may_lag(&self, turn: &Turn) -> bool {
-        // `replica()` is set only in Controller mode, and `log.member` only in a DLedger group.
-        if let Some(replica) = self.replica() {
+        // `log.member` is set only in a DLedger group.
+        if let Some(replica) = self.controller_replica() {
             return self.is_fenced(turn) || !replica.has_dispatched_earlier_epochs(turn.view.dispatched());
         }
         let Some(member) = &self.log.member else { return false };
@@ -201,21 +201,16 @@ impl Leadership {
 
 /// Decides which broker the consumer should pull from next. Java's BrokerContainer never directs a consumer to a slave;
 /// mqcontainer does, like a standalone Java broker.
-fn broker_suggestion(leadership: &Leadership, turn: &Turn, settings: &SubscriptionGroupConfig) -> BrokerSuggestion {
+fn broker_suggestion(ha: &HaState, turn: &Turn, settings: &SubscriptionGroupConfig) -> PullResponsePolicy {
     let (hot_broker, cold_broker) = match turn.config.requests.slave_read {
         true => (settings.broker_id, settings.which_broker_when_consume_slowly),
         false => (MASTER_ID, MASTER_ID),
     };
     let slave = turn.is_slave().then(|| SlavePullPolicy {
-        master_online: leadership.is_master_available(turn),
+        master_online: ha.is_master_available(turn),
         corrects_offsets: turn.config.requests.slave_corrects_offsets,
     });
-    BrokerSuggestion {
-        hot_read_broker: hot_broker,
-        cold_read_broker: cold_broker,
-        slave,
-        may_lag: leadership.may_lag(turn),
-    }
+    PullResponsePolicy { hot_read_broker: hot_broker, cold_read_broker: cold_broker, slave, may_lag: ha.may_lag(turn) }
 }
 
 /// Releases all held pulls when this slave's master is back online, so that their consumers are redirected to it (Java:
@@ -224,7 +219,7 @@ pub(in crate::broker) fn on_master_online(consumption: &mut Consumption, actions
     let mut pulls = consumption.pending_pulls.release_all(None);
     for pull in &mut pulls {
         pull.hold_until = None;
-        if let Some(slave) = &mut pull.suggestion.slave {
+        if let Some(slave) = &mut pull.response_policy.slave {
             slave.master_online = true;
         }
     }
@@ -237,7 +232,7 @@ fn consumable_group(
     turn: &Turn,
     name: &str,
 ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
-    let (group, settings) = catalogue.require_group(turn, name)?;
+    let (group, settings) = catalogue.get_or_create_group(turn, name)?;
     if !settings.consume_enable {
         return Err(Error::GroupDisabled { group: name.to_owned() });
     }
@@ -258,7 +253,7 @@ fn hold_until(turn: &Turn, header: &PullRequest<'_>) -> Option<Moment> {
 /// Handles a read that found no messages for the pull: reads again, holds the pull, or responds.
 pub(in crate::broker) fn on_empty_pull(
     consumption: &mut Consumption,
-    leadership: &Leadership,
+    ha: &HaState,
     stats: &mut Stats,
     turn: &Turn,
     mut pull: Box<Pull>,
@@ -267,7 +262,7 @@ pub(in crate::broker) fn on_empty_pull(
 ) {
     // This broker may have lost leadership since the pull arrived, so its queues may now end before the consumer's
     // offset.
-    pull.suggestion.may_lag |= leadership.may_lag(turn);
+    pull.response_policy.may_lag |= ha.may_lag(turn);
     let is_at_end = read.status == GetStatus::OffsetOverflowOne;
     if let Some(search) = &mut pull.sql_search
         && read.status == GetStatus::NoMatchedMessage
@@ -319,7 +314,7 @@ pub(crate) fn offset_reset_response(turn: &Turn, pull: &Pull, next: QueueOffset)
 fn empty_response(turn: &Turn, pull: &Pull, code: i32, status: &str, next: QueueOffset) -> Command {
     let range = turn.view.queue_range(&pull.topic, pull.queue);
     let mut response = Command { code, remark: Some(status.to_owned()), ..Command::default() };
-    let outcome = PullOutcome { code, suggested_broker: pull.suggestion.hot_read_broker, next };
+    let outcome = PullOutcome { code, suggested_broker: pull.response_policy.hot_read_broker, next };
     outcome.header(pull, range.min, range.max).encode(&mut response.ext);
     response
 }
@@ -357,8 +352,8 @@ impl PullOutcome {
     /// consumer to it unless the read is cold. A slave does not correct an out-of-range consumer offset unless
     /// `offsetCheckInSlave` is set.
     fn from_read(pull: &Pull, read: &ReadResult) -> PullOutcome {
-        let BrokerSuggestion { hot_read_broker: hot_broker, cold_read_broker: cold_broker, slave, may_lag } =
-            pull.suggestion;
+        let PullResponsePolicy { hot_read_broker: hot_broker, cold_read_broker: cold_broker, slave, may_lag } =
+            pull.response_policy;
         let code = response_code(read.status, pull.from);
         let mut outcome = PullOutcome {
             code,
@@ -458,7 +453,7 @@ mod tests {
             hold_until: None,
             topic_sys_flag: 0,
             group_sys_flag: 0,
-            suggestion: BrokerSuggestion { hot_read_broker: 0, cold_read_broker: 2, slave, may_lag },
+            response_policy: PullResponsePolicy { hot_read_broker: 0, cold_read_broker: 2, slave, may_lag },
         }
     }
 
@@ -546,8 +541,11 @@ mod tests {
         // `expected` is (broker for hot reads, broker for cold reads, whether this broker is a slave).
         let check = |lines: &str, expected: (i64, i64, bool)| {
             let core = TestBroker::with_config(lines).machine.core;
-            let suggestion = broker_suggestion(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
-            assert_eq!((suggestion.hot_read_broker, suggestion.cold_read_broker, suggestion.slave.is_some()), expected);
+            let response_policy = broker_suggestion(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
+            assert_eq!(
+                (response_policy.hot_read_broker, response_policy.cold_read_broker, response_policy.slave.is_some()),
+                expected
+            );
         };
         check("", (0, 0, false));
         check("slaveReadEnable = true", (0, 1, false));

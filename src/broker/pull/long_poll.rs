@@ -67,13 +67,13 @@ pub struct Pull {
     /// `groupSysFlag` of the response.
     pub group_sys_flag: i32,
     /// Determines which broker the response suggests for the next pull.
-    pub suggestion: BrokerSuggestion,
+    pub response_policy: PullResponsePolicy,
 }
 
 /// Settings that determine the broker suggested for the next pull (`suggestWhichBrokerId`) and whether offsets are
 /// corrected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BrokerSuggestion {
+pub struct PullResponsePolicy {
     /// The broker suggested for recent messages: 0, or with `slaveReadEnable` the consumer group's `brokerId`.
     pub hot_read_broker: i64,
     /// The broker suggested for cold messages (too old to be in memory): 0, or with `slaveReadEnable` the consumer
@@ -270,7 +270,7 @@ mod tests {
             hold_until: Some(Moment(until)),
             topic_sys_flag: 0,
             group_sys_flag: 0,
-            suggestion: BrokerSuggestion::default(),
+            response_policy: PullResponsePolicy::default(),
         })
     }
 

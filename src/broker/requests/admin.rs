@@ -118,7 +118,7 @@ impl Core {
             request::GET_PRODUCER_CONNECTION_LIST => stats::producer_connection(clients, command)?.into(),
             request::GET_ALL_PRODUCER_INFO => stats::producer_table(clients).into(),
             request::VIEW_BROKER_STATS_DATA => stats::broker_stats(stats, command)?.into(),
-            request::QUERY_CONSUME_QUEUE => consume_queue::consume_queue(catalogue, clients, turn, command)?.into(),
+            request::QUERY_CONSUME_QUEUE => consume_queue::build_query(catalogue, clients, turn, command)?.into(),
             request::GET_BROKER_RUNTIME_INFO => runtime_info::runtime_info(schedule, stats, turn).into(),
             request::GET_ALL_CONSUMER_OFFSET => {
                 Outcome::whole_table(command, broker_config::all_consumer_offsets(consumption))

@@ -2,7 +2,7 @@
 //! no I/O.
 //!
 //! ```text
-//! code -> its requirements (protocol/requests.rs) -> rejected if a pre-online broker, follower or slave cannot meet them
+//! code -> its requirements (protocol/requests.rs) -> rejected if a pre-online broker, follower or slave fails them
 //!      -> dispatch (below; admin.rs) -> handler -> Ok: the response is sent now or after a later event
 //!                                               -> Err: Error::to_response, the only mapping of errors to codes
 //! ```
@@ -35,7 +35,7 @@ use super::engine::action::Action;
 use super::engine::context::Turn;
 use super::engine::core::Core;
 use super::error::Error;
-use super::ha::Leadership;
+use super::ha::HaState;
 use super::metadata::Catalogue;
 use super::metadata::creation_latency::CreationKind;
 use super::responses::{GatedResponse, PendingResponses};
@@ -216,7 +216,7 @@ fn creation_kind(catalogue: &Catalogue, command: &Command) -> Option<CreationKin
 /// Rejects a request whose requirements the broker cannot meet in its current role.
 pub(super) fn check_requirements(
     catalogue: &Catalogue,
-    ha: &Leadership,
+    ha: &HaState,
     responses: &PendingResponses,
     turn: &Turn,
     code: i32,

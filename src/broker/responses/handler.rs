@@ -131,8 +131,8 @@ impl Core {
     pub(crate) fn on_durability_advanced(&mut self, advance: DurabilityAdvanced, actions: &mut Vec<Action>) {
         let waiters = &mut self.responses.waiters;
         let released = match advance {
-            DurabilityAdvanced::Flushed(end) => waiters.flushed(end),
-            DurabilityAdvanced::Committed(end) => waiters.committed(end),
+            DurabilityAdvanced::Flushed(end) => waiters.on_flushed(end),
+            DurabilityAdvanced::Committed(end) => waiters.on_committed(end),
             DurabilityAdvanced::Replicated if waiters.is_empty() => return,
             DurabilityAdvanced::Replicated => waiters.on_replicated(|replicas| self.ha.replicated_offset(replicas)),
         };
@@ -268,7 +268,7 @@ impl Core {
 
     /// Returns whether all changes to this metadata file are on disk.
     pub(crate) fn is_saved(&self, file: ConfigFile) -> bool {
-        !self.is_dirty(file) && !self.responses.metadata_writes.is_writing(file)
+        !self.is_dirty(file) && !self.responses.metadata_writes.has_unfinished_write(file)
     }
 
     fn is_dirty(&self, file: ConfigFile) -> bool {
@@ -289,7 +289,7 @@ impl Core {
         Revisions {
             topics: if uses_slave_sync { self.metadata.topics.change_count() } else { 0 },
             groups: if uses_slave_sync { self.metadata.groups.change_count() } else { 0 },
-            consumer_offsets: self.consumption.offsets.changes(),
+            consumer_offsets: self.consumption.offsets.change_count(),
             delay_offsets: self.schedule.delays.changes(),
         }
     }
@@ -305,12 +305,12 @@ impl Core {
 /// Responds to a duplicate request, whose record is already in the commit log, without appending again. That record may
 /// not be durable yet, so the response waits until the log is durable up to its current end.
 pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Command, actions: &mut Vec<Action>) {
-    let (turn, leadership) = (&core.turn, &core.ha);
+    let (turn, ha) = (&core.turn, &core.ha);
     let end = turn.view.log_range().1;
-    let gated = match leadership.required_durability(turn, true) {
+    let gated = match ha.required_durability(turn, true) {
         Ok(durability) => {
             let is_durable = (!durability.flush || end <= turn.view.flushed())
-                && (durability.replicas == 0 || end <= leadership.replicated_offset(durability.replicas))
+                && (durability.replicas == 0 || end <= ha.replicated_offset(durability.replicas))
                 && (!durability.commit || core.responses.waiters.is_committed(end));
             GatedResponse {
                 response,

@@ -104,13 +104,13 @@ impl<T> DurabilityWaiters<T> {
     }
 
     /// Records the flushed offset and returns the responses that this releases.
-    pub fn flushed(&mut self, flushed: PhysicalOffset) -> Vec<T> {
+    pub fn on_flushed(&mut self, flushed: PhysicalOffset) -> Vec<T> {
         self.flushed = flushed;
         self.take_satisfied()
     }
 
     /// Records the DLedger commit offset and returns the responses that this releases.
-    pub fn committed(&mut self, committed: PhysicalOffset) -> Vec<T> {
+    pub fn on_committed(&mut self, committed: PhysicalOffset) -> Vec<T> {
         self.committed = committed;
         self.take_satisfied()
     }
@@ -244,10 +244,10 @@ mod tests {
     #[test]
     fn flush_releases_each_covered_waiter_once() {
         let mut waiters = three_flush_waiters();
-        assert_eq!(waiters.flushed(PhysicalOffset(9)), vec![]);
-        assert_eq!(waiters.flushed(PhysicalOffset(20)), vec!['a', 'b']);
-        assert_eq!(waiters.flushed(PhysicalOffset(20)), vec![]);
-        assert_eq!(waiters.flushed(PhysicalOffset(99)), vec!['c']);
+        assert_eq!(waiters.on_flushed(PhysicalOffset(9)), vec![]);
+        assert_eq!(waiters.on_flushed(PhysicalOffset(20)), vec!['a', 'b']);
+        assert_eq!(waiters.on_flushed(PhysicalOffset(20)), vec![]);
+        assert_eq!(waiters.on_flushed(PhysicalOffset(99)), vec!['c']);
     }
 
     #[test]
@@ -258,7 +258,7 @@ mod tests {
             waiters.take_expired(Moment(6)),
             vec![(DurabilityTimeout::Flush, 'a'), (DurabilityTimeout::Flush, 'b')]
         );
-        assert_eq!(waiters.flushed(PhysicalOffset(20)), vec![]);
+        assert_eq!(waiters.on_flushed(PhysicalOffset(20)), vec![]);
         assert_eq!(waiters.take_expired(Moment(7)), vec![(DurabilityTimeout::Flush, 'c')]);
         assert_eq!(waiters.next_deadline(), None);
     }
@@ -272,9 +272,9 @@ mod tests {
         waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(40), deadlines(9, 5), NONE_REPLICATED, 'd');
         let replicated = |offset| move |replicas| if replicas == 0 { ALL_REPLICATED } else { PhysicalOffset(offset) };
         assert_eq!(waiters.on_replicated(replicated(20)), vec!['b']);
-        assert_eq!(waiters.flushed(PhysicalOffset(15)), vec!['a']);
+        assert_eq!(waiters.on_flushed(PhysicalOffset(15)), vec!['a']);
         assert_eq!(waiters.on_replicated(replicated(40)), vec![]);
-        assert_eq!(waiters.flushed(PhysicalOffset(40)), vec!['c', 'd']);
+        assert_eq!(waiters.on_flushed(PhysicalOffset(40)), vec!['c', 'd']);
         assert!(waiters.is_empty());
     }
 
@@ -294,7 +294,7 @@ mod tests {
         waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(40), deadlines(19, 15), PhysicalOffset(10), 'd');
         assert_eq!(waiters.take_expired(Moment(9)), vec![(DurabilityTimeout::Flush, 'a')]);
         assert_eq!(waiters.on_replicated(|_| PhysicalOffset(40)), vec![]);
-        assert_eq!(waiters.flushed(PhysicalOffset(40)), vec!['d']);
+        assert_eq!(waiters.on_flushed(PhysicalOffset(40)), vec!['d']);
     }
 
     #[test]
@@ -303,8 +303,8 @@ mod tests {
         for (end, name) in [(10, 'a'), (20, 'b'), (30, 'c')] {
             waiters.push(DLEDGER_COMMIT, PhysicalOffset(end), deadlines(9, 9), ALL_REPLICATED, name);
         }
-        assert_eq!(waiters.flushed(PhysicalOffset(99)), vec![]);
-        assert_eq!(waiters.committed(PhysicalOffset(10)), vec!['a']);
+        assert_eq!(waiters.on_flushed(PhysicalOffset(99)), vec![]);
+        assert_eq!(waiters.on_committed(PhysicalOffset(10)), vec!['a']);
         assert_eq!(waiters.next_deadline(), Some(Moment(4)));
         assert_eq!(waiters.take_expired(Moment(3)), vec![]);
         assert_eq!(

@@ -46,7 +46,7 @@ pub struct Handle {
     /// How far this broker is behind the one that it replicates from.
     replication_status: watch::Receiver<Option<CatchUpStatus>>,
     /// The broker's status in Controller mode.
-    replica_status: watch::Receiver<Option<ReplicaStatus>>,
+    controller_mode_status: watch::Receiver<Option<ReplicaStatus>>,
     /// Serves the requests that manage access control users and policies, outside the actor.
     users: Arc<Users>,
     /// Collects the broker's metrics for a scrape.
@@ -122,7 +122,7 @@ impl Handle {
             Sender<raft::Event>,
             watch::Receiver<Option<CatchUpStatus>>,
         ),
-        (replica_status, users): (watch::Receiver<Option<ReplicaStatus>>, Arc<Users>),
+        (controller_mode_status, users): (watch::Receiver<Option<ReplicaStatus>>, Arc<Users>),
     ) -> Handle {
         let (rejected_requests, collector) = Default::default();
         Handle {
@@ -135,7 +135,7 @@ impl Handle {
             stages,
             raft_events,
             replication_status,
-            replica_status,
+            controller_mode_status,
             users,
             collector,
         }
@@ -173,15 +173,15 @@ impl Handle {
     /// out.
     pub async fn hand_over(&self) {
         let (done, handed_over) = oneshot::channel();
-        if self.replica_status().is_some() && self.control.send(Control::HandOver(done)).await.is_ok() {
+        if self.controller_mode_status().is_some() && self.control.send(Control::HandOver(done)).await.is_ok() {
             let _ended = handed_over.await;
         }
     }
 
     /// Returns the broker's status in Controller mode, or `None` in other modes.
     #[must_use]
-    pub fn replica_status(&self) -> Option<ReplicaStatus> {
-        self.replica_status.borrow().clone()
+    pub fn controller_mode_status(&self) -> Option<ReplicaStatus> {
+        self.controller_mode_status.borrow().clone()
     }
 
     /// Sends a control message to the actor. Returns `None` if the actor has ended.
@@ -197,7 +197,7 @@ impl Handle {
 
     /// Returns the latency metrics of the request processing stages.
     #[must_use]
-    pub fn stages(&self) -> &StageMetrics {
+    pub fn stage_metrics(&self) -> &StageMetrics {
         &self.stages
     }
 
@@ -226,8 +226,8 @@ impl Handle {
 
     /// Puts a request into the mailbox, or refuses it if the broker is busy.
     fn enqueue(&self, request: Request) {
-        // `entered()` is the time at which the request was received and admitted.
-        if is_send(request.command.code) && request.reply.entered().is_some_and(|now| self.stages.is_write_stalled(now))
+        if is_send(request.command.code)
+            && request.reply.admitted_at().is_some_and(|now| self.stages.is_write_stalled(now))
         {
             let reason = "[REJECTREQUEST]system busy, start flow control for a while: a write to the disk has taken \
                           longer than osPageCacheBusyTimeOutMills"

@@ -95,7 +95,7 @@ impl Handle {
 
     /// Runs `read` in the actor. Returns `None` if the broker is stalled, is too slow or has stopped.
     async fn inspect<T: Send + 'static>(&self, env: &Env, read: impl FnOnce(&Core) -> T + Send + 'static) -> Option<T> {
-        if self.stages().time_since_last_turn(env.clock.monotonic()) >= STALLED_AFTER {
+        if self.stage_metrics().time_since_last_turn(env.clock.monotonic()) >= STALLED_AFTER {
             return None;
         }
         let (sender, receiver) = oneshot::channel();

@@ -133,7 +133,7 @@ impl Readers {
         // worth of filtering.
         if pull.sql_search.is_none()
             && pull.from >= end + -INLINE_READ_MESSAGES_MAX
-            && slot.may_read_now()
+            && slot.try_acquire_read_permit()
             && let Ok(batch) = read_batch(&self.view, &pull, ReadMode::CacheOnly)
         {
             if batch.read.status != GetStatus::Found {
@@ -152,7 +152,7 @@ impl Readers {
         let readers = self.clone();
         self.spawn(async move {
             let batch = loop {
-                if !slot.may_read().await {
+                if !slot.acquire_read_permit().await {
                     return;
                 }
                 match readers.read_pull_batch(&pull, slot.connection()).await.transpose() {
@@ -183,7 +183,7 @@ impl Readers {
     pub(crate) fn query(&self, query: Box<Query>, mut slot: ReplySlot) {
         let readers = self.clone();
         self.spawn(async move {
-            if !slot.may_read().await {
+            if !slot.acquire_read_permit().await {
                 return;
             }
             let queue_count = query.queue_count();
@@ -219,7 +219,7 @@ impl Readers {
     pub(super) fn compute_response(&self, response: Computation<Command>, mut slot: ReplySlot) {
         let readers = self.clone();
         self.spawn(async move {
-            if slot.may_read().await {
+            if slot.acquire_read_permit().await {
                 let _guard = readers.large_response_lock.lock().await;
                 slot.respond(readers.tasks.compute_pool().run(response).await);
             }

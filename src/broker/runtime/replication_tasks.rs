@@ -88,12 +88,11 @@ impl ReplicationTasks<'_> {
         upstream: watch::Receiver<Upstream>,
         is_pre_online: bool,
     ) {
-        // `is_elected` means that roles are decided by election (DLedger or Controller mode), not that this broker won.
-        if self.config.is_elected() {
+        if self.config.uses_elections() {
             let follower_task = self.new_follower(leader, LeaderEndpoint::clone);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, follower_task.run()));
         } else if self.role_and_id.0 == Role::Slave || is_pre_online {
-            let follower_task = self.new_follower(upstream, Upstream::leader);
+            let follower_task = self.new_follower(upstream, Upstream::replication_endpoint);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, follower_task.run()));
         }
     }

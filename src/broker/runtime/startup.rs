@@ -198,7 +198,7 @@ pub async fn start(
         local_links: peers.local_links,
         leader: watch::Sender::new(LeaderEndpoint::default()),
         raft_status: watch::Sender::new(core.ha.raft_status()),
-        replica_status: watch::Sender::new(core.ha.replica().map(Replica::status)),
+        controller_mode_status: watch::Sender::new(core.ha.controller_replica().map(Replica::status)),
         replication_status: watch::Sender::new(core.ha.catch_up_status(&core.turn)),
         raft_state_file: raft_state_file(&config),
         io_share: share,
@@ -217,7 +217,7 @@ pub async fn start(
             (control, Arc::clone(&resources.missed_closes)),
             mailbox_limit(&config),
             (Arc::clone(&resources.stage_metrics), raft_events, resources.replication_status.subscribe()),
-            (resources.replica_status.subscribe(), users),
+            (resources.controller_mode_status.subscribe(), users),
         ),
         retained_messages: store.view().retained_messages(is_user_topic),
         registrations: resources.registration.subscribe(),
@@ -258,7 +258,7 @@ fn start_users(
 ) -> Arc<Users> {
     let sources = RoleSources {
         raft_status: resources.raft_status.subscribe(),
-        replica_status: resources.replica_status.subscribe(),
+        controller_mode_status: resources.controller_mode_status.subscribe(),
         upstream: resources.upstream.subscribe(),
         members: resources.members.clone(),
         is_following: resources.is_following.subscribe(),
@@ -339,13 +339,13 @@ pub fn open(
     let is_slave = initial_role(config).0 == Role::Slave;
     let membership_file =
         config.controller_mode.as_ref().map_or_else(|| raft_state_file(config), |mode| mode.identity_file.clone());
-    // `is_elected` means that roles are decided by election (DLedger or Controller mode). The store then tracks a
-    // commit offset. The store's checkpoint has that offset only if the broker has run in this mode before.
-    let commits = config.is_elected().then(|| match disk.exists(&membership_file) {
+    // With elections, the store tracks a commit offset. The store's checkpoint has that offset only if the broker has
+    // run in this mode before.
+    let commit_offset_source = config.uses_elections().then(|| match disk.exists(&membership_file) {
         true => CommitOffsetSource::InCheckpoint,
         false => CommitOffsetSource::Unknown,
     });
-    let store_owner = owner(config);
+    let store_owner = store_owner(config);
     // Check ownership before modifying anything. The store checks again once it holds the lock.
     store::owner::check(&**disk, &config.store, &store_owner)?;
     // The boot marker shows whether the machine has rebooted since the last start and may have lost unflushed data.
@@ -354,7 +354,7 @@ pub fn open(
         discard_log_if_pending(&**disk, &raft_state_file(config), config)?;
     }
     let options = store::Options {
-        commits,
+        commit_offset_source,
         // A Controller may elect a replica that lacks committed data, so this store may have to truncate such data.
         revocable_commits: config.controller_mode.is_some(),
         is_resyncing: needs_resync(&**disk, config),
@@ -383,7 +383,7 @@ pub fn open(
     }
     warn_if_stored_timers_are_disabled(config, &store);
     restore_lost_tables(&mut core.metadata, &mut core.consumption, &core.turn, now.wall, &lost_tables);
-    if store.has_lost_power() && !is_slave && !config.is_elected() {
+    if store.has_lost_power() && !is_slave && !config.uses_elections() {
         save_lowered_offsets(&mut core, &**disk, &dir);
     }
     for warning in unsupported_data_warnings(&**disk, &core.metadata.topics, &core.turn) {
@@ -394,9 +394,9 @@ pub fn open(
         core.ha.queue_ends.mark_missing();
     }
     if let Some(dledger) = &config.dledger {
-        let suspected_loss = match store.has_lost_committed() {
+        let suspected_loss = match store.has_lost_committed_data() {
             true => Some(SuspectedLogLoss::Unknown),
-            false => boot_marker.lost_power.then_some(SuspectedLogLoss::Tail),
+            false => boot_marker.may_have_lost_power.then_some(SuspectedLogLoss::Tail),
         };
         let hard_state = open_state(&**disk, &raft_state_file(config), dledger, &loaded.epochs, suspected_loss)?;
         boot_marker.save(&**disk)?;
@@ -405,10 +405,11 @@ pub fn open(
         replay_metadata(&mut core.metadata, &mut core.consumption, &core.ha, &core.turn, now.wall)
             .map_err(StartError::MetadataChanges)?;
     } else if let Some(mode) = &config.controller_mode {
-        let may_have_lost_log = boot_marker.lost_power || store.has_lost_committed() || store.written().0 == 0;
+        let may_have_lost_log =
+            boot_marker.may_have_lost_power || store.has_lost_committed_data() || store.written().0 == 0;
         let restored = controller_mode::load_identity(&**disk, (config, mode), may_have_lost_log)?;
         boot_marker.save(&**disk)?;
-        core.ha.replica = Some(Box::new(Replica::new((config, mode), restored, now.steady, seed)));
+        core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), restored, now.steady, seed)));
     }
     Ok((store, core))
 }
@@ -437,7 +438,7 @@ fn save_lowered_offsets(core: &mut Core, disk: &dyn Disk, dir: &Path) {
 
 /// Returns the identity that a broker records in its store, so that another broker cannot open that store by mistake.
 #[must_use]
-pub fn owner(config: &Broker) -> StoreOwner {
+pub fn store_owner(config: &Broker) -> StoreOwner {
     let (cluster, broker) = (config.identity.cluster.clone(), config.identity.name.clone());
     StoreOwner { cluster, broker, member: config.dledger.as_ref().map(|dledger| dledger.me) }
 }

@@ -293,7 +293,7 @@ impl TestBroker {
     pub(super) fn append_as_replicated(&mut self, message: NewMessage) {
         let messages = Append { messages: smallvec::smallvec![message] };
         let store = &mut self.machine.store;
-        assert!(store.lead());
+        assert!(store.try_promote());
         store.append(&[messages], self.now.wall).pop().unwrap().unwrap();
         store.follow_master();
         self.run_until_idle();

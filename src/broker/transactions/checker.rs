@@ -148,7 +148,7 @@ impl Transactions {
             return self.checker.finish_round(turn);
         }
         self.checker.in_flight += 1;
-        effects.push(self.read_effect(ReadTarget::Due(lookups)));
+        effects.push(self.read_effect(ReadTarget::DueHalves(lookups)));
     }
 
     /// Stops the current round and schedules the next one a full interval from now.
@@ -219,7 +219,7 @@ impl Transactions {
                 Some(Ok(None)) | None => None,
                 // Skip the half message, because its topic is being deleted. A copy would come after the deletion's
                 // position in the commit log, and so would survive the deletion.
-                Some(Err(_)) if self.role == TransactionRole::Leader => continue,
+                Some(Err(_)) if self.role == TransactionRole::Master => continue,
                 Some(Err(_)) => return self.checker.finish_round(turn),
             };
             match (self.role, stored) {

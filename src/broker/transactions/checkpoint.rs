@@ -11,12 +11,12 @@ use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
 use crate::protocol::topic_name;
 
 /// The consumer group that holds the checkpoint offsets.
-pub const GROUP: &str = "CID_RMQ_SYS_TRANS";
+pub const CHECKPOINT_GROUP: &str = "CID_RMQ_SYS_TRANS";
 
 /// The interval between checkpoints while transactions are changing.
 const CHECKPOINT_INTERVAL_MILLIS: i64 = 1_000;
 
-/// The offsets of [`GROUP`].
+/// The offsets of [`CHECKPOINT_GROUP`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckpointOffsets {
     /// A queue offset in the half topic. All half messages below it belong to finished transactions.
@@ -79,7 +79,7 @@ impl Transactions {
         let checkpoints = &mut self.checkpoints;
         // A slave acting as master checkpoints immediately, because its master may ask at any moment which transactions
         // the slave has handed over to other masters.
-        let is_leader = self.role == TransactionRole::Leader;
+        let is_leader = self.role == TransactionRole::Master;
         checkpoints.next_due = turn.time.steady.plus(if is_leader { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
         if checkpoints.pending.is_none() {
             checkpoints.is_changed = false;

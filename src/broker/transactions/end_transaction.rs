@@ -126,7 +126,7 @@ impl Transactions {
             physical: request.physical,
             needs_outcome: open_half.is_none_or(|half| half.is_inherited && half.is_copy),
         };
-        self.read_effect(ReadTarget::Requested(Box::new(request), lookup))
+        self.read_effect(ReadTarget::RequestedHalf(Box::new(request), lookup))
     }
 
     pub(super) fn park(&mut self, request: Request, effects: &mut dyn Effects<TransactionEffect>) {
@@ -141,7 +141,7 @@ impl Transactions {
 
     pub(super) fn release_parked(&mut self, turn: &Turn, effects: &mut dyn Effects<TransactionEffect>) {
         for request in std::mem::take(&mut self.parked) {
-            effects.push(if self.role == TransactionRole::Leader {
+            effects.push(if self.role == TransactionRole::Master {
                 self.read_requested_half(request)
             } else {
                 let error = Error::MasterOnlyOperation { broker: turn.identity.name.clone() };

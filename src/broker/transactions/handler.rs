@@ -2,8 +2,7 @@
 //! state to the rest of the broker.
 //!
 //! A transaction is *given up* after too many check-backs. An *escape* forwards a half message from a slave acting as
-//! master to another master. `GROUP` is the system consumer group whose offsets store the transaction checkpoint.
-//! `turn` is the context that all handlers share, and `catalogue` holds the topic table.
+//! master to another master. `turn` is the context that all handlers share, and `catalogue` holds the topic table.
 
 use crate::auth::RecordScope;
 use crate::broker::engine::action::{Action, AfterAppend, AfterEscape};
@@ -14,8 +13,8 @@ use crate::broker::metadata::Catalogue;
 use crate::broker::responses::handler::respond_to_duplicate;
 use crate::broker::responses::{GatedResponse, ResponseGate};
 use crate::broker::transactions::{
-    CheckpointOffsets, Decision, EndRequest, GROUP, Request, TransactionReadResult, TransactionRole, TransactionWrite,
-    Transactions,
+    CHECKPOINT_GROUP, CheckpointOffsets, Decision, EndRequest, Request, TransactionReadResult, TransactionRole,
+    TransactionWrite, Transactions,
 };
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
@@ -77,7 +76,7 @@ pub(crate) fn handle(
             group: header.producer_group.into(),
             ids: [header.transaction_id.unwrap_or_default().into(), header.msg_id.into()],
             is_check_response: header.from_transaction_check,
-            must_know_id: RecordScope::is_bound(command),
+            must_know_id: RecordScope::is_bound_to_named_topic(command),
         };
         (header.commit_log_offset, Some(end))
     };
@@ -115,7 +114,7 @@ pub(in crate::broker) fn on_write_done(
         // A commit may append an op record, which marks the half message as finished, after the message itself. The
         // topic's statistics count only the message.
         let op_record_bytes = appended.physical.get(1).map_or(0, |start| (appended.end - *start).unsigned_abs());
-        stats.put(turn.time.steady, topic, None, 1, appended.bytes() - op_record_bytes);
+        stats.record_put(turn.time.steady, topic, None, 1, appended.bytes() - op_record_bytes);
     }
     if write.is_give_up() && result.is_ok() {
         catalogue.topics.get_or_create(turn.time.wall, TRANSACTION_CHECK_MAX_TIME, 1, false, 0);
@@ -142,21 +141,21 @@ pub(in crate::broker) fn on_write_done(
 /// Runs the transaction work of a turn (one batch of events in the broker's actor): sends check-backs, starts reads and
 /// saves checkpoint offsets.
 pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
-    let role = match (core.ha.is_delivering(&core.turn), core.turn.is_slave()) {
+    let role = match (core.ha.performs_master_duties(&core.turn), core.turn.is_slave()) {
         (false, _) => TransactionRole::None,
-        (true, false) => TransactionRole::Leader,
+        (true, false) => TransactionRole::Master,
         (true, true) => TransactionRole::ActingMaster,
     };
     // Without a leader lease (a period in which no other DLedger leader can be elected), another leader may already
     // have ended the transactions that this one would check.
-    let may_check = role == TransactionRole::Leader && core.ha.dledger_member().is_none_or(Member::has_leader_lease);
+    let may_check = role == TransactionRole::Master && core.ha.dledger_member().is_none_or(Member::has_leader_lease);
     let Core { transactions, clients, consumption, turn, .. } = core;
     while may_check && let Some((group, index, command)) = transactions.next_check(turn) {
         if let Some(members) = clients.producers.members(&group) {
             actions.push(Action::CheckTransaction { producers: members.keys().copied().collect(), index, command });
         }
     }
-    let saved = |topic| consumption.offsets.get(topic, GROUP, QueueId(0)).unwrap_or_default();
+    let saved = |topic| consumption.offsets.get(topic, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default();
     transactions.maintain(
         turn,
         role,
@@ -172,8 +171,8 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
         for (topic, offset) in [(TRANSACTION_HALF, half_offset), (TRANSACTION_OP_HALF, op_offset)] {
             // After an operator's offset reset, commits are ignored until the group's next pull. This group never
             // pulls, so discard the pending reset, or the checkpoint would never advance.
-            consumption.offsets.take_reset(topic, GROUP, QueueId(0));
-            consumption.offsets.commit(turn.time.wall, topic, GROUP, QueueId(0), offset);
+            consumption.offsets.take_reset(topic, CHECKPOINT_GROUP, QueueId(0));
+            consumption.offsets.commit(turn.time.wall, topic, CHECKPOINT_GROUP, QueueId(0), offset);
         }
     }
 }
@@ -183,8 +182,8 @@ impl From<TransactionEffect> for Action {
         match effect {
             TransactionEffect::Reply { to, response } => Action::Reply { to, response },
             TransactionEffect::Scan(scan) => Action::Scan(scan),
-            TransactionEffect::Append { messages, written } => {
-                Action::Append { messages, then: AfterAppend::Transaction(written) }
+            TransactionEffect::Append { messages, write } => {
+                Action::Append { messages, then: AfterAppend::Transaction(write) }
             }
             TransactionEffect::Escape { message, generation, offset } => {
                 // If the other master has to create the topic, it needs enough write queues to include the message's

@@ -55,7 +55,7 @@ use crate::store::{Append, Appended, NewMessage};
 pub use super::metrics::transactions::{COMMIT_MILLIS_BOUNDS, TransactionCounts};
 use checker::Checker;
 use checkpoint::Checkpoints;
-pub use checkpoint::{CheckpointOffsets, GROUP};
+pub use checkpoint::{CHECKPOINT_GROUP, CheckpointOffsets};
 pub use end_transaction::{Decision, EndRequest, Request};
 pub use reader::TransactionReadResult;
 use recently_ended::{EndedTransaction, RecentlyEnded};
@@ -73,7 +73,7 @@ pub enum TransactionRole {
     #[default]
     None,
     /// The broker is the master, in any HA mode. It ends transactions and sends check-backs.
-    Leader,
+    Master,
     /// The broker is a slave acting as master. It cannot write, so it hands transactions to another master.
     ActingMaster,
 }
@@ -198,7 +198,7 @@ impl Transactions {
     pub fn on_prepared(&mut self, turn: &Turn, prepared: PreparedHalf, appended: &Appended) {
         // A broker that is not yet the leader can skip this. If it becomes leader later in this turn, the replay finds
         // the half message in the commit log.
-        if self.role == TransactionRole::Leader {
+        if self.role == TransactionRole::Master {
             let half = self.new_half(prepared.topic, appended, turn.time.steady.plus(prepared.check_delay_millis));
             self.table.insert(OpenHalf { cached: prepared.cached, ..half });
         }
@@ -243,7 +243,7 @@ impl Transactions {
             (message, op_record) => message.or(op_record).into_iter().collect(),
         };
         let messages = Append { messages };
-        effects.push(TransactionEffect::Append { messages, written: Box::new(write) });
+        effects.push(TransactionEffect::Append { messages, write: Box::new(write) });
     }
 
     /// Handles the result of an append. If `appended` is `None`, the append failed and the transaction is open again.
@@ -276,7 +276,7 @@ impl Transactions {
     }
 
     /// Applies a role change and advances the replay, parked requests and check round. `load_checkpoint` returns the
-    /// stored checkpoint offsets, which are the consumer offsets of [`GROUP`].
+    /// stored checkpoint offsets, which are the consumer offsets of [`CHECKPOINT_GROUP`].
     pub fn maintain(
         &mut self,
         turn: &Turn,
@@ -305,7 +305,7 @@ impl Transactions {
         self.checkpoints = Checkpoints::default();
         self.replay = match role {
             TransactionRole::None => None,
-            TransactionRole::Leader => Some(Replay::up_to(turn.view.log_range().1)),
+            TransactionRole::Master => Some(Replay::up_to(turn.view.log_range().1)),
             TransactionRole::ActingMaster => Some(Replay::up_to(turn.view.dispatched())),
         };
     }
@@ -322,15 +322,15 @@ impl Transactions {
     ) -> Option<Request> {
         let is_current = result.generation == self.generation;
         match result.payload {
-            reader::ReadPayload::Requested(request, _) if !is_current || !self.is_table_complete() => {
+            reader::ReadPayload::RequestedHalf(request, _) if !is_current || !self.is_table_complete() => {
                 self.park(*request, effects)
             }
-            reader::ReadPayload::Requested(request, half) => {
+            reader::ReadPayload::RequestedHalf(request, half) => {
                 return self.on_requested_half_read(turn, *request, half, destination, effects);
             }
             _ if !is_current => {}
-            reader::ReadPayload::Log(chunk) => self.on_chunk_read(turn, chunk, effects),
-            reader::ReadPayload::Due(halves) => self.on_due_halves_read(turn, halves, destination, effects),
+            reader::ReadPayload::ReplayChunk(chunk) => self.on_chunk_read(turn, chunk, effects),
+            reader::ReadPayload::DueHalves(halves) => self.on_due_halves_read(turn, halves, destination, effects),
         }
         None
     }
@@ -338,7 +338,7 @@ impl Transactions {
     /// Returns whether the table contains every open transaction. A half message is missing from it while its copy is
     /// being appended.
     fn is_table_complete(&self) -> bool {
-        self.role == TransactionRole::Leader && self.replay.is_none() && self.copies_in_flight == 0
+        self.role == TransactionRole::Master && self.replay.is_none() && self.copies_in_flight == 0
     }
 
     /// Returns when [`Transactions::maintain`] next has work to do.
@@ -392,7 +392,7 @@ pub enum TransactionEffect {
         /// The records.
         messages: Append,
         /// The purpose of the append.
-        written: Box<TransactionWrite>,
+        write: Box<TransactionWrite>,
     },
     /// Hand an open transaction to another master.
     Escape {

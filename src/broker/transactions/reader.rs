@@ -1,9 +1,9 @@
 //! Store reads for transactions, which run outside the broker's actor.
 //!
 //! There are three kinds: a chunk of the commit log for the replay that finds the open transactions after a start or a
-//! role change (`Log`), the half message that a request names (`Requested`), and the half messages that are due for a
-//! check-back (`Due`). A transaction is *given up* after too many check-backs. A *fingerprint* is a hash that all
-//! copies of a half message share. `generation` changes with the broker's role, so that stale results can be ignored.
+//! role change, the half message that a request names, and the half messages that are due for a check-back. A
+//! transaction is *given up* after too many check-backs. A *fingerprint* is a hash that all copies of a half message
+//! share. `generation` changes with the broker's role, so that stale results can be ignored.
 
 use std::sync::Arc;
 
@@ -34,9 +34,9 @@ pub(super) struct HalfLookup {
 #[derive(Debug)]
 pub(super) enum ReadTarget {
     /// The start of a chunk, and the commit log offset at which the whole replay ends.
-    Log(ReplayStart, PhysicalOffset),
-    Requested(Box<Request>, HalfLookup),
-    Due(Vec<(QueueOffset, HalfLookup)>),
+    ReplayChunk(ReplayStart, PhysicalOffset),
+    RequestedHalf(Box<Request>, HalfLookup),
+    DueHalves(Vec<(QueueOffset, HalfLookup)>),
 }
 
 /// The result of a store read for transactions.
@@ -51,9 +51,9 @@ pub(super) type DueHalves = Vec<(QueueOffset, Option<StoredHalf>)>;
 
 #[derive(Debug)]
 pub(super) enum ReadPayload {
-    Log(Result<ReplayChunk, String>),
-    Requested(Box<Request>, Result<Option<Box<StoredHalf>>, String>),
-    Due(Result<DueHalves, String>),
+    ReplayChunk(Result<ReplayChunk, String>),
+    RequestedHalf(Box<Request>, Result<Option<Box<StoredHalf>>, String>),
+    DueHalves(Result<DueHalves, String>),
 }
 
 /// A message from the half topic, or from the topic of given-up transactions.
@@ -99,19 +99,21 @@ impl TransactionScan {
 impl Scan for TransactionScan {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         Ok(self.event(match &self.target {
-            ReadTarget::Log(start, end) => ReadPayload::Log(Ok(replay::read_chunk(view, *start, *end, read_mode)?)),
-            ReadTarget::Requested(request, lookup) => {
-                ReadPayload::Requested(request.clone(), Ok(read_half(view, *lookup, read_mode)?.map(Box::new)))
+            ReadTarget::ReplayChunk(start, end) => {
+                ReadPayload::ReplayChunk(Ok(replay::read_chunk(view, *start, *end, read_mode)?))
             }
-            ReadTarget::Due(lookups) => ReadPayload::Due(Ok(read_due_halves(view, lookups, read_mode)?)),
+            ReadTarget::RequestedHalf(request, lookup) => {
+                ReadPayload::RequestedHalf(request.clone(), Ok(read_half(view, *lookup, read_mode)?.map(Box::new)))
+            }
+            ReadTarget::DueHalves(lookups) => ReadPayload::DueHalves(Ok(read_due_halves(view, lookups, read_mode)?)),
         }))
     }
 
     fn failure_event(&self, reason: String) -> Event {
         self.event(match &self.target {
-            ReadTarget::Log(..) => ReadPayload::Log(Err(reason)),
-            ReadTarget::Requested(request, _) => ReadPayload::Requested(request.clone(), Err(reason)),
-            ReadTarget::Due(_) => ReadPayload::Due(Err(reason)),
+            ReadTarget::ReplayChunk(..) => ReadPayload::ReplayChunk(Err(reason)),
+            ReadTarget::RequestedHalf(request, _) => ReadPayload::RequestedHalf(request.clone(), Err(reason)),
+            ReadTarget::DueHalves(_) => ReadPayload::DueHalves(Err(reason)),
         })
     }
 }

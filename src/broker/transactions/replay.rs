@@ -126,7 +126,7 @@ impl Transactions {
             (replay.next, replay.due) = (Some(ReplayStart::Half(from.half_offset)), Some(turn.time.steady));
         }
         if let Some((start, _)) = replay.next.zip(replay.due.take_if(|due| *due <= turn.time.steady)) {
-            let target = ReadTarget::Log(start, replay.end);
+            let target = ReadTarget::ReplayChunk(start, replay.end);
             effects.push(self.read_effect(target));
         }
     }
@@ -206,7 +206,7 @@ impl Transactions {
 
     fn finish_replay(&mut self, turn: &Turn, replay: Replay, effects: &mut dyn Effects<TransactionEffect>) {
         tracing::info!(broker = %turn.identity, open = self.table.len(), "transactions taken over");
-        if self.role == TransactionRole::Leader {
+        if self.role == TransactionRole::Master {
             let missing_op_records: Vec<_> = replay.missing_op_records.into_iter().collect();
             for halves in missing_op_records.chunks(OFFSETS_PER_OP_RECORD_MAX) {
                 let op_record = self.record_builder.op_record(turn, halves);

@@ -134,14 +134,14 @@ impl TransportActor {
                 self.publish_roster();
             }
             Event::Accepted { container, stream } => {
-                let stream_id = self.plan.opened(container, None, now, &mut actions);
+                let stream_id = self.plan.on_stream_opened(container, None, now, &mut actions);
                 self.start_stream_task(stream_id, stream, Some(Greeting { container: self.container_id.0 }));
             }
             Event::Dialed { address, container, stream } => {
-                let stream_id = self.plan.opened(container, Some(&address), now, &mut actions);
+                let stream_id = self.plan.on_stream_opened(container, Some(&address), now, &mut actions);
                 self.start_stream_task(stream_id, stream, None);
             }
-            Event::DialFailed { address, failure } => self.plan.dial_failed(&address, failure, now, &mut actions),
+            Event::DialFailed { address, failure } => self.plan.on_dial_failed(&address, failure, now, &mut actions),
             Event::Frame { stream, frame: Frame::Roster(roster) } => {
                 self.plan.apply_roster(stream, roster, now, &mut actions)
             }
@@ -152,7 +152,7 @@ impl TransportActor {
             }
             Event::Closed { stream } => {
                 self.streams.remove(&stream);
-                self.plan.closed(stream, now);
+                self.plan.on_stream_closed(stream, now);
             }
         }
         self.execute(actions);

@@ -33,9 +33,9 @@ pub(super) struct ContainerId(pub u128);
 /// An action for the transport's task to carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Connect, and report the result to [`TransportPlan::opened`] or [`TransportPlan::dial_failed`].
+    /// Connect, and report the result to [`TransportPlan::on_stream_opened`] or [`TransportPlan::on_dial_failed`].
     Dial { address: String },
-    /// Close the stream; there is no need to call [`TransportPlan::closed`] afterwards.
+    /// Close the stream; there is no need to call [`TransportPlan::on_stream_closed`] afterwards.
     Close { stream: StreamId },
     /// Notify the local member `to` that `member` has stopped.
     NotifyStopped { to: GroupMember, member: MemberId },
@@ -139,7 +139,7 @@ impl TransportPlan {
 
     /// Records a new stream to a container. `dialed` is the address that this side dialed, or `None` for an accepted
     /// connection. Returns the stream's id, or `None` if the stream should be closed.
-    pub(super) fn opened(
+    pub(super) fn on_stream_opened(
         &mut self,
         container: ContainerId,
         dialed: Option<&str>,
@@ -176,7 +176,13 @@ impl TransportPlan {
 
     /// Records a failed dial. If the connection was refused, each member at that address counts as stopped, unless it
     /// is still reachable over a stream.
-    pub(super) fn dial_failed(&mut self, address: &str, failure: DialError, now: Duration, actions: &mut Vec<Action>) {
+    pub(super) fn on_dial_failed(
+        &mut self,
+        address: &str,
+        failure: DialError,
+        now: Duration,
+        actions: &mut Vec<Action>,
+    ) {
         self.back_off(address, now);
         if failure != DialError::Refused {
             return;
@@ -213,7 +219,7 @@ impl TransportPlan {
     }
 
     /// Records that a stream closed unexpectedly. Peers without a route are dialed immediately.
-    pub(super) fn closed(&mut self, stream: StreamId, now: Duration) {
+    pub(super) fn on_stream_closed(&mut self, stream: StreamId, now: Duration) {
         let Some(id) = self.container_of(stream) else { return };
         if let Some(container) = self.containers.get_mut(&id) {
             container.stream = None;
@@ -409,7 +415,7 @@ mod tests {
         let mut delays = Vec::new();
         let mut now = Duration::ZERO;
         for _ in 0..7 {
-            plan.dial_failed("b:1", DialError::Other, now, &mut Vec::new());
+            plan.on_dial_failed("b:1", DialError::Other, now, &mut Vec::new());
             let due = plan.next_due().expect("a retry is scheduled");
             delays.push((due - now).as_millis());
             now = due;
@@ -423,7 +429,7 @@ mod tests {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
         take_dial_addresses(&mut plan, 0);
-        let stream = plan.opened(ContainerId(9), Some("b:1"), now, &mut actions).expect("accepted");
+        let stream = plan.on_stream_opened(ContainerId(9), Some("b:1"), now, &mut actions).expect("accepted");
         assert_eq!(plan.next_hop(&group_member("g", 1)), NextHop::None, "no roster has arrived yet");
         plan.apply_roster(stream, roster(&[(1, 1), (2, 1)]), now, &mut actions);
         assert_eq!([1, 2].map(|member| plan.next_hop(&group_member("g", member))), [NextHop::Stream(stream); 2]);
@@ -434,12 +440,12 @@ mod tests {
         assert_eq!(actions, [stop_notification(1), stop_notification(2)]);
         assert_eq!(take_dial_addresses(&mut plan, 0), ["b:1"]);
         // After the stream closes, members are dialed at once and count as stopped only when their ports refuse.
-        plan.closed(stream, now);
+        plan.on_stream_closed(stream, now);
         assert_eq!((plan.next_hop(&group_member("g", 2)), plan.stream_count()), (NextHop::None, 0));
-        plan.dial_failed("c:1", DialError::Other, now, &mut actions);
+        plan.on_dial_failed("c:1", DialError::Other, now, &mut actions);
         assert_eq!(actions.len(), 2);
         for _ in 0..2 {
-            plan.dial_failed("c:1", DialError::Refused, now, &mut actions);
+            plan.on_dial_failed("c:1", DialError::Refused, now, &mut actions);
             assert_eq!(actions[2..], [stop_notification(2)], "notified once");
         }
     }
@@ -452,8 +458,8 @@ mod tests {
             let (mut plan, mut actions) = (plan(me), Vec::new());
             let address = |is_outbound: bool| is_outbound.then_some("b:1");
             let container = ContainerId(other);
-            let first = plan.opened(container, address(first_is_outbound), Duration::ZERO, &mut actions);
-            let second = plan.opened(container, address(!first_is_outbound), Duration::ZERO, &mut actions);
+            let first = plan.on_stream_opened(container, address(first_is_outbound), Duration::ZERO, &mut actions);
+            let second = plan.on_stream_opened(container, address(!first_is_outbound), Duration::ZERO, &mut actions);
             let closed = actions == first.map(|stream| Action::Close { stream }).into_iter().collect::<Vec<_>>();
             assert_eq!((second.is_none(), closed), (first_stays, !first_stays), "{me} {first_is_outbound}");
             assert_eq!(plan.stream_count(), 1);
@@ -464,19 +470,19 @@ mod tests {
         check(2, 1, false, true);
         // Of two streams dialed by the same side, the newer stays.
         let (mut plan, mut actions) = (plan(1), Vec::new());
-        let first = plan.opened(ContainerId(2), None, Duration::ZERO, &mut actions).expect("accepted");
-        assert!(plan.opened(ContainerId(2), None, Duration::ZERO, &mut actions).is_some());
+        let first = plan.on_stream_opened(ContainerId(2), None, Duration::ZERO, &mut actions).expect("accepted");
+        assert!(plan.on_stream_opened(ContainerId(2), None, Duration::ZERO, &mut actions).is_some());
         assert_eq!(actions, [Action::Close { stream: first }]);
-        assert_eq!(plan.opened(ContainerId(1), None, Duration::ZERO, &mut actions), None, "stream to itself");
+        assert_eq!(plan.on_stream_opened(ContainerId(1), None, Duration::ZERO, &mut actions), None, "stream to itself");
     }
 
     #[test]
     fn member_seen_in_a_new_process_is_reported_as_stopped() {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
-        let old = plan.opened(ContainerId(9), None, now, &mut actions).expect("accepted");
+        let old = plan.on_stream_opened(ContainerId(9), None, now, &mut actions).expect("accepted");
         plan.apply_roster(old, roster(&[(1, 4), (2, 1)]), now, &mut actions);
-        let new = plan.opened(ContainerId(10), None, now, &mut actions).expect("accepted");
+        let new = plan.on_stream_opened(ContainerId(10), None, now, &mut actions).expect("accepted");
         plan.apply_roster(new, roster(&[(1, 4)]), now, &mut actions);
         assert_eq!(actions, [stop_notification(1)]);
         assert_eq!(
@@ -490,14 +496,14 @@ mod tests {
     fn streams_without_a_shared_group_are_closed() {
         let (mut plan, mut actions) = (plan(5), Vec::new());
         let now = Duration::ZERO;
-        let stream = plan.opened(ContainerId(9), None, now, &mut actions).expect("accepted");
+        let stream = plan.on_stream_opened(ContainerId(9), None, now, &mut actions).expect("accepted");
         plan.apply_roster(stream, roster(&[(7, 1)]), now, &mut actions);
         assert_eq!((actions, plan.stream_count()), (vec![Action::Close { stream }], 0));
         let mut actions = Vec::new();
         for number in 0..STREAMS_MAX {
-            assert!(plan.opened(ContainerId(100 + number as u128), None, now, &mut actions).is_some());
+            assert!(plan.on_stream_opened(ContainerId(100 + number as u128), None, now, &mut actions).is_some());
         }
-        assert_eq!(plan.opened(ContainerId(99), None, now, &mut actions), None);
+        assert_eq!(plan.on_stream_opened(ContainerId(99), None, now, &mut actions), None);
         // After the last member leaves, nothing is dialed, but streams whose roster has not arrived stay open.
         plan.remove_member(&group_member("g", 0), now, &mut actions);
         assert_eq!((plan.stream_count(), plan.next_due()), (STREAMS_MAX, None));

@@ -68,7 +68,7 @@ impl Container {
             pool: IoPool::start(1, 1).unwrap(),
             tasks: Tasks::new(),
         };
-        Container { transport: DledgerTransport::start(&env, &LinkSecurity::open(&env)), env }
+        Container { transport: DledgerTransport::start(&env, &LinkSecurity::unsecured(&env)), env }
     }
 
     async fn join(&self, group: &str, member: u32, peers: &[Peer], listener: TcpListener) -> TestMember {

@@ -46,7 +46,7 @@ pub(crate) struct EscapeContext {
     /// The client for other masters.
     pub(crate) client: Client,
     /// The client for NameServers.
-    pub(crate) server_client: Client,
+    pub(crate) namesrv_client: Client,
     pub(crate) masters: LocalMasters,
     pub(crate) registrar: Registrar,
 }
@@ -233,7 +233,7 @@ impl Bridge {
         for server in servers {
             let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
             RouteRequest { topic, accept_standard_json_only: Some(true) }.encode(&mut command.ext);
-            let response = match self.context.server_client.call(&server.address, command, REQUEST_TIMEOUT).await {
+            let response = match self.context.namesrv_client.call(&server.address, command, REQUEST_TIMEOUT).await {
                 Ok(response) => response,
                 Err(error) => {
                     last_error = format!("NameServer {}: {error}", server.address);

@@ -15,7 +15,7 @@ use super::pop::Pop;
 use super::replication::Replication;
 use super::store::StoreOptions;
 use super::transactions::Transactions;
-use crate::config::address_updates::Surroundings;
+use crate::config::address_updates::UpdateConstraints;
 use crate::config::values::Values;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::protocol::networks::{NetworkAddresses, NetworkError};
@@ -75,7 +75,7 @@ pub struct Broker {
     /// Whether this is the only broker in the configuration with which the process started.
     pub(in crate::config) is_only_broker: bool,
     /// What a configuration change at run time must know about the rest of the process, such as the ports in use.
-    pub(in crate::config) surroundings: Surroundings,
+    pub(in crate::config) update_constraints: UpdateConstraints,
     /// The validated value of every key, from which the fields above were built.
     pub(in crate::config) values: Values,
 }
@@ -90,8 +90,15 @@ impl Broker {
     /// Returns whether the broker runs in DLedger or Controller mode, where an election decides its role. This says
     /// nothing about who won: it is true for slaves and followers too.
     #[must_use]
-    pub fn is_elected(&self) -> bool {
+    pub fn uses_elections(&self) -> bool {
         self.dledger.is_some() || self.controller_mode.is_some()
+    }
+
+    /// Former name of [`Self::uses_elections`].
+    #[deprecated(note = "renamed to `uses_elections`")]
+    #[must_use]
+    pub fn is_elected(&self) -> bool {
+        self.uses_elections()
     }
 
     /// Returns the path of the file that records the commit log's epochs, that is, which master wrote each part of it.
@@ -215,7 +222,7 @@ impl Broker {
             advertised_port: None,
             is_standalone: false,
             is_only_broker: false,
-            surroundings: Surroundings::default(),
+            update_constraints: UpdateConstraints::default(),
             values,
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::access::BrokerAccess;
 use super::broker::DelayLevels;
-use super::dledger::{Peer, member};
+use super::dledger::{Peer, parse_member_number};
 use super::networks::ClientNetworks;
 use crate::config::tls::{Tls, parse_mode};
 use crate::config::values::Values;
@@ -181,7 +181,7 @@ impl Controller {
     pub(in crate::config) fn from_values(values: Values) -> Controller {
         Controller {
             group: values.text("controllerDLegerGroup").to_owned(),
-            me: member(values.text("controllerDLegerSelfId")).unwrap_or_default(),
+            me: parse_member_number(values.text("controllerDLegerSelfId")).unwrap_or_default(),
             peers: values.list("controllerDLegerPeers").iter().filter_map(|text| Peer::parse(text)).collect(),
             bind: values.ip("bindAddress"),
             store: values.path("controllerStorePath"),
@@ -206,7 +206,7 @@ impl Controller {
     pub fn id_of(&self, number: u32) -> String {
         let peers = self.values.list("controllerDLegerPeers");
         let mut ids = peers.iter().filter_map(|peer| peer.split('-').next());
-        ids.find(|id| member(id) == Some(number)).unwrap_or_default().to_owned()
+        ids.find(|id| parse_member_number(id) == Some(number)).unwrap_or_default().to_owned()
     }
 
     /// Returns a member's address, or an empty string for an unknown member.

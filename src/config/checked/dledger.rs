@@ -43,7 +43,7 @@ impl Peer {
         let (host, port) = address.rsplit_once(':')?;
         let is_address =
             !host.is_empty() && !host.contains(char::is_whitespace) && port.parse::<u16>().is_ok_and(|port| port > 0);
-        is_address.then_some(Peer { member: member(id)?, address: address.to_owned() })
+        is_address.then_some(Peer { member: parse_member_number(id)?, address: address.to_owned() })
     }
 
     /// Returns the port of the member's address.
@@ -56,7 +56,7 @@ impl Peer {
 /// Parses a member id and returns its number. The id must be one letter followed by digits, because Java parses it with
 /// `substring(1)`.
 #[must_use]
-pub fn member(id: &str) -> Option<u32> {
+pub fn parse_member_number(id: &str) -> Option<u32> {
     let digits = id.strip_prefix(|letter: char| letter.is_ascii_alphabetic())?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
@@ -91,14 +91,14 @@ impl Dledger {
         if !values.bool("enableDLegerCommitLog") {
             return None;
         }
-        let members = |key| values.list(key).iter().filter_map(|id| member(id)).collect();
+        let members = |key| values.list(key).iter().filter_map(|id| parse_member_number(id)).collect();
         let mut peers: Vec<Peer> = values.list("dLegerPeers").iter().filter_map(|text| Peer::parse(text)).collect();
         peers.sort();
         let election_timeout_bounds: Vec<u64> =
             values.list("raft.election_timeout_millis").iter().filter_map(|text| text.parse().ok()).collect();
         Some(Dledger {
             group: values.text("dLegerGroup").to_owned(),
-            me: member(values.text("dLegerSelfId"))?,
+            me: parse_member_number(values.text("dLegerSelfId"))?,
             peers,
             preferred: members("preferredLeaderId"),
             learners: members("raft.learners"),

@@ -31,7 +31,7 @@ pub use broker::{
 };
 pub use container::{Container, ContainerLimits, ContainerPorts, Controller, Http, LogFile, Namesrv, Proxy};
 pub use controller_mode::ControllerMode;
-pub use dledger::{Dledger, Peer, member};
+pub use dledger::{Dledger, Peer, parse_member_number};
 pub use group::Group;
 pub use lite::Lite;
 pub use networks::ClientNetworks;

@@ -1,9 +1,8 @@
 //! Keys of a broker (Java: `BrokerConfig`), and the mqcontainer keys under `limits.`.
 //!
 //! Each entry has a name, a type, a default and a description. In `Key::with_derived_default`, the default is not a
-//! value but a text that says how the value is determined. `reloadable` keys can be changed at run time, `clamped` keys
-//! turn an out-of-range value into the nearest bound, and `Key::idle` declares a Java key that is accepted but has no
-//! effect.
+//! value but a text that says how the value is determined. `reloadable` keys can be changed at run time, and `clamped`
+//! keys turn an out-of-range value into the nearest bound.
 
 use super::{I32_MAX, Key, Kind, MAIN_PORT, PORT, bytes, int, millis};
 
@@ -149,7 +148,7 @@ pub(super) const KEYS: &[Key] = &[
         "1000",
         "Interval between heartbeats to the NameServers, which are sent in addition to registrations.",
     ),
-    Key::idle(
+    Key::without_effect(
         "sendHeartbeatTimeoutMillis",
         millis(10, HOUR_MILLIS),
         "1000",

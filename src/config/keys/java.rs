@@ -1,5 +1,6 @@
 //! Configuration keys that Java accepts and mqcontainer does not implement, taken from the setters in the 5.5.0 jars. A
-//! key may stay in these lists after mqcontainer implements it, because `Section::known_to_java` filters such keys out.
+//! key may stay in these lists after mqcontainer implements it, because `Section::unimplemented_java_keys` filters such
+//! keys out.
 
 use super::{Refused, Section};
 

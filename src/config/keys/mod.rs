@@ -115,8 +115,14 @@ impl Section {
     }
 
     /// Returns the keys that Java 5.5.0 accepts and mqcontainer does not implement.
-    pub fn known_to_java(self) -> impl Iterator<Item = &'static str> {
+    pub fn unimplemented_java_keys(self) -> impl Iterator<Item = &'static str> {
         java::key_names(self).filter(move |name| self.key(name).is_none())
+    }
+
+    /// Former name of [`Self::unimplemented_java_keys`].
+    #[deprecated(note = "renamed to `unimplemented_java_keys`")]
+    pub fn known_to_java(self) -> impl Iterator<Item = &'static str> {
+        self.unimplemented_java_keys()
     }
 
     /// Returns the keys that RocketMQ 5 does not read but that often appear in published example configurations, each
@@ -142,7 +148,7 @@ impl Section {
         self.key(name).is_some()
             || self.refused().iter().any(|refused| refused.name == name)
             || self.obsolete_keys().iter().any(|(known, _)| *known == name)
-            || self.known_to_java().any(|known| known == name)
+            || self.unimplemented_java_keys().any(|known| known == name)
     }
 
     /// Returns the implemented key with this name.
@@ -177,7 +183,7 @@ impl Section {
             .keys()
             .map(|key| key.name)
             .chain(self.refused().iter().map(|refused| refused.name))
-            .chain(self.known_to_java());
+            .chain(self.unimplemented_java_keys());
         nearest(name, names)
     }
 }
@@ -244,7 +250,7 @@ impl Key {
     }
 
     /// Creates a Java key that has no effect in mqcontainer. Any valid value is accepted.
-    const fn idle(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Key {
+    const fn without_effect(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Key {
         Key { idle: Some(reason), ..Key::new(name, kind, default, reason) }
     }
 

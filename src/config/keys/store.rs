@@ -1,9 +1,8 @@
 //! Keys of a broker's store (Java: `MessageStoreConfig`).
 //!
 //! Each entry has a name, a type, a default and a description. In `Key::with_derived_default`, the default is not a
-//! value but a text that says how the value is determined. `reloadable` keys can be changed at run time, `clamped` keys
-//! turn an out-of-range value into the nearest bound, and `Key::idle` declares a Java key that is accepted but has no
-//! effect.
+//! value but a text that says how the value is determined. `reloadable` keys can be changed at run time, and `clamped`
+//! keys turn an out-of-range value into the nearest bound.
 
 use super::{I32_MAX, Key, Kind, bytes, int, millis};
 use crate::config::units::TimeUnit;
@@ -70,14 +69,14 @@ pub(super) const KEYS: &[Key] = &[
         "With ASYNC_FLUSH, how often the commit log is fsynced regardless of how little data is pending.",
     )
     .reloadable(),
-    Key::idle(
+    Key::without_effect(
         "flushIntervalConsumeQueue",
         millis(1, HOUR_MILLIS),
         "1000",
         "Not needed: consume queues are fsynced together, at least every flushConsumeQueueThoroughInterval, and \
          entries lost in a crash are rebuilt from the commit log.",
     ),
-    Key::idle(
+    Key::without_effect(
         "flushConsumeQueueLeastPages",
         int(0, I32_MAX),
         "2",
@@ -108,14 +107,14 @@ pub(super) const KEYS: &[Key] = &[
     .reloadable(),
     Key::new("deleteFileBatchMax", int(1, 1000), "10", "Maximum number of files deleted in one cleanup round.")
         .reloadable(),
-    Key::idle(
+    Key::without_effect(
         "deleteCommitLogFilesInterval",
         millis(0, HOUR_MILLIS),
         "100",
         "Not needed: files are deleted in the background, without blocking the broker.",
     ),
     Key::new("cleanResourceInterval", millis(100, DAY_MILLIS), "10000", "Interval between checks for files to delete."),
-    Key::idle(
+    Key::without_effect(
         "destroyMapedFileIntervalForcibly",
         millis(0, DAY_MILLIS),
         "120000",
@@ -169,7 +168,7 @@ pub(super) const KEYS: &[Key] = &[
         "With enableLmq, add each message to the light message queues that its property INNER_MULTI_DISPATCH lists.",
     ),
     Key::new("messageIndexEnable", Kind::Bool, "true", "Maintain the index for queries by message key."),
-    Key::idle(
+    Key::without_effect(
         "messageIndexSafe",
         Kind::Bool,
         "false",

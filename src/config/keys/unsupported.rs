@@ -4,7 +4,7 @@
 use super::{Key, Kind};
 
 const fn unsupported_switch(name: &'static str, explanation: &'static str) -> Key {
-    Key::idle(name, Kind::Bool, "false", explanation)
+    Key::without_effect(name, Kind::Bool, "false", explanation)
 }
 
 pub(super) const KEYS: &[Key] = &[

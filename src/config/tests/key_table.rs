@@ -47,7 +47,7 @@ fn every_key_is_unique_and_has_a_valid_default() {
         for name in refused {
             assert!(!names.contains(name), "{name} is both implemented and refused in {}", section.title());
         }
-        for name in section.known_to_java() {
+        for name in section.unimplemented_java_keys() {
             let is_obsolete = section.obsolete_keys().iter().any(|(key, _)| *key == name);
             assert!(!is_obsolete, "{name} is listed as obsolete, but Java still reads it");
         }

@@ -89,7 +89,7 @@ fn add_broker_totals(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snaps
 fn add_replication(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
     if let Some(is_connected) = snapshot.is_connected_to_master {
         out.add(&series::SLAVE_CONNECTED, Some(owner), &[], to_sample(u64::from(is_connected)));
-        out.add(&series::ACTING, Some(owner), &[], to_sample(u64::from(snapshot.is_acting_master)));
+        out.add(&series::ACTING_MASTER, Some(owner), &[], to_sample(u64::from(snapshot.is_acting_master)));
     } else {
         out.add(&series::REPLICAS_EXPECTED, Some(owner), &[], to_sample(snapshot.replicas_expected as u64));
         out.add(&series::REPLICAS_IN_SYNC, Some(owner), &[], to_sample(snapshot.replicas_in_sync as u64));
@@ -144,7 +144,7 @@ fn add_timers(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
         out.add(&series::TIMER_DEQUEUED, Some(owner), &labels, to_sample(timers.dequeued));
         let buckets =
             Buckets { bounds: &DELAY_BOUNDS_SECONDS, counts: &timers.delays, sum: to_sample(timers.delays_sum) };
-        out.histogram(&series::DELAY_MESSAGE_LATENCY, Some(owner), &labels, buckets);
+        out.add_histogram(&series::DELAY_MESSAGE_LATENCY, Some(owner), &labels, buckets);
     }
 }
 
@@ -160,7 +160,7 @@ fn add_incoming(out: &mut Exposition, owner: &OwnerLabels, topics: &[TopicCounts
         // Skip unused topics: there may be thousands, and their seven buckets each would make up most of the response.
         if topic.messages > 0 {
             let buckets = Buckets { bounds: &SIZE_BOUNDS, counts: &sizes.buckets, sum: to_sample(sizes.sum) };
-            out.histogram(&series::MESSAGE_SIZE, Some(owner), &labels, buckets);
+            out.add_histogram(&series::MESSAGE_SIZE, Some(owner), &labels, buckets);
         }
     }
 }
@@ -194,7 +194,7 @@ fn add_transactions(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapsh
             counts: &counts.commit_latency_buckets,
             sum: to_sample(counts.commit_latency_sum_millis),
         };
-        out.histogram(&series::FINISH_MESSAGE_LATENCY, Some(owner), &labels, buckets);
+        out.add_histogram(&series::FINISH_MESSAGE_LATENCY, Some(owner), &labels, buckets);
     }
 }
 
@@ -206,10 +206,10 @@ fn add_creations(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot)
         let buckets = Buckets { bounds: &CREATION_MILLIS_BOUNDS, counts: &latency.buckets, sum };
         match creation {
             CreationKind::Topic { is_system } => {
-                out.histogram(&series::TOPIC_CREATE_TIME, Some(owner), &[status, bool_label(*is_system)], buckets);
+                out.add_histogram(&series::TOPIC_CREATE_TIME, Some(owner), &[status, bool_label(*is_system)], buckets);
             }
             CreationKind::Group => {
-                out.histogram(&series::CONSUMER_GROUP_CREATE_TIME, Some(owner), &[status], buckets);
+                out.add_histogram(&series::CONSUMER_GROUP_CREATE_TIME, Some(owner), &[status], buckets);
             }
         }
     }

@@ -207,7 +207,7 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered_at: &[&str]) -> V
         json["dledger"]["member"] = json!(broker.member.map(|member| member.to_string()));
         json["dledger"]["id_for_clients"] = json!(broker.id_for_clients().0);
     }
-    if let Some(replica) = broker.replica() {
+    if let Some(replica) = broker.controller_mode_status() {
         json["controller"] = json!({
             "replica": replica.id.map(|id| id.0),
             "role": replica.role.as_str(),

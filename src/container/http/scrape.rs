@@ -105,7 +105,7 @@ impl Scraper {
                 aggregated_series += snapshot.aggregated_key_count;
                 sources.extend(broker_metrics::sources(&owner, snapshot));
             }
-            let is_serving = broker.state.is_ready() && !broker.state.hangs(now);
+            let is_serving = broker.state.is_ready() && !broker.state.is_stalled(now);
             let is_up = is_serving && snapshot.as_ref().is_none_or(|snapshot| snapshot.is_up);
             // Until a serving broker has provided a snapshot, it is unknown whether it accepts messages, so the
             // writable gauge is omitted.
@@ -132,7 +132,7 @@ impl Scraper {
         sources.extend(self.tls.as_ref().map(|tls| tls.metrics(proxy_files)));
         self.record_shared_resources();
         self.record_dledger_transport();
-        self.metrics.gauge(&series::SERIES_LEFT_OUT, &[]).set(to_sample(aggregated_series as u64));
+        self.metrics.gauge(&series::AGGREGATED_SERIES, &[]).set(to_sample(aggregated_series as u64));
         sources.extend(self.record_process());
         if let Some(proxy) = &self.proxy {
             proxy.update_gauges(!self.config.brokers.is_empty());
@@ -193,7 +193,7 @@ impl Scraper {
         for (family, value) in [
             (&series::OPEN_CONNECTIONS, transport.open_connections()),
             (&series::REQUEST_BYTES, transport.request_bytes() as u64),
-            (&series::PARTIAL_BYTES, transport.partial_bytes() as u64),
+            (&series::PARTIAL_FRAME_BYTES, transport.partial_bytes() as u64),
             (&series::OUTBOUND_BYTES, transport.outbound_bytes() as u64),
             (&series::POOL_THREADS, self.config.container.limits.io_threads as u64),
             (&series::POOL_RUNNING, pool.running() as u64),
@@ -201,7 +201,7 @@ impl Scraper {
         ] {
             self.metrics.gauge(family, &[]).set(to_sample(value));
         }
-        self.metrics.counter(&series::POOL_SYNCS, &[]).absolute(pool.sync_count());
+        self.metrics.counter(&series::LOG_SYNCS, &[]).absolute(pool.sync_count());
     }
 
     /// Records the traffic between the members of DLedger groups. In the exported metric name, "letters" means Raft
@@ -272,7 +272,7 @@ fn add_state(out: &mut Exposition, owner: &OwnerLabels, broker: &BrokerStatus, i
         out.add(&series::BROKER_STATE, Some(owner), &[state_name], bool_sample(state_name == broker.state.name()));
     }
     out.add(&series::BROKER_RESTARTS, Some(owner), &[], to_sample(broker.restarts));
-    if let Some(replica) = broker.replica() {
+    if let Some(replica) = broker.controller_mode_status() {
         add_controller_mode_status(out, owner, &replica);
     }
     if let (Some(raft_status), Some(member)) = (&broker.standing, broker.member) {
@@ -314,7 +314,7 @@ fn add_serving(out: &mut Exposition, owner: &OwnerLabels, serving: &Serving) {
     out.add(&series::BROKER_START_SECONDS, Some(owner), &[], serving.took.as_secs_f64());
     out.add(&series::MAILBOX_DEPTH, Some(owner), &[], to_sample(serving.handle.queued_requests() as u64));
     out.add(&series::MAILBOX_REFUSED, Some(owner), &[], to_sample(serving.handle.rejected_requests()));
-    add_stages(out, owner, serving.handle.stages());
+    add_stages(out, owner, serving.handle.stage_metrics());
     for (name, counters) in ["main", "fast"].into_iter().zip(&serving.ports) {
         add_port(out, owner, name, counters);
     }
@@ -328,13 +328,13 @@ fn add_stages(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMetrics) 
         let seconds = MICROS_BOUNDS.map(|micros| Duration::from_micros(micros).as_secs_f64());
         let sum = Duration::from_nanos(durations.sum()).as_secs_f64();
         let buckets = Buckets { bounds: &seconds, counts: &durations.counts(), sum };
-        out.histogram(&series::STAGE_SECONDS, Some(owner), &[stage], buckets);
+        out.add_histogram(&series::STAGE_SECONDS, Some(owner), &[stage], buckets);
     }
     for (family, sizes) in
         [(&series::BATCH_REQUESTS, &stages.requests_per_turn), (&series::BATCH_APPENDS, &stages.appends_per_write)]
     {
         let buckets = Buckets { bounds: &BATCH_BOUNDS, counts: &sizes.counts(), sum: to_sample(sizes.sum()) };
-        out.histogram(family, Some(owner), &[], buckets);
+        out.add_histogram(family, Some(owner), &[], buckets);
     }
 }
 
@@ -374,7 +374,7 @@ fn add_latencies(out: &mut Exposition, owner: &OwnerLabels, admission: &Admissio
             [broker_metrics::PROTOCOL, rpc.request_name(), rpc.response_name(), long_polling_label, rpc.result.label()];
         let sum = Duration::from_micros(latency.sum_micros()).as_secs_f64() * 1_000.0;
         let buckets = Buckets { bounds: &bounds, counts: &latency.counts(), sum };
-        out.histogram(&series::RPC_LATENCY, Some(owner), &labels, buckets);
+        out.add_histogram(&series::RPC_LATENCY, Some(owner), &labels, buckets);
     }
 }
 

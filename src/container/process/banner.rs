@@ -34,7 +34,7 @@ pub(crate) fn text(
         let (state_name, detail) = (broker.state.name(), broker.state.detail(now));
         if !broker.state.is_ready() && !detail.is_empty() {
             push_line(format!("{} {state_name}: {detail}", broker.display_name()));
-        } else if let Some(replica) = broker.replica() {
+        } else if let Some(replica) = broker.controller_mode_status() {
             push_line(format!("{}: {replica}", broker.display_name()));
         }
     }
@@ -81,8 +81,7 @@ fn browsable_address(address: SocketAddr) -> SocketAddr {
 /// Returns the text of the ROLE column. In Controller mode it is the elected role and the epoch, in a DLedger group the
 /// Raft role and the term (from `standing`, the Raft status), and otherwise the configured role.
 fn role(broker: &BrokerStatus) -> String {
-    // `replica()` is the Controller mode status, so it is `None` in every other mode.
-    if let Some(replica) = broker.replica() {
+    if let Some(replica) = broker.controller_mode_status() {
         return format!("{} epoch {}", broker.role_now(), replica.epoch);
     }
     match &broker.standing {

@@ -68,7 +68,7 @@ pub(super) async fn apply_address_changes(
 /// Returns the reason why a master that started with an empty store is not ready yet: other brokers have the same
 /// broker name, and the master has not finished checking whether they hold messages that it lacks. Returns `None`
 /// otherwise.
-pub(super) fn peer_check_reason(
+pub(super) fn empty_master_unready_reason(
     identity: &BrokerIdentity,
     started: &StartedBroker,
     registrar: &Registrar,

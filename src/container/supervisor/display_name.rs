@@ -13,7 +13,7 @@ use crate::container::error::Error;
 
 /// Returns the cluster, broker name and id, followed by the member name for a member of a DLedger group.
 pub(crate) fn display_name(broker: &config::Broker) -> String {
-    format_name(&broker.identity, member(broker))
+    format_name(&broker.identity, dledger_member_id(broker))
 }
 
 pub(crate) fn format_name(identity: &BrokerIdentity, member: Option<MemberId>) -> String {
@@ -21,7 +21,7 @@ pub(crate) fn format_name(identity: &BrokerIdentity, member: Option<MemberId>) -
 }
 
 /// Returns the broker's member id in its DLedger group, if it has one.
-pub(crate) fn member(broker: &config::Broker) -> Option<MemberId> {
+pub(crate) fn dledger_member_id(broker: &config::Broker) -> Option<MemberId> {
     broker.dledger.as_ref().map(|dledger| MemberId(dledger.me))
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn find_for_removal(
     let has_assigned_id = |broker: &&BrokerStatus| {
         (&broker.identity.cluster, &broker.identity.name) == (&requested.cluster, &requested.name)
             && broker.identity.id <= BrokerId::MASTER
-            && broker.replica().is_some_and(|replica| replica.id == Some(requested.id))
+            && broker.controller_mode_status().is_some_and(|replica| replica.id == Some(requested.id))
     };
     let exact_match = local_brokers.iter().find(|broker| broker.identity == *requested);
     if let Some(found) = exact_match.or_else(|| local_brokers.iter().find(has_assigned_id)) {

@@ -39,7 +39,7 @@ use crate::env::{Env, Panicked, TaskKind, Tasks};
 use crate::remoting::{self, BACKLOG};
 use crate::store::Progress;
 
-use super::announce::{apply_address_changes, peer_check_reason, registration};
+use super::announce::{apply_address_changes, empty_master_unready_reason, registration};
 use super::display_name;
 use super::ports::{BrokerPorts, StartupGate};
 use super::restart::{Action, Event, RestartBackoff};
@@ -333,7 +333,7 @@ impl LifecycleTask {
             messages: started.retained_messages,
             joining: waiting_for,
             // `apart` tells operators why the commit log has, or may have, diverged from another broker's.
-            apart: peer_check_reason(&self.config.identity, &started, &self.shared.registrar),
+            apart: empty_master_unready_reason(&self.config.identity, &started, &self.shared.registrar),
         };
         let Serving { messages, recovered, .. } = serving;
         let (took_ms, is_pre_online) = (serving.took.as_millis(), serving.joining.is_some());
@@ -447,7 +447,7 @@ impl LifecycleTask {
                     let current = reported_members.borrow_and_update().get(&self.config.identity).cloned();
                     publish_members(&members, current);
                 }
-                Ok(()) = started.is_following.changed(), if self.config.role == config::Role::Slave && !self.config.is_elected() => {
+                Ok(()) = started.is_following.changed(), if self.config.role == config::Role::Slave && !self.config.uses_elections() => {
                     let is_following = *started.is_following.borrow_and_update();
                     self.shared.registrar.set_master_lost(&self.config.identity, !is_following).await;
                 }
@@ -474,7 +474,7 @@ impl LifecycleTask {
     fn check_duplicate_master(&mut self, previous_refusals: u32) -> Option<String> {
         let duplicate_masters = self.shared.registrar.duplicate_masters();
         let duplicate = duplicate_masters.borrow().get(&self.config.identity).cloned();
-        let DuplicateMaster { reason, has_shorter_log } = duplicate.filter(|_| !self.config.is_elected())?;
+        let DuplicateMaster { reason, has_shorter_log } = duplicate.filter(|_| !self.config.uses_elections())?;
         self.duplicate_refusals = if has_shorter_log { DUPLICATE_MASTER_STARTS_MAX } else { previous_refusals + 1 };
         Some(reason)
     }
@@ -645,7 +645,7 @@ fn pre_online_reason(started: &StartedBroker) -> Option<Arc<str>> {
     match &*started.presence.borrow() {
         Presence::PreOnline { waits_for } => Some(waits_for.as_str().into()),
         Presence::Online | Presence::Diverged { .. } => {
-            group_member::pre_online_reason(started.raft_status.borrow().as_ref())
+            group_member::no_leader_reason(started.raft_status.borrow().as_ref())
         }
     }
 }

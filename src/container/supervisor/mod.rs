@@ -249,7 +249,7 @@ impl Supervisor {
             restarts: entry.lifecycle.restarts(),
             upstream: entry.lifecycle.upstream(),
             group: entry.config.dledger.as_ref().map(|dledger| dledger.group.as_str().into()),
-            member: display_name::member(&entry.config),
+            member: display_name::dledger_member_id(&entry.config),
             // `standing` is a DLedger member's role, term and leader.
             standing: entry.lifecycle.raft_status(),
         };

@@ -183,6 +183,6 @@ fn admission_limits(config: &config::Broker) -> AdmissionLimits {
         control: LaneLimits { requests, bytes: bytes / 4 },
         // `page_cache_busy` is `osPageCacheBusyTimeOutMills`.
         stall_timeout: AdmissionLimits::default().stall_timeout.max(config.requests.page_cache_busy),
-        has_keys: true,
+        is_configurable: true,
     }
 }

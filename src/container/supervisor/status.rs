@@ -103,7 +103,8 @@ pub struct Serving {
 impl Serving {
     /// Returns the time since the broker's last turn if it has reached `HANG_THRESHOLD`.
     fn stall_duration(&self, now: Duration) -> Option<Duration> {
-        Some(self.handle.stages().time_since_last_turn(now)).filter(|stall_duration| *stall_duration >= HANG_THRESHOLD)
+        Some(self.handle.stage_metrics().time_since_last_turn(now))
+            .filter(|stall_duration| *stall_duration >= HANG_THRESHOLD)
     }
 }
 
@@ -125,7 +126,7 @@ impl BrokerStatus {
     /// the current role.
     #[must_use]
     pub fn id_for_clients(&self) -> BrokerId {
-        if let Some(ReplicaStatus { role, id: Some(id), .. }) = self.replica() {
+        if let Some(ReplicaStatus { role, id: Some(id), .. }) = self.controller_mode_status() {
             return if matches!(role, ReplicaRole::Master | ReplicaRole::Fenced) { BrokerId::MASTER } else { id };
         }
         let is_leader = self.standing.is_some_and(|raft_status| raft_status.role == raft::Role::Leader);
@@ -145,7 +146,7 @@ impl BrokerStatus {
                     .replication_progress()
                     .map(|progress| self.replication_detail(&progress))
                     .filter(|replication| !replication.is_empty());
-                self.replica()
+                self.controller_mode_status()
                     .map(|replica| replica.to_string())
                     .into_iter()
                     .chain(replication)
@@ -170,25 +171,32 @@ impl BrokerStatus {
             (Some(_), None) => self.group.is_some(),
         };
         self.state.is_ready()
-            && !self.state.hangs(now)
+            && !self.state.is_stalled(now)
             && !self.state.has_diverged()
             && !lacks_messages
-            && self.replica().is_none_or(|replica| replica.is_ready())
+            && self.controller_mode_status().is_none_or(|replica| replica.is_ready())
     }
 
     /// Returns the Controller mode status (role, epoch and SyncStateSet) of a serving broker, or `None` if it is not
     /// serving or not in Controller mode.
     #[must_use]
-    pub fn replica(&self) -> Option<ReplicaStatus> {
+    pub fn controller_mode_status(&self) -> Option<ReplicaStatus> {
         match &self.state {
-            State::Serving(serving) => serving.handle.replica_status(),
+            State::Serving(serving) => serving.handle.controller_mode_status(),
             _ => None,
         }
     }
 
+    /// Former name of [`Self::controller_mode_status`].
+    #[deprecated(note = "renamed to `controller_mode_status`")]
+    #[must_use]
+    pub fn replica(&self) -> Option<ReplicaStatus> {
+        self.controller_mode_status()
+    }
+
     /// Returns the configured role, or `CONTROLLED` while the broker is serving in Controller mode.
     pub(crate) fn configured_role(&self) -> &'static str {
-        if self.replica().is_some() { "CONTROLLED" } else { self.role.as_str() }
+        if self.controller_mode_status().is_some() { "CONTROLLED" } else { self.role.as_str() }
     }
 
     /// Returns the replication progress, or `None` if the broker is not a slave or follower, or is not serving.
@@ -244,7 +252,7 @@ impl BrokerStatus {
     /// role.
     #[must_use]
     pub fn role_now(&self) -> &'static str {
-        if let Some(replica) = self.replica() {
+        if let Some(replica) = self.controller_mode_status() {
             return replica.role.as_str();
         }
         self.standing.as_ref().map_or(self.role.as_str(), |raft_status| raft_role_name(raft_status.role))
@@ -351,8 +359,15 @@ impl State {
 
     /// Returns whether the broker is running but has stopped handling requests, typically because its disk is blocked.
     #[must_use]
-    pub fn hangs(&self, now: Duration) -> bool {
+    pub fn is_stalled(&self, now: Duration) -> bool {
         matches!(self, State::Serving(serving) if serving.stall_duration(now).is_some())
+    }
+
+    /// Former name of [`Self::is_stalled`].
+    #[deprecated(note = "renamed to `is_stalled`")]
+    #[must_use]
+    pub fn hangs(&self, now: Duration) -> bool {
+        self.is_stalled(now)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::broker;
 use crate::config::{self, Config, Role};
 use crate::env::Disk;
 use crate::protocol::topic_name;
-use crate::store::check_log;
+use crate::store::check_log_not_missing;
 use crate::store::owner::{self, may_open, read_marker};
 
 use crate::container::error::StoreDirError;
@@ -29,11 +29,11 @@ pub fn check_store_dirs(config: &Config, disk: &dyn Disk) -> Vec<StoreDirError> 
         let other_roots: Vec<PathBuf> =
             store_roots(config.brokers.iter().filter(|other| other.identity != broker.identity));
         // The store's `owner` marker must not name another broker.
-        problems.extend(owner::check(disk, store, &broker::owner(broker)).err().map(StoreDirError::Foreign));
+        problems.extend(owner::check(disk, store, &broker::store_owner(broker)).err().map(StoreDirError::Foreign));
         // The commit log must exist if other files refer to it, unless the broker is about to replicate it from
         // scratch.
         if !broker::needs_resync(disk, broker) {
-            problems.extend(check_log(disk, store).err().map(StoreDirError::Log));
+            problems.extend(check_log_not_missing(disk, store).err().map(StoreDirError::Log));
         }
         problems.extend(check_empty_store(disk, broker, &other_roots).err());
         let dirs = [store.root.clone(), store.commit_log.clone(), store.consume_queue()];
@@ -132,7 +132,7 @@ fn holds_messages(disk: &dyn Disk, log: &Path, queues: &Path) -> bool {
 /// Returns whether the store in `dir` belongs to a broker with this name. It checks the store's `owner` marker or,
 /// without one, the system topics that every broker creates for itself.
 fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
-    let identity = broker::owner(broker);
+    let identity = broker::store_owner(broker);
     if let Some(marker) = read_marker(disk, dir) {
         return may_open(Some(&marker), &identity);
     }

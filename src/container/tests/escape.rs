@@ -60,7 +60,7 @@ impl Fixture {
         let env = crate::container::environment(&config.container).unwrap();
         let transport = Transport::new(Limits::default());
         let registrar = Registrar::start(name_servers, &env, &transport);
-        let link_security = crate::replication::link::security::LinkSecurity::open(&env);
+        let link_security = crate::replication::link::security::LinkSecurity::unsecured(&env);
         let shared = Arc::new(Shared {
             access: crate::dispatch::access::Access::start(&config.security, &env).unwrap(),
             dispatch: Dispatch::new(&transport, &env.tasks),

@@ -257,7 +257,7 @@ impl BrokerPolicy {
                 .user(name)
                 .is_some_and(|user| user.is_enabled && user.secret == *secret && (user.is_super || !is_super)),
             (Caller::User { name, secret, .. }, _) => rules.secret(name).as_ref() == Some(secret),
-            (Caller::ListedAddress { account }, Rules::Plain(acl)) => acl.lists_address(account.as_deref(), source),
+            (Caller::ListedAddress { account }, Rules::Plain(acl)) => acl.is_whitelisted(account.as_deref(), source),
             (Caller::ListedAddress { .. }, _) => false,
         }
     }

@@ -66,11 +66,11 @@ pub(crate) fn explain_open_broker(command: &Command, source: IpAddr) -> Command 
 }
 
 fn explain_plain(acl: &PlainAcl, Query { user, right, source }: &Query<'_>) -> (bool, String) {
-    if acl.lists_address(None, *source) {
+    if acl.is_whitelisted(None, *source) {
         (true, "the address is in globalWhiteRemoteAddresses".to_owned())
     } else if acl.secret(user).is_none() {
         (false, "the ACL 1.0 files have no such account".to_owned())
-    } else if acl.lists_address(Some(user), *source) {
+    } else if acl.is_whitelisted(Some(user), *source) {
         (true, "the address is the account's whiteRemoteAddress".to_owned())
     } else if acl.permits(user, right) {
         (true, format!("the ACL 1.0 account has {right}"))

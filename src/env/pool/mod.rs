@@ -91,10 +91,10 @@ pub struct IoPool {
 
 /// A job was rejected because the pool's queue or the share is full.
 #[derive(Debug, thiserror::Error)]
-#[error("the I/O pool is full: {waiting} jobs of this broker are queued or running, the limit is {limit}")]
+#[error("the I/O pool is full: {in_flight} jobs of this broker are queued or running, the limit is {limit}")]
 pub struct PoolFull {
     /// Number of the share's jobs that are queued or running.
-    pub waiting: usize,
+    pub in_flight: usize,
     /// The share's job limit.
     pub limit: usize,
 }
@@ -230,9 +230,9 @@ impl PoolShare {
     }
 
     fn try_acquire(&self) -> Result<JobPermit, PoolFull> {
-        let waiting = self.in_flight.fetch_add(1, Ordering::AcqRel);
+        let in_flight = self.in_flight.fetch_add(1, Ordering::AcqRel);
         let permit = JobPermit(Arc::clone(&self.in_flight));
-        if waiting >= self.limit { Err(PoolFull { waiting, limit: self.limit }) } else { Ok(permit) }
+        if in_flight >= self.limit { Err(PoolFull { in_flight, limit: self.limit }) } else { Ok(permit) }
     }
 
     fn enqueue(&self, work: QueuedJob) -> Result<(), RejectedJob> {
@@ -240,7 +240,7 @@ impl PoolShare {
         {
             let mut scheduler = queue.scheduler();
             if scheduler.waiting() >= queue.limit {
-                let full = PoolFull { waiting: self.in_flight(), limit: self.limit };
+                let full = PoolFull { in_flight: self.in_flight(), limit: self.limit };
                 return Err(RejectedJob { full, job: work.job });
             }
             scheduler.push(self.registration.id, work);

@@ -92,7 +92,7 @@ pub(crate) struct ReviveBody<'a> {
     pub acked: Option<i64>,
     /// The queue offsets that a batch ack acknowledges.
     #[serde(rename = "aol", alias = "ackOffsetList", skip_serializing_if = "Vec::is_empty")]
-    pub all_acked: Vec<i64>,
+    pub batch_acked_offsets: Vec<i64>,
     /// A bit set of the checkpoint's messages that were already acknowledged when the checkpoint was written.
     #[serde(rename = "bm", skip_serializing_if = "Option::is_none")]
     pub acked_bits: Option<i32>,
@@ -102,7 +102,7 @@ pub(crate) struct ReviveBody<'a> {
     pub group: Cow<'a, str>,
     /// For each checkpointed message, its queue offset minus `start`. If empty, the offsets are consecutive.
     #[serde(rename = "d", skip_serializing_if = "Vec::is_empty")]
-    pub distances: Vec<i64>,
+    pub offset_deltas: Vec<i64>,
     #[serde(rename = "it", skip_serializing_if = "Option::is_none")]
     pub invisible_time: Option<i64>,
     /// The number of messages in the checkpoint.
@@ -134,8 +134,8 @@ pub(crate) struct CheckpointExtras<'a> {
     pub attempt: Option<Cow<'a, str>>,
     /// For each message, the queue offset of its copy in the topic `rmq_sys_pop_kept`, or `None` if there is no copy.
     /// The broker copies an unacknowledged message there before it deletes the message's commit log file.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub copies: Vec<Option<i64>>,
+    #[serde(rename = "copies", skip_serializing_if = "Vec::is_empty")]
+    pub kept_offsets: Vec<Option<i64>>,
     /// For ordered consumption: the message was acknowledged, but the acknowledgement takes effect only once an earlier
     /// message is acknowledged too.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -145,10 +145,10 @@ pub(crate) struct CheckpointExtras<'a> {
     /// A physical (commit log) offset that is at or below those of all the checkpoint's messages.
     pub physical: i64,
     /// For each message, how often it was redelivered from its own queue rather than through the retry topic.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub repeats: Vec<i32>,
+    #[serde(rename = "repeats", skip_serializing_if = "Vec::is_empty")]
+    pub redeliveries: Vec<i32>,
     /// For each message, the pop time of its first receipt handle. Changing the invisible time issues a new handle with
     /// a later pop time.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub since: Vec<i64>,
+    #[serde(rename = "since", skip_serializing_if = "Vec::is_empty")]
+    pub delivered_at: Vec<i64>,
 }

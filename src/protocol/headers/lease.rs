@@ -58,13 +58,17 @@ header! {
     ///
     /// On CONTROLLER_APPLY_BROKER_ID the same field has another meaning: the replica applies for the id that it already
     /// had. A Controller that has lost its files then accepts that id.
-    AlterFence = "AlterFence" {
+    FencingFlag = "AlterFence" {
         /// Whether the Controller must raise the SyncStateSet epoch even if the set is unchanged. Requests that are
         /// still in flight carry the old epoch and are then rejected. An mqcontainer master always sets this flag when
         /// it alters the set.
         fences: bool => "fences" or false,
     }
 }
+
+/// Former name of [`FencingFlag`].
+#[deprecated(note = "renamed to `FencingFlag`")]
+pub type AlterFence = FencingFlag;
 
 header! {
     /// Extra fields of request 906 EXCHANGE_BROKER_HA_INFO and its response, with which two mqcontainer replicas

@@ -64,12 +64,12 @@ pub fn from_java<T: DeserializeOwned>(body: &[u8]) -> Result<T, JsonError> {
 /// # Errors
 /// As for [`from_java`].
 pub fn from_request<T: DeserializeOwned>(body: &[u8]) -> Result<T, JsonError> {
-    decode(body, InvalidText::in_request(body))
+    decode(body, InvalidText::for_request(body))
 }
 
 /// Rewrites the JSON of a request as standard JSON.
 pub(super) fn standardize_request(json: &[u8]) -> Result<Vec<u8>, JsonError> {
-    Rewriter::rewrite(json, InvalidText::in_request(json))
+    Rewriter::rewrite(json, InvalidText::for_request(json))
 }
 
 fn decode<T: DeserializeOwned>(body: &[u8], invalid_text: InvalidText) -> Result<T, JsonError> {

@@ -27,7 +27,7 @@ pub(super) enum InvalidText {
 }
 
 impl InvalidText {
-    pub(super) fn in_request(json: &[u8]) -> InvalidText {
+    pub(super) fn for_request(json: &[u8]) -> InvalidText {
         if json.len() <= REPAIR_BYTES_MAX { InvalidText::Repair } else { InvalidText::Reject }
     }
 }

@@ -192,7 +192,7 @@ pub(super) fn put_group(group: &str, out: &mut Vec<u8>) -> bool {
 }
 
 /// Reads a group name that `put_group` has written.
-pub(super) fn group<'b>(reader: &mut Reader<'b>) -> Result<&'b str, EnvelopeError> {
+pub(super) fn read_group<'b>(reader: &mut Reader<'b>) -> Result<&'b str, EnvelopeError> {
     let length = usize::from(reader.u16()?);
     if !(1..=GROUP_BYTES_MAX).contains(&length) {
         return Err(EnvelopeError::Group);
@@ -201,7 +201,7 @@ pub(super) fn group<'b>(reader: &mut Reader<'b>) -> Result<&'b str, EnvelopeErro
 }
 
 fn read_envelope(reader: &mut Reader<'_>) -> Result<Envelope, EnvelopeError> {
-    let group = group(reader)?;
+    let group = read_group(reader)?;
     let (from, to) = (reader.member()?, reader.member()?);
     let length = usize::from(reader.u16()?);
     Ok(Envelope { group: group.into(), from, to, message: Message::decode(reader.slice(length)?)? })

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::codec::Reader;
-use super::envelopes::{EnvelopeError, FRAME_HEAD_BYTES, group, put_group};
+use super::envelopes::{EnvelopeError, FRAME_HEAD_BYTES, put_group, read_group};
 use super::{Envelope, MemberId, decode_frame};
 
 /// Marks a roster frame. Other frames have their envelope count in this position, and that is at most
@@ -77,7 +77,7 @@ impl Frame {
         }
         let mut roster = Roster::default();
         for _ in 0..count {
-            let (group, member) = (group(&mut reader)?, reader.member()?);
+            let (group, member) = (read_group(&mut reader)?, reader.member()?);
             roster.0.insert((group.into(), member), Incarnation(reader.take().map(u32::from_be_bytes)?));
         }
         if reader.0.is_empty() { Ok(Frame::Roster(roster)) } else { Err(EnvelopeError::Length(length)) }

@@ -2,29 +2,28 @@
 //! request's destination is not known yet. The request is therefore admitted if any broker would allow it, and is
 //! checked again for its destination later (`departure.rs`).
 //!
-//! A `Grant` records a request's sender and the rights that the request needs. A `Right` is an action on a resource. A
-//! `RemoteUser` caches the accounts that brokers in other processes have for one user name. The container's credentials
-//! are those with which mqcontainer processes sign their own requests.
+//! A `Right` is an action on a resource. A `RemoteUser` caches the accounts that brokers in other processes have for
+//! one user name. The container's credentials are those with which mqcontainer processes sign their own requests.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::decision::{Denial, Identity, Users, decide};
-use super::grant::ClientGrant;
 use super::remote_users::RemoteUser;
-use super::{Access, Grant, RequestName, users_of};
+use super::requester::ClientRequester;
+use super::{Access, RequestName, Requester, users_of};
 use crate::auth::{AuthenticationError, NAME_BYTES_MAX, Right, Secret, Signature};
 use crate::proxy::Error;
 
 impl Access {
-    /// Finds the user who signed a request, and returns a grant that lists no rights yet. If no user matches, a Proxy
-    /// that requires credentials refuses the request, unless a whitelist exempts it.
+    /// Finds the user who signed a request, and returns a requester that lists no rights yet. If no user matches, a
+    /// Proxy that requires credentials refuses the request, unless a whitelist exempts it.
     pub(in crate::proxy) async fn authenticate(
         &self,
         signature: Result<Signature<'_>, AuthenticationError>,
         source: IpAddr,
         request: RequestName,
-    ) -> Result<Grant, Error> {
+    ) -> Result<Requester, Error> {
         let signature = signature.and_then(|signature| match signature.access_key().len() {
             ..=NAME_BYTES_MAX => Ok(signature),
             _ => Err(AuthenticationError::UnknownUser),
@@ -33,7 +32,7 @@ impl Access {
             signature.ok().map(|signature| signature.access_key()).filter(|_| self.settings.authenticates);
         let remote = remote_name.and_then(|name| self.remote_users.find(name));
         let identity = self.identify(signature, source, remote.as_deref());
-        let mut client = ClientGrant { identity, remote, request, rights: Vec::new() };
+        let mut client = ClientRequester { identity, remote, request, rights: Vec::new() };
         let mut lookup_result = Ok(());
         match (remote_name, &client.identity.secret) {
             (Some(name), Err(_)) => match Box::pin(self.look_up_remote_user(name, source)).await {
@@ -54,18 +53,18 @@ impl Access {
         // The request may have been admitted without a valid signature. Its user name may then be invented, and must
         // not stay in the cache of remote users.
         client.remote.take_if(|_| client.identity.secret.is_err());
-        Ok(Grant::Client(Arc::new(client)))
+        Ok(Requester::Client(Arc::new(client)))
     }
 
-    /// Returns a copy of `grant` that lists `rights` as required. A Proxy that requires credentials refuses the request
-    /// unless some broker gives the user all of them.
+    /// Returns a copy of `requester` that lists `rights` as required. A Proxy that requires credentials refuses the
+    /// request unless some broker gives the user all of them.
     pub(in crate::proxy) async fn authorize<'a>(
         &self,
-        grant: &Grant,
+        requester: &Requester,
         rights: impl IntoIterator<Item = Right<'a>>,
-    ) -> Result<Grant, Error> {
-        let grant = grant.with_rights(rights);
-        if let Grant::Client(client) = &grant
+    ) -> Result<Requester, Error> {
+        let requester = requester.with_rights(rights);
+        if let Requester::Client(client) = &requester
             && self.decide_by_any_broker(client).is_err()
         {
             if let Some(remote) = &client.remote {
@@ -73,18 +72,18 @@ impl Access {
             }
             self.decide_by_any_broker(client).map_err(|denial| self.refuse(client, denial))?;
         }
-        Ok(grant)
+        Ok(requester)
     }
 
     /// Refuses a request for which the required rights cannot be determined, and returns the error for the client.
-    pub(in crate::proxy) fn refuse_for_unknown_rights(&self, grant: &Grant, reason: String) -> Error {
-        let Grant::Client(client) = grant else { return Error::Refused(super::Code::Unauthorized, reason) };
+    pub(in crate::proxy) fn refuse_for_unknown_rights(&self, requester: &Requester, reason: String) -> Error {
+        let Requester::Client(client) = requester else { return Error::Refused(super::Code::Unauthorized, reason) };
         self.refuse(client, Denial::Unauthorized { remark: reason.clone(), reason, resource: None })
     }
 
     /// Decides on a request whose destination is not known yet. It is allowed if the user table of at least one broker
     /// allows it. A Proxy without `authenticationEnabled` checks only its own ACL 1.0 files, if it has any.
-    pub(super) fn decide_by_any_broker(&self, client: &ClientGrant) -> Result<(), Denial> {
+    pub(super) fn decide_by_any_broker(&self, client: &ClientRequester) -> Result<(), Denial> {
         let decide_by = |users: &Users| decide(&self.settings, users, &client.identity, client.request, &client.rights);
         if !self.settings.authenticates {
             return self.own_users().as_ref().map_or(Ok(()), decide_by);

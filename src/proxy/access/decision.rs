@@ -120,7 +120,7 @@ pub(super) fn decide(
 /// Decides by ACL 1.0 rules, under which a client needs no signature if the ACL files list its address
 /// (`whiteRemoteAddress` or `globalWhiteRemoteAddresses`).
 fn decide_plain(acl: &PlainAcl, identity: &Identity, rights: &[Right<'_>]) -> Result<(), Denial> {
-    if acl.lists_address(identity.name.as_deref(), identity.source) {
+    if acl.is_whitelisted(identity.name.as_deref(), identity.source) {
         return Ok(());
     }
     let name = identity.name.as_deref().unwrap_or_default();

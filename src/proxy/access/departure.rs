@@ -1,11 +1,11 @@
 //! Access checks, quotas and signing for a request that the Proxy is about to send to one broker.
 //!
-//! A `Grant` records on whose behalf the request is sent and which rights it needs. A broker or Proxy is "closed" if it
-//! requires credentials. A local broker is one that runs in this process, and `master` is the destination broker.
+//! A broker or Proxy is "closed" if it requires credentials. A local broker is one that runs in this process, and
+//! `master` is the destination broker.
 
 use super::decision::{Denial, decide};
-use super::grant::ClientGrant;
-use super::{Access, Grant, users_of, users_unavailable};
+use super::requester::ClientRequester;
+use super::{Access, Requester, users_of, users_unavailable};
 use crate::auth::{Credentials, SIGNATURE_FIELD, bind_to_named_topic};
 use crate::dispatch::access::{BrokerPolicy, FetchCharge, LocalBroker};
 use crate::protocol::command::Command;
@@ -52,36 +52,36 @@ impl Access {
     /// quotas, and signs the request.
     pub(in crate::proxy) async fn prepare(
         &self,
-        grant: &Grant,
+        requester: &Requester,
         master: &Master,
         command: &mut Command,
     ) -> Result<Charges, Error> {
-        self.load(grant, master).await;
-        self.prepare_cached(grant, master, command)
+        self.fetch_account_if_needed(requester, master).await;
+        self.prepare_cached(requester, master, command)
     }
 
     /// Like [`Access::prepare`], but uses only cached accounts and therefore does no I/O.
     pub(in crate::proxy) fn prepare_cached(
         &self,
-        grant: &Grant,
+        requester: &Requester,
         master: &Master,
         command: &mut Command,
     ) -> Result<Charges, Error> {
         let mut local = None;
-        if self.is_active() || self.credentials.is_some() {
-            self.check_cached(grant, master)?;
+        if self.any_requires_credentials() || self.credentials.is_some() {
+            self.check_cached(requester, master)?;
             local = self.local_broker(master);
         }
         let policy = local.as_deref().and_then(LocalBroker::enforced_policy);
         let mut charges = Charges::default();
-        if !matches!(grant, Grant::Proxy) {
+        if !matches!(requester, Requester::Proxy) {
             // Apply the Proxy's quotas and those of a closed local broker. That broker cannot apply its own, because it
             // does not know which user a request of the Proxy is for.
             for quotas in [Some(&self.quotas), policy.map(BrokerPolicy::quotas)].into_iter().flatten() {
                 let exceeded = |refusal: Box<Command>| {
                     Error::Refused(Code::TooManyRequests, format!("flow limit; {}", refusal.remark.unwrap_or_default()))
                 };
-                charges.0.extend(quotas.admit(grant.quota_user(), command).map_err(exceeded)?);
+                charges.0.extend(quotas.admit(requester.quota_user(), command).map_err(exceeded)?);
             }
             if self.settings.authorizes || policy.is_some_and(|policy| policy.config().authorizes) {
                 // Make the broker verify that a message addressed by commit log offset belongs to the authorized topic.
@@ -100,15 +100,19 @@ impl Access {
 
     /// Admits the request of a remoting client under the Proxy's quotas. If a quota is exhausted, the error is the
     /// response to send to the client.
-    pub(in crate::proxy) fn admit_forwarded(&self, grant: &Grant, command: &Command) -> Result<Charges, Box<Command>> {
-        Ok(Charges(Vec::from_iter(self.quotas.admit(grant.quota_user(), command)?)))
+    pub(in crate::proxy) fn admit_forwarded(
+        &self,
+        requester: &Requester,
+        command: &Command,
+    ) -> Result<Charges, Box<Command>> {
+        Ok(Charges(Vec::from_iter(self.quotas.admit(requester.quota_user(), command)?)))
     }
 
     /// Decides how the requests of a remoting client are signed for `master`. For a closed local broker, they are
     /// signed with the client's credentials and sent over a connection that reports the client's address, so that the
     /// broker can apply its own access control to that client.
-    pub(in crate::proxy) fn signing(&self, grant: &Grant, master: &Master) -> Signing {
-        let as_client = || grant.user().map(|(name, secret)| Credentials::new(name, secret.clone()));
+    pub(in crate::proxy) fn signing(&self, requester: &Requester, master: &Master) -> Signing {
+        let as_client = || requester.user().map(|(name, secret)| Credentials::new(name, secret.clone()));
         let credentials = match self.local_broker(master) {
             Some(broker) if broker.enforced_policy().is_none() => return Signing::Replace(None),
             Some(_) => as_client(),
@@ -120,7 +124,7 @@ impl Access {
     /// Returns whether the Proxy signs a client's route query itself before it forwards the query to a NameServer.
     /// Otherwise the client's own signature stays in place.
     pub(in crate::proxy) fn signs_route_queries(&self) -> bool {
-        self.is_closed() || self.credentials.is_some()
+        self.requires_credentials() || self.credentials.is_some()
     }
 
     /// Returns whether the Proxy must itself verify that a commit log offset from a client belongs to the topic that
@@ -130,38 +134,40 @@ impl Access {
         (self.settings.authorizes || self.settings.uses_acl_v1) && self.local_broker(master).is_none()
     }
 
-    /// Checks that the users and policies of `master` allow the grant's request. Fetches the client's account first if
+    /// Checks that the users and policies of `master` allow the request. Fetches the client's account first if
     /// necessary.
-    pub(in crate::proxy) async fn check(&self, grant: &Grant, master: &Master) -> Result<(), Error> {
-        self.load(grant, master).await;
-        self.check_cached(grant, master)
+    pub(in crate::proxy) async fn check(&self, requester: &Requester, master: &Master) -> Result<(), Error> {
+        self.fetch_account_if_needed(requester, master).await;
+        self.check_cached(requester, master)
     }
 
     /// Like `check`, but without I/O.
-    fn check_cached(&self, grant: &Grant, master: &Master) -> Result<(), Error> {
-        match grant {
-            Grant::Client(client) => {
+    fn check_cached(&self, requester: &Requester, master: &Master) -> Result<(), Error> {
+        match requester {
+            Requester::Client(client) => {
                 self.decide_by_broker(client, master).map_err(|denial| self.refuse(client, denial))
             }
-            _ if self.allows(grant, master) => Ok(()),
+            _ if self.allows(requester, master) => Ok(()),
             _ => Err(users_unavailable()),
         }
     }
 
     /// Returns whether [`Access::check`] would succeed, but does no I/O and does not write a refusal to the audit log.
-    /// An `Unchecked` grant names no user, so it passes only if neither the Proxy nor a local `master` is closed.
-    pub(in crate::proxy) fn allows(&self, grant: &Grant, master: &Master) -> bool {
+    /// An `Unchecked` requester names no user, so it passes only if neither the Proxy nor a local `master` is closed.
+    pub(in crate::proxy) fn allows(&self, requester: &Requester, master: &Master) -> bool {
         let is_closed_broker = || self.local_broker(master).is_some_and(|broker| broker.enforced_policy().is_some());
-        match grant {
-            Grant::Proxy => true,
-            Grant::Unchecked => !(self.is_closed() || self.is_active() && is_closed_broker()),
-            Grant::Client(client) => self.decide_by_broker(client, master).is_ok(),
+        match requester {
+            Requester::Proxy => true,
+            Requester::Unchecked => {
+                !(self.requires_credentials() || self.any_requires_credentials() && is_closed_broker())
+            }
+            Requester::Client(client) => self.decide_by_broker(client, master).is_ok(),
         }
     }
 
     /// Fetches the client's account from `master` if it runs in another process and the account is not cached.
-    pub(in crate::proxy) async fn load(&self, grant: &Grant, master: &Master) {
-        if let Grant::Client(client) = grant
+    pub(in crate::proxy) async fn fetch_account_if_needed(&self, requester: &Requester, master: &Master) {
+        if let Requester::Client(client) = requester
             && let Some(remote) = client.remote.as_deref().filter(|_| !client.identity.is_container)
             && self.local_broker(master).is_none()
             && remote.needs_lookup(&master.name, self.clock.monotonic())
@@ -172,8 +178,8 @@ impl Access {
 
     /// Decides on a client's request using the users of `master`. The request must pass under the Proxy's access
     /// settings, and also under the broker's if that is a closed local broker.
-    pub(super) fn decide_by_broker(&self, client: &ClientGrant, master: &Master) -> Result<(), Denial> {
-        let ClientGrant { identity, request, rights, .. } = client;
+    pub(super) fn decide_by_broker(&self, client: &ClientRequester, master: &Master) -> Result<(), Denial> {
+        let ClientRequester { identity, request, rights, .. } = client;
         let local = self.local_broker(master);
         let users = || match (&local, &client.remote) {
             (Some(broker), _) => users_of(broker),
@@ -182,7 +188,7 @@ impl Access {
             // credentials (`is_container`), which carry all rights.
             (None, _) => Some(super::Users::Table(Default::default())),
         };
-        if self.is_closed() {
+        if self.requires_credentials() {
             let users = self.own_users().or_else(users).ok_or(Denial::UsersUnavailable)?;
             decide(&self.settings, &users, identity, *request, rights)?;
         }

@@ -1,8 +1,8 @@
 //! Access control and quotas on the Proxy's gRPC and remoting ports.
 //!
 //! ```text
-//! request --authenticate--> Grant --authorize--> Grant --prepare--> signed request to one broker
-//!           (arrival)                (arrival)            (departure)
+//! request --authenticate--> Requester --authorize--> Requester --prepare--> signed request to one broker
+//!           (arrival)                    (arrival)                (departure)
 //!
 //! arrival       admits a request if the user table of at least one broker allows it
 //! departure     checks it against the users of its target broker, applies quotas, and signs it
@@ -13,11 +13,10 @@
 //! Each broker has its own users, and a request's target broker is not yet known on arrival. The request is therefore
 //! admitted if at least one broker would allow it, and is checked again on departure.
 //!
-//! The Proxy or a broker is *closed* if its own settings require credentials, and otherwise *open*. A grant says on
-//! whose behalf a request goes to a broker, and which rights the request needs.
+//! The Proxy or a broker is *closed* if its own settings require credentials, and otherwise *open*.
 //!
 //! Invariants:
-//! - Every request to a broker is sent with a [`Grant`]. A client's grant is checked against that broker's users.
+//! - Every request to a broker is sent with a [`Requester`]. A client's request is checked against that broker's users.
 //! - A closed broker in this process applies its settings to the Proxy's clients, even if the Proxy is open.
 //! - An open Proxy signs its clients' requests with its own credentials only if `enableAclRpcHookForClusterMode` is
 //!   set.
@@ -25,8 +24,8 @@
 mod arrival;
 mod decision;
 mod departure;
-mod grant;
 mod remote_users;
+mod requester;
 mod revocation;
 
 use std::sync::Arc;
@@ -47,12 +46,12 @@ use crate::observe::catalogue as series;
 use crate::observe::exposition::{Exposition, OwnerLabels, to_sample};
 use crate::remoting::Client;
 use decision::{Denial, Users};
-use grant::ClientGrant;
 use remote_users::{LOOKUP_TIMEOUT, RemoteUsers};
+use requester::ClientRequester;
 
 pub(super) use decision::RequestName;
 pub(super) use departure::Signing;
-pub(super) use grant::Grant;
+pub(super) use requester::Requester;
 
 /// The Proxy's name in the audit log.
 const AUDIT_NAME: &str = "proxy";
@@ -129,13 +128,13 @@ impl Access {
     }
 
     /// Returns whether the Proxy itself requires credentials.
-    pub(super) fn is_closed(&self) -> bool {
+    pub(super) fn requires_credentials(&self) -> bool {
         self.settings.is_enabled()
     }
 
     /// Returns whether the Proxy or a broker in this process requires credentials.
-    pub(super) fn is_active(&self) -> bool {
-        self.is_closed() || self.local_brokers.any_requires_credentials()
+    pub(super) fn any_requires_credentials(&self) -> bool {
+        self.requires_credentials() || self.local_brokers.any_requires_credentials()
     }
 
     pub(super) fn security(&self) -> &Security {
@@ -144,7 +143,7 @@ impl Access {
 
     /// Adds the refusals and the usage of the Proxy's quotas to a `/metrics` response.
     pub(super) fn add_metrics(&self, out: &mut Exposition, owner: &OwnerLabels) {
-        if self.is_active() {
+        if self.any_requires_credentials() {
             for (cause, count) in [("unauthenticated", &self.unauthenticated), ("unauthorized", &self.unauthorized)] {
                 out.add(&series::ACCESS_REFUSED, Some(owner), &[cause], to_sample(count.load(Relaxed)));
             }
@@ -174,7 +173,7 @@ impl Access {
     }
 
     /// Writes a refusal to the audit log, and returns the error for the client.
-    fn refuse(&self, client: &ClientGrant, denial: Denial) -> Error {
+    fn refuse(&self, client: &ClientRequester, denial: Denial) -> Error {
         // An unknown user name is not logged. It may be a secret, if the client has swapped its access key and secret
         // key.
         let is_unknown = matches!(denial, Denial::Unauthenticated(AuthenticationError::UnknownUser));

@@ -1,38 +1,37 @@
 //! Watches users and policies for changes, so that a long poll or stream ends when its user loses a right.
 //!
-//! A `Grant` names the sender of a request and the rights that the request needs. Local users belong to brokers in this
-//! process, and remote users to brokers in other processes.
+//! Local users belong to brokers in this process, and remote users to brokers in other processes.
 
 use std::future::pending;
 
 use futures_util::future::{BoxFuture, select_all};
 
 use super::decision::Denial;
-use super::grant::ClientGrant;
 use super::remote_users::REFRESH_INTERVAL;
-use super::{Access, Grant};
+use super::requester::ClientRequester;
+use super::{Access, Requester};
 use crate::proxy::Error;
 use crate::proxy::routes::Master;
 
 impl Access {
-    /// Waits until the user and policies at `master` no longer allow the grant, and returns the error for the client.
+    /// Waits until the user and policies at `master` no longer allow the request, and returns the error for the client.
     /// If `master` is `None`, waits until no broker allows it. This method is cancel safe.
-    pub(in crate::proxy) async fn revoked(&self, grant: &Grant, master: Option<&Master>) -> Error {
-        match grant {
+    pub(in crate::proxy) async fn wait_until_revoked(&self, requester: &Requester, master: Option<&Master>) -> Error {
+        match requester {
             // The future is boxed, so that its size does not add to every long poll while access control is off.
-            Grant::Client(client) => Box::pin(self.wait_for_denial(client, master)).await,
+            Requester::Client(client) => Box::pin(self.wait_for_denial(client, master)).await,
             _ => pending().await,
         }
     }
 
-    async fn wait_for_denial(&self, client: &ClientGrant, master: Option<&Master>) -> Error {
+    async fn wait_for_denial(&self, client: &ClientRequester, master: Option<&Master>) -> Error {
         let mut changes = self.changes.subscribe();
         loop {
             match master
                 .map_or_else(|| self.decide_by_any_broker(client), |master| self.decide_by_broker(client, master))
             {
                 // Keep waiting if the users are unavailable, as during a broker restart. This is safe, because the
-                // grant is checked again before any message is delivered.
+                // request is checked again before any message is delivered.
                 Ok(()) | Err(Denial::UsersUnavailable) => {}
                 Err(denial) => return self.refuse(client, denial),
             }
@@ -56,7 +55,7 @@ impl Access {
                 changes.push(Box::pin(async move { _ = files.changed().await }));
             }
             // The brokers' users matter only if the Proxy or a broker in this process requires credentials.
-            if self.is_active() {
+            if self.any_requires_credentials() {
                 for broker in self.local_brokers.all().iter() {
                     changes.push(Box::pin(broker.next_change()));
                 }

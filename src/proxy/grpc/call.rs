@@ -1,7 +1,6 @@
 //! A single gRPC call: its caller, request stream, response stream and final status.
 //!
-//! A `Charge` counts buffered bytes against the connection's account, which is its part of the Proxy's memory budget. A
-//! `Rule` is a request type that can list the access rights that it needs.
+//! A `Charge` counts buffered bytes against the connection's account, which is its part of the Proxy's memory budget.
 
 use std::fmt::Write;
 use std::future::poll_fn;
@@ -25,11 +24,11 @@ use super::metadata::{AccessHeaders, CallMetadata};
 use crate::auth::Signature;
 use crate::env::let_others_run;
 use crate::protocol::codes::language;
-use crate::proxy::access::{Grant, RequestName};
+use crate::proxy::access::{RequestName, Requester};
 use crate::proxy::api::Code;
 use crate::proxy::budget::Charge;
 use crate::proxy::error::require;
-use crate::proxy::service::rights::Rule;
+use crate::proxy::service::rights::RequiredRights;
 use crate::proxy::session::Session;
 use crate::proxy::{Error, Shared};
 
@@ -62,7 +61,7 @@ pub(in crate::proxy) struct Caller {
     id: Box<str>,
     pub language: u8,
     /// The caller's user and the rights that the call needs, once the call has been admitted.
-    pub grant: Grant,
+    pub requester: Requester,
     /// The headers that have yet to be verified. `None` after verification, or if nothing requires credentials.
     access_headers: Option<Box<AccessHeaders>>,
 }
@@ -117,8 +116,8 @@ impl Call {
                 timeout: metadata.timeout,
                 id: metadata.client_id.unwrap_or_default(),
                 language: metadata.language.unwrap_or(language::OTHER),
-                grant: Grant::Unchecked,
-                access_headers: peer.shared.access.is_active().then(|| Box::new(metadata.access)),
+                requester: Requester::Unchecked,
+                access_headers: peer.shared.access.any_requires_credentials().then(|| Box::new(metadata.access)),
             },
             requests: Requests {
                 stream,
@@ -152,29 +151,29 @@ impl Caller {
     /// was active just now.
     pub fn session(&self) -> Result<Arc<Session>, Error> {
         let now = self.shared().monotonic_now();
-        self.shared().sessions.get_or_create(self.id()?, &self.grant, self.peer.remote, self.language, now)
+        self.shared().sessions.get_or_create(self.id()?, &self.requester, self.peer.remote, self.language, now)
     }
 
     pub fn existing_session(&self) -> Result<Option<Arc<Session>>, Error> {
-        Ok(self.shared().sessions.find(self.id()?, &self.grant))
+        Ok(self.shared().sessions.find(self.id()?, &self.requester))
     }
 
     /// Verifies the call's signature, unless it is verified already or nothing requires credentials.
-    pub async fn authenticate<R: Rule>(&mut self) -> Result<(), Error> {
+    pub async fn authenticate<R: RequiredRights>(&mut self) -> Result<(), Error> {
         let Some(headers) = self.access_headers.take() else { return Ok(()) };
         let (access, peer) = (&self.peer.shared.access, self.peer.remote.ip());
         let forwarded = headers.forwarded_address.filter(|_| access.security().trusted_proxies.contains(peer));
         let signature = Signature::from_grpc(headers.authorization.as_deref(), headers.date_time.as_deref());
         let source = forwarded.unwrap_or(peer).to_canonical();
-        self.grant = Box::pin(access.authenticate(signature, source, RequestName::Grpc(R::NAME))).await?;
+        self.requester = Box::pin(access.authenticate(signature, source, RequestName::Grpc(R::NAME))).await?;
         Ok(())
     }
 
     /// Authenticates the call and authorizes its request.
-    pub async fn admit<R: Rule>(&mut self, request: &R) -> Result<(), Error> {
+    pub async fn admit<R: RequiredRights>(&mut self, request: &R) -> Result<(), Error> {
         self.authenticate::<R>().await?;
-        if matches!(self.grant, Grant::Client(_)) {
-            self.grant = Box::pin(self.peer.shared.access.authorize(&self.grant, request.rights())).await?;
+        if matches!(self.requester, Requester::Client(_)) {
+            self.requester = Box::pin(self.peer.shared.access.authorize(&self.requester, request.rights())).await?;
         }
         Ok(())
     }
@@ -381,7 +380,7 @@ impl From<h2::Error> for GrpcFailure {
 impl From<FrameError> for GrpcFailure {
     fn from(error: FrameError) -> GrpcFailure {
         match error {
-            FrameError::Compressed => GrpcFailure::Unimplemented(error.to_string()),
+            FrameError::UnsupportedCompression => GrpcFailure::Unimplemented(error.to_string()),
             FrameError::TooLong(..) => GrpcFailure::ResourceExhausted(error.to_string()),
         }
     }

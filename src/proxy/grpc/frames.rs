@@ -14,7 +14,7 @@ const PREFIX_BYTES: usize = 5;
 pub enum FrameError {
     /// The message is compressed with an algorithm other than gzip.
     #[error("the only supported compression of calls is gzip")]
-    Compressed,
+    UnsupportedCompression,
     /// The message is too long. The fields are its length and the limit, in bytes.
     #[error("the request has {0} bytes, the limit is {1}")]
     TooLong(usize, usize),
@@ -65,7 +65,7 @@ impl FrameDecoder {
             return Ok(None);
         }
         match (bytes.get_u8(), bytes.get_u32() as usize) {
-            (2.., _) => Err(FrameError::Compressed),
+            (2.., _) => Err(FrameError::UnsupportedCompression),
             (_, length) if length > limit => Err(FrameError::TooLong(length, limit)),
             (_, length) if length > bytes.len() => Ok(None),
             (_, length) => {

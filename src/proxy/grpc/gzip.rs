@@ -29,7 +29,7 @@ impl Inflater {
     /// Starts to decompress a request that may grow to `limit` bytes.
     pub(super) fn new(compressed: Bytes, limit: usize) -> Result<Box<Inflater>, FrameError> {
         if !compressed.starts_with(&GZIP_MAGIC) {
-            return Err(FrameError::Compressed);
+            return Err(FrameError::UnsupportedCompression);
         }
         Ok(Box::new(Inflater { decoder: MultiGzDecoder::new(compressed.reader()), inflated: Vec::new(), limit }))
     }

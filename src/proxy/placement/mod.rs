@@ -19,7 +19,7 @@ use std::time::Duration;
 use hashbrown::HashSet;
 use tokio::time::timeout;
 
-use super::access::Grant;
+use super::access::Requester;
 use super::api::Code;
 use super::brokers::{SHORT_TIMEOUT, command, ensure_success};
 use super::cache::Cache;
@@ -122,7 +122,7 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
         if missing.contains(&&*master.name) {
             let response = shared
                 .brokers
-                .request_with_timeout(&Grant::Proxy, master, metadata::topic_config_request(topic), SHORT_TIMEOUT)
+                .request_with_timeout(&Requester::Proxy, master, metadata::topic_config_request(topic), SHORT_TIMEOUT)
                 .await;
             if matches!(response, Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. })) {
                 deleted.push(master.name.to_string());

@@ -1,7 +1,5 @@
 //! Access control on the Proxy's remoting port. It checks the requests from clients, and the requests that brokers send
 //! to clients.
-//!
-//! A `Grant` names the authenticated sender of a request and the rights that the request needs.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,23 +13,23 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::send::SendBackRequest;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::requests::Port;
-use crate::proxy::access::{Grant, RequestName};
+use crate::proxy::access::{RequestName, Requester};
 use crate::proxy::api::Code;
 use crate::proxy::routes::Master;
 use crate::proxy::{Error, Shared};
 
 /// Authenticates and authorizes a request. It is called only if the Proxy requires credentials.
-pub(super) async fn admit(shared: &Arc<Shared>, command: &Command, source: IpAddr) -> Result<Grant, Error> {
+pub(super) async fn admit(shared: &Arc<Shared>, command: &Command, source: IpAddr) -> Result<Requester, Error> {
     let (access, name) = (&shared.access, RequestName::Code(command.code));
-    let grant = access.authenticate(Signature::from_command(command), source, name).await?;
+    let requester = access.authenticate(Signature::from_command(command), source, name).await?;
     if command.code == request::HEART_BEAT {
         let rights = shared.compute_queue.run(heartbeat_rights(Arc::clone(shared), command.clone())).await;
-        let rights = rights.map_err(|error| access.refuse_for_unknown_rights(&grant, error.to_string()))?;
-        return access.authorize(&grant, rights).await;
+        let rights = rights.map_err(|error| access.refuse_for_unknown_rights(&requester, error.to_string()))?;
+        return access.authorize(&requester, rights).await;
     }
     match rights(&shared.options.access, command, &shared.options.cluster) {
-        Ok(rights) => access.authorize(&grant, rights).await,
-        Err(error) => Err(access.refuse_for_unknown_rights(&grant, error.to_string())),
+        Ok(rights) => access.authorize(&requester, rights).await,
+        Err(error) => Err(access.refuse_for_unknown_rights(&requester, error.to_string())),
     }
 }
 
@@ -88,18 +86,23 @@ pub(super) fn set_real_topic_in_check_back(command: &mut Command) {
     }
 }
 
-/// Returns whether a client may receive `command` from `master`. `heartbeat_grant` is the grant of the client's latest
-/// heartbeat.
-pub(super) fn may_receive(shared: &Shared, heartbeat_grant: &Grant, master: &Master, command: &Command) -> bool {
+/// Returns whether a client may receive `command` from `master`. `heartbeat_requester` is the sender of the client's
+/// latest heartbeat.
+pub(super) fn may_receive(
+    shared: &Shared,
+    heartbeat_requester: &Requester,
+    master: &Master,
+    command: &Command,
+) -> bool {
     if command.code != request::CHECK_TRANSACTION_STATE {
-        return shared.access.allows(heartbeat_grant, master);
+        return shared.access.allows(heartbeat_requester, master);
     }
     // Joining a producer group needs no right, but a check-back contains the message. The client therefore needs the
     // right to publish to the message's topic.
     let body = command.body.to_bytes();
     RecordView::parse(&body, BodyCrc::Trust).is_ok_and(|record| {
-        let sender =
-            heartbeat_grant.for_request(RequestName::Code(request::SEND_MESSAGE_V2), [Right::publish(record.topic)]);
+        let sender = heartbeat_requester
+            .for_request(RequestName::Code(request::SEND_MESSAGE_V2), [Right::publish(record.topic)]);
         shared.access.allows(&sender, master)
     })
 }

@@ -16,7 +16,7 @@ use crate::protocol::codes::response;
 use crate::protocol::command::Command;
 use crate::protocol::json;
 use crate::proxy::Shared;
-use crate::proxy::access::Grant;
+use crate::proxy::access::Requester;
 use crate::proxy::budget::{Budget, Charge};
 
 /// The maximum size of a heartbeat's body.
@@ -34,7 +34,7 @@ const DEDUP_WINDOW: Duration = Duration::from_secs(1);
 pub(super) struct Heartbeat {
     pub(super) command: Command,
     /// The party on whose behalf the heartbeat is replayed to brokers.
-    pub(super) grant: Grant,
+    pub(super) requester: Requester,
     /// Whether the Proxy has changed the body, which invalidates the client's signature.
     pub(super) is_edited: bool,
     content: Arc<Content>,
@@ -57,7 +57,7 @@ impl Heartbeat {
         shared: &Shared,
         command: &Command,
         frame_bytes: usize,
-        grant: &Grant,
+        requester: &Requester,
         last: Option<&Heartbeat>,
     ) -> Result<Heartbeat, Box<Command>> {
         let (body, received_at) = (command.body.to_bytes(), shared.monotonic_now());
@@ -77,7 +77,7 @@ impl Heartbeat {
             }
         };
         let command = Command { body: content.body.clone().into(), ..command.clone() };
-        Ok(Heartbeat { command, grant: grant.clone(), is_edited: false, content, received_at })
+        Ok(Heartbeat { command, requester: requester.clone(), is_edited: false, content, received_at })
     }
 
     /// Returns this heartbeat without the groups that an UNREGISTER_CLIENT request names, or `None` if the budget has
@@ -94,7 +94,13 @@ impl Heartbeat {
         });
         let content = Arc::new(shared.compute_queue.run(edit).await?);
         let command = Command { body: content.body.clone().into(), ..self.command.clone() };
-        Some(Heartbeat { command, grant: self.grant.clone(), is_edited: true, content, received_at: self.received_at })
+        Some(Heartbeat {
+            command,
+            requester: self.requester.clone(),
+            is_edited: true,
+            content,
+            received_at: self.received_at,
+        })
     }
 
     /// Returns whether this heartbeat equals `last` and arrived shortly after it.
@@ -118,7 +124,7 @@ impl Content {
             // brokers in the order of these topics, and a broker that hosts only the retry topic may not know a new
             // group member yet.
             topics.sort_by(|one, other| other.cmp(one));
-            // Each name counts twice, because the heartbeat's grant may hold a copy.
+            // Each name counts twice, because the heartbeat's `Requester` may hold a copy.
             let names = topics.iter().chain([&consumer.group_name]);
             bytes += 2 * names.map(|name| size_of::<String>() + name.len()).sum::<usize>();
             topics_by_group.entry(consumer.group_name).or_insert(topics);

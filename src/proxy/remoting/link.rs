@@ -4,9 +4,8 @@
 //! messages arrive, such as a pull or a pop. A read permit is the client connection's permission to fetch messages for
 //! one more response. It is granted when the connection has buffer space, and `ReplySlot::suspend` releases it.
 //!
-//! The Proxy or a broker is *closed* if it requires credentials (`access.is_closed()`), and otherwise *open*. A `Grant`
-//! names the sender of a request and the rights that the request needs. `Signing` says whether a forwarded request
-//! keeps the client's signature or is signed again.
+//! The Proxy or a broker is *closed* if it requires credentials, and otherwise *open*. `Signing` says whether a
+//! forwarded request keeps the client's signature or is signed again.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -21,7 +20,7 @@ use crate::auth::{ACCESS_KEY_FIELD, SIGNATURE_FIELD, bind_to_named_topic};
 use crate::env::mailbox::Receiver;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
-use crate::proxy::access::{Grant, Signing};
+use crate::proxy::access::{Requester, Signing};
 use crate::proxy::api::Code;
 use crate::proxy::routes::Master;
 use crate::proxy::{Error, Shared};
@@ -49,8 +48,8 @@ const SIGNED_POLL_HOLD_MAX: Duration = Duration::from_millis(20);
 pub(super) struct ForwardRequest {
     pub(super) command: Command,
     pub(super) reply: ReplySlot,
-    /// This is `Grant::Unchecked` at an open Proxy, where the broker checks the client's own signature.
-    pub(super) grant: Grant,
+    /// This is `Requester::Unchecked` at an open Proxy, where the broker checks the client's own signature.
+    pub(super) requester: Requester,
 }
 
 /// The state of the task that serves one link.
@@ -137,18 +136,18 @@ impl Link {
     /// Forwards one request. Even a one-way request is sent as a call that expects a response, so that it counts as in
     /// flight until the broker has received it.
     async fn forward(&self, master: Master, connection: Connection, forward_request: ForwardRequest) {
-        let ForwardRequest { mut command, mut reply, grant } = forward_request;
+        let ForwardRequest { mut command, mut reply, requester } = forward_request;
         let shared = &self.relay.shared;
-        if let Err(error) = check_access(shared, &grant, &master).await {
+        if let Err(error) = check_access(shared, &requester, &master).await {
             return reply.respond(access::refusal(shared, &error));
         }
         // Apply the Proxy's quotas. When the response arrives, `charges` deducts its messages from those quotas.
-        let charges = match shared.access.admit_forwarded(&grant, &command) {
+        let charges = match shared.access.admit_forwarded(&requester, &command) {
             Ok(charges) => charges,
             Err(refusal) => return reply.respond(*refusal),
         };
-        let signing = shared.access.signing(&grant, &master);
-        if shared.access.is_closed() && signing.allows_changes(&command) {
+        let signing = shared.access.signing(&requester, &master);
+        if shared.access.requires_credentials() && signing.allows_changes(&command) {
             // Make the broker verify that a commit log offset in the request belongs to the authorized topic.
             bind_to_named_topic(&mut command);
         }
@@ -167,11 +166,11 @@ impl Link {
                     let outcome = tokio::select! {
                         biased;
                         response = poll => Ok(response.unwrap_or_else(failed)),
-                        refusal = shared.access.revoked(&grant, Some(&master)) => Err(refusal),
+                        refusal = shared.access.wait_until_revoked(&requester, Some(&master)) => Err(refusal),
                     };
                     // A right may have been revoked just before the messages arrived.
                     let outcome = match outcome {
-                        Ok(response) => check_access(shared, &grant, &master).await.map(|()| response),
+                        Ok(response) => check_access(shared, &requester, &master).await.map(|()| response),
                         refused => refused,
                     };
                     outcome.unwrap_or_else(|error| access::refusal(shared, &error))
@@ -186,8 +185,8 @@ impl Link {
 }
 
 /// Checks a request against the users and policies of its broker. At an open Proxy, the broker does that itself.
-async fn check_access(shared: &Shared, grant: &Grant, master: &Master) -> Result<(), Error> {
-    if shared.access.is_closed() { shared.access.check(grant, master).await } else { Ok(()) }
+async fn check_access(shared: &Shared, requester: &Requester, master: &Master) -> Result<(), Error> {
+    if shared.access.requires_credentials() { shared.access.check(requester, master).await } else { Ok(()) }
 }
 
 /// Sends the client's heartbeat to a broker. Returns `true` if the outcome is final: the heartbeat was accepted, or
@@ -198,10 +197,10 @@ async fn replay_heartbeat(
     broker: &Connection,
     heartbeat: &Heartbeat,
 ) -> Result<bool, CallError> {
-    if let Err(error) = check_access(&relay.shared, &heartbeat.grant, master).await {
+    if let Err(error) = check_access(&relay.shared, &heartbeat.requester, master).await {
         return Ok(error.code() == Code::Unauthorized);
     }
-    let signing = relay.shared.access.signing(&heartbeat.grant, master);
+    let signing = relay.shared.access.signing(&heartbeat.requester, master);
     let mut command = heartbeat.command.clone();
     if heartbeat.is_edited && !signing.allows_changes(&command) {
         // The Proxy has edited the stored heartbeat, which invalidates the client's signature, so remove the signature.
@@ -229,7 +228,7 @@ async fn forward_long_poll(
     if in_flight > BACKPRESSURE_THRESHOLD
         && let Some(immediate) = destination::without_waiting(&command)
     {
-        if !reply.may_read().await {
+        if !reply.acquire_read_permit().await {
             return Err(CallError::Closed(CloseReason::Peer));
         }
         if !signing.allows_changes(&command) {
@@ -281,8 +280,8 @@ impl Service for BrokerToClient {
         // In a transaction check-back, replace the half message topic with the message's real topic.
         access::set_real_topic_in_check_back(&mut command);
         let is_allowed =
-            |heartbeat: Arc<Heartbeat>| access::may_receive(&relay.shared, &heartbeat.grant, master, &command);
-        if relay.shared.access.is_closed() && !relay.heartbeat().is_some_and(is_allowed) {
+            |heartbeat: Arc<Heartbeat>| access::may_receive(&relay.shared, &heartbeat.requester, master, &command);
+        if relay.shared.access.requires_credentials() && !relay.heartbeat().is_some_and(is_allowed) {
             return reply
                 .respond(error_response(response::NO_PERMISSION, "the client's user may not receive this request"));
         }

@@ -3,7 +3,7 @@
 //! ```text
 //!  remotingListenPort -> PROXY protocol header, TLS -> HTTP/2 preface -> gRPC
 //!                                   |
-//!                                 frames -> relay (one for each client) -> link (one for each of its brokers) <==> broker
+//!                                 frames -> relay (one for each client) -> link (one for each broker) <==> broker
 //!                                             '- destination: selects the broker for a request
 //! ```
 //!

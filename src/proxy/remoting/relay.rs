@@ -1,8 +1,7 @@
 //! The Proxy's state for one remoting client: its latest heartbeat, and its links, the broker connections that are
 //! dedicated to it (`link.rs`). The state is dropped when the client disconnects.
 //!
-//! A `Grant` names the authenticated sender of a request and the rights that the request needs. A `ReplySlot` takes the
-//! response to one request.
+//! A `ReplySlot` takes the response to one request.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::convert::identity;
@@ -24,7 +23,7 @@ use crate::protocol::body::route::TopicRouteData;
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
 use crate::protocol::{json, topic_name};
-use crate::proxy::access::Grant;
+use crate::proxy::access::Requester;
 use crate::proxy::{Error, Shared, locked};
 use crate::remoting::{Client, Connection, ReplySlot};
 
@@ -96,15 +95,15 @@ impl Relay {
     /// Checks a client request and forwards it to its destination.
     pub(super) fn handle_request(self: Arc<Self>, command: Command, reply: ReplySlot) {
         // The Proxy is "closed" if it requires credentials. Otherwise the broker checks the request.
-        let may_wait =
-            self.shared.access.is_closed() || matches!(command.code, request::HEART_BEAT | request::UNREGISTER_CLIENT);
+        let may_wait = self.shared.access.requires_credentials()
+            || matches!(command.code, request::HEART_BEAT | request::UNREGISTER_CLIENT);
         match &mut *locked(&self.backlog) {
             Some(backlog) => return backlog.requests.push_back((command, reply)),
             idle => *idle = may_wait.then(Backlog::default),
         }
         match may_wait {
             true => self.spawn_in_order(Arc::clone(&self).prepare_in_order(command, reply)),
-            false => self.route(ForwardRequest { command, reply, grant: Grant::Unchecked }),
+            false => self.route(ForwardRequest { command, reply, requester: Requester::Unchecked }),
         }
     }
 
@@ -115,7 +114,7 @@ impl Relay {
             let frame_bytes = reply.request_bytes();
             let prepared = self.prepare(&command, frame_bytes).await;
             match prepared {
-                Ok(grant) => self.route(ForwardRequest { command, reply, grant }),
+                Ok(requester) => self.route(ForwardRequest { command, reply, requester }),
                 Err(refusal) => reply.respond(*refusal),
             }
             next = self.next_from_backlog();
@@ -136,17 +135,17 @@ impl Relay {
 
     /// Runs the access check for a request. For HEART_BEAT and UNREGISTER_CLIENT, it also updates the stored heartbeat.
     /// It suspends only to fetch a user's account or to decode a large heartbeat.
-    async fn prepare(&self, command: &Command, frame_bytes: usize) -> Result<Grant, Box<Command>> {
+    async fn prepare(&self, command: &Command, frame_bytes: usize) -> Result<Requester, Box<Command>> {
         let shared = &self.shared;
-        let grant = match shared.access.is_closed() {
+        let requester = match shared.access.requires_credentials() {
             true => access::admit(shared, command, self.client.remote().ip())
                 .await
                 .map_err(|error| Box::new(access::refusal(shared, &error)))?,
-            false => Grant::Unchecked,
+            false => Requester::Unchecked,
         };
         if command.code == request::HEART_BEAT {
             let last = self.heartbeat();
-            let heartbeat = Heartbeat::decode(shared, command, frame_bytes, &grant, last.as_deref()).await?;
+            let heartbeat = Heartbeat::decode(shared, command, frame_bytes, &requester, last.as_deref()).await?;
             if !last.is_some_and(|last| heartbeat.is_duplicate_of(&last)) {
                 let mut state = self.state();
                 state.heartbeat = Some(Arc::new(heartbeat));
@@ -160,7 +159,7 @@ impl Relay {
             let edited = last.without_groups(shared, command).await;
             self.state().heartbeat = edited.map(Arc::new);
         }
-        Ok(grant)
+        Ok(requester)
     }
 
     fn route(self: &Arc<Self>, forward_request: ForwardRequest) {
@@ -238,23 +237,28 @@ impl Relay {
     }
 
     /// Forwards the request immediately, and returns a receiver for the response.
-    fn request_broker(self: &Arc<Self>, broker: &str, command: Command, grant: &Grant) -> oneshot::Receiver<Command> {
+    fn request_broker(
+        self: &Arc<Self>,
+        broker: &str,
+        command: Command,
+        requester: &Requester,
+    ) -> oneshot::Receiver<Command> {
         let (reply, response) = ReplySlot::local(&command);
-        self.forward(broker, ForwardRequest { command, reply, grant: grant.clone() });
+        self.forward(broker, ForwardRequest { command, reply, requester: requester.clone() });
         response
     }
 
     async fn serve(
         self: Arc<Self>,
         destination: Destination,
-        ForwardRequest { command, reply, grant }: ForwardRequest,
+        ForwardRequest { command, reply, requester }: ForwardRequest,
     ) {
         let candidates = match destination {
             Destination::Route => {
                 return reply.respond(self.fetch_and_rewrite_route(command).await.unwrap_or_else(identity));
             }
-            Destination::Heartbeat => return reply.respond(self.broadcast_heartbeat(&grant).await),
-            Destination::Unregister => return reply.respond(self.unregister(&command, &grant).await),
+            Destination::Heartbeat => return reply.respond(self.broadcast_heartbeat(&requester).await),
+            Destination::Unregister => return reply.respond(self.unregister(&command, &requester).await),
             Destination::Broker(broker) => Ok(vec![broker]),
             Destination::AnyBrokerOf(topic) => self.brokers_of(&topic).await,
             Destination::BrokerOfGroup(group) => Ok(self.brokers_of_group(&group).await),
@@ -268,7 +272,7 @@ impl Relay {
             },
         };
         match candidates {
-            Ok(brokers) => self.forward_until_success(&brokers, ForwardRequest { command, reply, grant }).await,
+            Ok(brokers) => self.forward_until_success(&brokers, ForwardRequest { command, reply, requester }).await,
             Err(refused) => reply.respond(refused),
         }
     }
@@ -283,7 +287,7 @@ impl Relay {
         };
         for broker in others {
             if let Ok(response) =
-                self.request_broker(broker, forward_request.command.clone(), &forward_request.grant).await
+                self.request_broker(broker, forward_request.command.clone(), &forward_request.requester).await
                 && response.code == response::SUCCESS
             {
                 return forward_request.reply.respond(response);
@@ -365,7 +369,7 @@ impl Relay {
     /// Forwards the stored heartbeat to the client's brokers. The response does not advertise support for
     /// abbreviated (version 2) heartbeats, so every heartbeat is complete and can be replayed to a broker that is
     /// connected later.
-    async fn broadcast_heartbeat(self: &Arc<Self>, grant: &Grant) -> Command {
+    async fn broadcast_heartbeat(self: &Arc<Self>, requester: &Requester) -> Command {
         let mut brokers = std::mem::take(&mut self.state().routed_brokers);
         let is_new = std::mem::take(&mut self.state().is_heartbeat_new);
         let Some(heartbeat) = self.heartbeat().filter(|_| is_new || !brokers.is_empty()) else {
@@ -377,20 +381,25 @@ impl Relay {
             brokers.extend(self.brokers_of_group(group).await);
         }
         // This empty HEART_BEAT is not forwarded. It only makes each link send the stored heartbeat to its broker.
-        self.broadcast(brokers, &Command { code: request::HEART_BEAT, ..Command::default() }, grant).await
+        self.broadcast(brokers, &Command { code: request::HEART_BEAT, ..Command::default() }, requester).await
     }
 
-    async fn unregister(self: &Arc<Self>, command: &Command, grant: &Grant) -> Command {
+    async fn unregister(self: &Arc<Self>, command: &Command, requester: &Requester) -> Command {
         self.state().group_brokers.clear();
-        self.broadcast(HashSet::new(), command, grant).await
+        self.broadcast(HashSet::new(), command, requester).await
     }
 
     /// Sends `command` to `brokers` and to every broker with a link, and returns a SUCCESS response. Failures are
     /// ignored: a broker that misses the request has lost its connection, and with it the client's registration.
-    async fn broadcast(self: &Arc<Self>, mut brokers: HashSet<String>, command: &Command, grant: &Grant) -> Command {
+    async fn broadcast(
+        self: &Arc<Self>,
+        mut brokers: HashSet<String>,
+        command: &Command,
+        requester: &Requester,
+    ) -> Command {
         brokers.extend(self.state().links.keys().cloned());
         let responses: Vec<_> =
-            brokers.iter().map(|broker| self.request_broker(broker, command.clone(), grant)).collect();
+            brokers.iter().map(|broker| self.request_broker(broker, command.clone(), requester)).collect();
         let all = async {
             for response in responses {
                 let _ignored = response.await;

@@ -69,7 +69,7 @@ pub(in crate::proxy) async fn dead_letter(
 ) -> Result<api::ForwardMessageToDeadLetterQueueResponse, Error> {
     let (topic, group) = (required_topic(&request.topic)?, required_group(&request.group)?);
     let delivery = take_delivery(caller, topic, group, &request.receipt_handle, request.lite_topic()).await?;
-    delivery.confirm_topic(caller.shared()).await?;
+    delivery.check_offset_belongs_to_topic(caller.shared()).await?;
     delivery.dead_letter(caller.shared(), &request.message_id).await?;
     Ok(api::ForwardMessageToDeadLetterQueueResponse::default())
 }
@@ -88,9 +88,10 @@ async fn take_delivery<'a>(
     // The message therefore came from the lite topic's own queue only if the group is a lite group.
     let is_lite = !lite_topic.is_empty() && {
         let route = shared.routes.topic(topic).await?;
-        metadata::group(shared, &caller.grant, group, Some(&route), CACHE_MAX_AGE).await?.lite_parent().is_some()
+        metadata::group(shared, &caller.requester, group, Some(&route), CACHE_MAX_AGE).await?.lite_parent().is_some()
     };
-    let delivery = Delivery { group, topic, lite_topic: is_lite.then_some(lite_topic), receipt, grant: &caller.grant };
+    let delivery =
+        Delivery { group, topic, lite_topic: is_lite.then_some(lite_topic), receipt, requester: &caller.requester };
     if let Some(session) = caller.existing_session()? {
         session.remove_lease(&delivery);
     }

@@ -1,13 +1,12 @@
 //! Telemetry, Heartbeat and NotifyClientTermination: the calls that manage a session, which is the Proxy's state for
 //! one gRPC client.
 //!
-//! The outbox queues the commands to send over the telemetry stream. A client's profile is its group and topics. A
-//! grant names the caller's user and the rights that the call needs.
+//! The outbox queues the commands to send over the telemetry stream. A client's profile is its group and topics.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::rights::Rule;
+use super::rights::RequiredRights;
 use super::{lite, required_group, settings};
 use crate::proxy::Error;
 use crate::proxy::api::{self, ClientType, Code, TelemetryCommand, telemetry_command::Command};
@@ -80,7 +79,7 @@ async fn run_telemetry(
         };
         tokio::select! {
             // End the stream if its user loses the right to a topic or group in the client's latest settings.
-            refusal = caller.shared().access.revoked(&caller.grant, None) => return Ok(Some(refusal)),
+            refusal = caller.shared().access.wait_until_revoked(&caller.requester, None) => return Ok(Some(refusal)),
             command = requests.next() => match command? {
                 Some(command) => match Box::pin(on_client_command(caller, session, command, responses)).await? {
                     None => {}
@@ -101,21 +100,21 @@ async fn on_client_command(
     mut command: Box<TelemetryCommand>,
     responses: &mut Responses,
 ) -> Result<Option<Error>, GrpcFailure> {
-    let grant = match caller.shared().access.authorize(&caller.grant, command.rights()).await {
-        Ok(grant) => grant,
+    let requester = match caller.shared().access.authorize(&caller.requester, command.rights()).await {
+        Ok(requester) => requester,
         Err(refusal) => return Ok(Some(refusal)),
     };
     let Some(Command::Settings(settings)) = &mut command.command else {
         session.on_client_response(&command);
         return Ok(None);
     };
-    caller.grant = grant;
+    caller.requester = requester;
     let shared = caller.shared();
     let (max_wait, pause) = BROKER_STARTUP_WAIT;
     let deadline = shared.monotonic_now() + max_wait;
     let may_wait = || shared.monotonic_now() < deadline && !shared.env.tasks.is_cancelled();
     session.set_profile(loop {
-        match settings::complete_settings(shared, &caller.grant, settings).await {
+        match settings::complete_settings(shared, &caller.requester, settings).await {
             // The codes from `TooManyRequests` upwards mean overload or a server error, which may be temporary.
             Err(error) if error.code() >= Code::TooManyRequests && may_wait() => tokio::time::sleep(pause).await,
             outcome => break outcome.map_err(settings_error)?,

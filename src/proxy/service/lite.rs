@@ -1,8 +1,7 @@
 //! The SyncLiteSubscription call, with which a consumer changes the lite topics that it subscribes to. A lite topic is
 //! a lightweight queue under a parent topic. Every broker of the parent topic stores all of the subscriptions.
 //!
-//! A session is the Proxy's state for one gRPC client, and its profile lists the client's group and topics. A `Grant`
-//! tells access control on whose behalf a request is sent, and which rights it needs.
+//! A session is the Proxy's state for one gRPC client, and its profile lists the client's group and topics.
 
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use super::rights::{join_group, subscribe};
 use super::{required_group, required_topic};
 use crate::protocol::body::lite::{LiteAction, LiteSubscription, LiteSubscriptions, OffsetKind, OffsetOption};
 use crate::protocol::codes::request;
-use crate::proxy::access::Grant;
+use crate::proxy::access::Requester;
 use crate::proxy::api::{self, Code, LiteSubscriptionAction as Action, offset_option::OffsetType};
 use crate::proxy::brokers::{RESPONSE_TIMEOUT, command_with_body};
 use crate::proxy::error::require;
@@ -39,7 +38,7 @@ pub(in crate::proxy) async fn sync_lite_subscription(
     };
     request.lite_topic_set.iter().try_for_each(|name| message::check_lite_topic(name, &shared.options))?;
     let route = shared.routes.topic(topic).await?;
-    let group = metadata::group(shared, &caller.grant, name, Some(&route), CACHE_MAX_AGE).await?;
+    let group = metadata::group(shared, &caller.requester, name, Some(&route), CACHE_MAX_AGE).await?;
     check_parent_topic(&group, topic)?;
     let (count, quota) = (request.lite_topic_set.len(), group.lite_quota().unsigned_abs() as usize);
     require!(
@@ -57,7 +56,7 @@ pub(in crate::proxy) async fn sync_lite_subscription(
         offset_option: request.offset_option.and_then(|option| option.offset_type).map(offset_option),
         version: request.version(),
     };
-    send_to_brokers(shared, &caller.grant, &session, change).await?;
+    send_to_brokers(shared, &caller.requester, &session, change).await?;
     Ok(api::SyncLiteSubscriptionResponse::default())
 }
 
@@ -66,7 +65,7 @@ pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
     let ClientProfile { group: Some(group), is_lite: true, mut topics } = session.profile() else { return };
     let Some(parent) = topics.pop() else { return };
     let client = session.broker_client_id();
-    let grant = caller.grant.with_rights([join_group(&group), subscribe(&parent.topic)]);
+    let requester = caller.requester.with_rights([join_group(&group), subscribe(&parent.topic)]);
     let change = LiteSubscription {
         action: LiteAction::CompleteRemove,
         client_id: client.to_owned(),
@@ -74,7 +73,7 @@ pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
         topic: parent.topic,
         ..LiteSubscription::default()
     };
-    if let Err(error) = send_to_brokers(caller.shared(), &grant, session, change).await {
+    if let Err(error) = send_to_brokers(caller.shared(), &requester, session, change).await {
         tracing::debug!(client, %error, "cannot remove the client's lite subscriptions; they remain until they expire");
     }
 }
@@ -94,7 +93,7 @@ pub(super) fn check_parent_topic(group: &Group, topic: &str) -> Result<(), Error
 /// Sends the change to every readable broker of the parent topic, even if some fail. Returns the first error.
 async fn send_to_brokers(
     shared: &Shared,
-    grant: &Grant,
+    requester: &Requester,
     session: &Arc<Session>,
     change: LiteSubscription,
 ) -> Result<(), Error> {
@@ -103,8 +102,9 @@ async fn send_to_brokers(
         command_with_body(request::LITE_SUBSCRIPTION_CTL, &LiteSubscriptions { subscription_set: vec![change] });
     let mut outcome = Ok(());
     for broker_queues in route.readable() {
-        outcome = outcome
-            .and(session.call(shared, grant, &broker_queues.master, command.clone(), RESPONSE_TIMEOUT).await.map(drop));
+        outcome = outcome.and(
+            session.call(shared, requester, &broker_queues.master, command.clone(), RESPONSE_TIMEOUT).await.map(drop),
+        );
     }
     outcome
 }

@@ -3,8 +3,7 @@
 //!
 //! A session is the Proxy's state for one gRPC client, and a link is a broker connection dedicated to that client. A
 //! lease is the Proxy's record of a message that a push consumer has not acknowledged yet. The Proxy keeps renewing the
-//! invisible time of such a message (`session/leases.rs`). To release a message is to make it visible again at once. A
-//! grant names the caller's user and the rights that the call needs.
+//! invisible time of such a message (`session/leases.rs`). To release a message is to make it visible again at once.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,7 +29,7 @@ use crate::protocol::pop::{BATCH_MAX, LATE_POP_REMARK};
 use crate::protocol::properties::key;
 use crate::protocol::record::RecordView;
 use crate::protocol::topic_name;
-use crate::proxy::access::Grant;
+use crate::proxy::access::Requester;
 use crate::proxy::api::receive_message_response::Content;
 use crate::proxy::api::{self, Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource};
 use crate::proxy::brokers::{command, ensure_success};
@@ -106,7 +105,7 @@ pub(in crate::proxy) async fn receive(Call { caller, requests, responses }: &mut
         result = &mut pop => Box::pin(poll.deliver(result, responses)),
         () = responses.cancelled() => Box::pin(poll.abandon(pop, stream_guard, responses, None)),
         () = shared.env.tasks.cancelled() => Box::pin(poll.abandon(pop, stream_guard, responses, None)),
-        refusal = shared.access.revoked(&caller.grant, Some(&poll.master)) => {
+        refusal = shared.access.wait_until_revoked(&caller.requester, Some(&poll.master)) => {
             Box::pin(poll.abandon(pop, stream_guard, responses, Some(refusal)))
         }
     };
@@ -135,7 +134,7 @@ impl<'a> ReceivePoll<'a> {
         let broker = queue.and_then(|queue| queue.broker.as_ref()).map_or("", |broker| &broker.name);
         let mut master =
             route.readable_master(broker).ok_or_else(|| prefixed_no_queue_error(shared, topic, "readable"))?;
-        let group = metadata::group(shared, &caller.grant, group_name, Some(&route), CACHE_MAX_AGE).await?;
+        let group = metadata::group(shared, &caller.requester, group_name, Some(&route), CACHE_MAX_AGE).await?;
         let is_lite = group.lite_parent().is_some();
         if is_lite {
             lite::check_parent_topic(&group, topic)?;
@@ -228,7 +227,7 @@ impl<'a> ReceivePoll<'a> {
             ..NotificationRequest::default()
         };
         let request = command(request::NOTIFICATION, |ext| header.encode(ext));
-        let call = self.session.call(self.caller.shared(), &self.caller.grant, master, request, PROBE_TIMEOUT);
+        let call = self.session.call(self.caller.shared(), &self.caller.requester, master, request, PROBE_TIMEOUT);
         // The call's own timeout does not cover connecting.
         let response = tokio::time::timeout(PROBE_TIMEOUT, call).await.ok()?.ok()?;
         NotificationResponse::decode(&response.ext).ok()?.has_msg.then_some(master)
@@ -238,8 +237,8 @@ impl<'a> ReceivePoll<'a> {
         if self.is_abandoned.load(Relaxed) {
             return Err(no_new_message());
         }
-        let (access, grant) = (&self.caller.shared().access, &self.caller.grant);
-        access.check(grant, master).await?;
+        let (access, requester) = (&self.caller.shared().access, &self.caller.requester);
+        access.check(requester, master).await?;
         let link = self.session.link(self.caller.shared(), master).await?;
         let map_error = |error| match error {
             error if is_late_pop(&error) => error,
@@ -263,7 +262,7 @@ impl<'a> ReceivePoll<'a> {
             let (charges, call) = {
                 let mut request = self.pop_request(poll_time, born_time);
                 (
-                    access.prepare_cached(grant, master, &mut request)?,
+                    access.prepare_cached(requester, master, &mut request)?,
                     link.begin_call(request, poll_time + POP_RESPONSE_GRACE),
                 )
             };
@@ -336,7 +335,7 @@ impl<'a> ReceivePoll<'a> {
             let receipt = Receipt { handle, physical_offset: record.physical_offset, is_auto_renewed: is_renewed };
             let lite_topic = if is_lite { record.property(key::LITE_TOPIC) } else { None };
             let (group, topic) = (&self.group.0.group_name, &self.topic.name);
-            (record, Delivery { group, topic, lite_topic, receipt, grant: &self.caller.grant })
+            (record, Delivery { group, topic, lite_topic, receipt, requester: &self.caller.requester })
         });
         Ok(deliveries.collect())
     }
@@ -386,7 +385,7 @@ impl<'a> ReceivePoll<'a> {
             Err(error) => return respond_with_error(shared, responses, error).await,
         };
         // A right may have been revoked just before the messages arrived.
-        if let Err(refusal) = shared.access.check(&self.caller.grant, response.0).await {
+        if let Err(refusal) = shared.access.check(&self.caller.requester, response.0).await {
             self.release_messages(&deliveries).await;
             return respond_with_error(shared, responses, refusal).await;
         }
@@ -455,7 +454,7 @@ impl<'a> ReceivePoll<'a> {
     async fn release_messages(&self, deliveries: &[PoppedDelivery<'_>]) {
         for (_, delivery) in deliveries {
             self.session.remove_lease(delivery);
-            let delivery = Delivery { grant: &Grant::Proxy, ..*delivery };
+            let delivery = Delivery { requester: &Requester::Proxy, ..*delivery };
             log_if_failed(delivery.change_visibility(self.caller.shared(), VisibilityChange::RELEASE).await.err());
         }
     }

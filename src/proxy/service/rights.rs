@@ -6,7 +6,7 @@ use crate::proxy::api::settings::PubSub;
 use crate::proxy::api::{self, ClientType, telemetry_command};
 
 /// The access rule of a request message.
-pub(in crate::proxy) trait Rule {
+pub(in crate::proxy) trait RequiredRights {
     /// The full protobuf name of the request type. The authentication and authorization whitelists identify a request
     /// by this name, as in Java.
     const NAME: &'static str;
@@ -17,10 +17,10 @@ pub(in crate::proxy) trait Rule {
     fn rights(&self) -> Vec<Right<'_>>;
 }
 
-/// Implements `Rule` for each listed request type, from an expression that yields the rights that it needs.
+/// Implements `RequiredRights` for each listed request type, from an expression that yields the rights that it needs.
 macro_rules! rules {
     ($($message:ident: |$request:ident| $rights:expr;)*) => {$(
-        impl Rule for api::$message {
+        impl RequiredRights for api::$message {
             const NAME: &'static str = concat!("apache.rocketmq.v2.", stringify!($message));
 
             fn rights(&self) -> Vec<Right<'_>> {
@@ -77,7 +77,8 @@ fn send_rights(messages: &[api::Message]) -> Vec<Right<'_>> {
     // Only the first message's topic is checked, because the handler rejects a request with several topics.
     let Some(first) = messages.first() else { return Vec::new() };
     let lmq_lists = messages.iter().filter_map(|message| message.user_properties.get(key::INNER_MULTI_DISPATCH));
-    let mut rights: Vec<_> = lmq_lists.flat_map(|list| Right::dispatch(name(&first.topic), list)).collect();
+    let mut rights: Vec<_> =
+        lmq_lists.flat_map(|list| Right::publish_to_light_queues(name(&first.topic), list)).collect();
     rights.sort_unstable();
     rights.dedup();
     rights.insert(0, publish(&first.topic));

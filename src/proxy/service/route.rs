@@ -25,7 +25,7 @@ pub(in crate::proxy) async fn route(
     let endpoints = endpoints(caller, request.endpoints.as_ref())?;
     let route = match shared.routes.topic_with_max_age(topic, Duration::ZERO).await {
         Err(Error::NoRoute(_)) if shared.options.creates_topics => {
-            metadata::create_topic(shared, &caller.grant, topic).await?
+            metadata::create_topic(shared, &caller.requester, topic).await?
         }
         result => result?,
     };
@@ -55,7 +55,7 @@ pub(in crate::proxy) async fn assignment(
     if route.readable().next().is_none() {
         return Err(no_queue_error(shared, topic, "readable"));
     }
-    let group = metadata::group(shared, &caller.grant, group, Some(&route), CACHE_MAX_AGE).await?;
+    let group = metadata::group(shared, &caller.requester, group, Some(&route), CACHE_MAX_AGE).await?;
     let by_queue = group.0.consume_message_orderly && group.lite_parent().is_none();
     let assignments = route.readable().flat_map(|broker_queues| {
         let ids = 0..if by_queue { broker_queues.read_queues } else { 1 };

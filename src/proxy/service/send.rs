@@ -138,7 +138,7 @@ async fn send_to_broker(
     let request = Command { body: message.body.clone().into(), serialization: Serialization::Binary, ..request };
     let (min_timeout, max_timeout) = SEND_TIMEOUT_RANGE;
     let timeout = caller.time_left().map_or(max_timeout, |left| (left - left / 16).clamp(min_timeout, max_timeout));
-    let response = shared.brokers.send(&caller.grant, master, request, timeout).await?;
+    let response = shared.brokers.send(&caller.requester, master, request, timeout).await?;
     let stored = SendResponse::decode(&response.ext).map_err(Error::malformed_response)?;
     let mut entry = SendResultEntry {
         offset: stored.queue_offset.0,
@@ -179,7 +179,10 @@ pub(in crate::proxy) async fn end_transaction(
         broker_name: Some(id.broker),
     };
     let master = shared.routes.master(id.broker).await?;
-    shared.brokers.request(&caller.grant, &master, command(request::END_TRANSACTION, |ext| header.encode(ext))).await?;
+    shared
+        .brokers
+        .request(&caller.requester, &master, command(request::END_TRANSACTION, |ext| header.encode(ext)))
+        .await?;
     Ok(api::EndTransactionResponse::default())
 }
 
@@ -203,7 +206,7 @@ pub(in crate::proxy) async fn recall(
     let header = RecallRequest { producer_group: Some(topic), topic, recall_handle: &request.recall_handle };
     let response = shared
         .brokers
-        .request(&caller.grant, &broker_queues.master, command(request::RECALL_MESSAGE, |ext| header.encode(ext)))
+        .request(&caller.requester, &broker_queues.master, command(request::RECALL_MESSAGE, |ext| header.encode(ext)))
         .await?;
     let message_id = RecallResponse::decode(&response.ext).map_err(Error::malformed_response)?.msg_id.to_owned();
     Ok(api::RecallMessageResponse { status: None, message_id })

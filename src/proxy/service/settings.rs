@@ -1,13 +1,12 @@
 //! Client settings negotiation. A producer receives the Proxy's settings, and a consumer receives those of its group.
 //!
-//! A lite consumer subscribes to lite topics, which are lightweight queues under one parent topic. `grant` tells access
-//! control on whose behalf a missing group is created.
+//! A lite consumer subscribes to lite topics, which are lightweight queues under one parent topic.
 
 use std::time::Duration;
 
 use super::{checked_topic, filter, lite, required_group, required_topic};
 use crate::protocol::body::group::GroupRetryPolicyType;
-use crate::proxy::access::Grant;
+use crate::proxy::access::Requester;
 use crate::proxy::api::retry_policy::Strategy;
 use crate::proxy::api::settings::PubSub;
 use crate::proxy::api::{
@@ -29,7 +28,7 @@ const SETTINGS_BYTES_MAX: usize = 128 * 1024;
 /// Fills in the server's part of `settings`. Returns the group and topics that the client has declared in its part.
 pub(super) async fn complete_settings(
     shared: &Shared,
-    grant: &Grant,
+    requester: &Requester,
     settings: &mut Settings,
 ) -> Result<ClientProfile, Error> {
     require!(
@@ -40,7 +39,7 @@ pub(super) async fn complete_settings(
     let is_lite = matches!(settings.client_type(), ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer);
     let (profile, policy) = match &mut settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => complete_producer(shared, publishing)?,
-        Some(PubSub::Subscription(subscription)) => complete_consumer(shared, grant, subscription, is_lite).await?,
+        Some(PubSub::Subscription(subscription)) => complete_consumer(shared, requester, subscription, is_lite).await?,
         None => {
             let reason = "there is no publishing or subscription data in settings; a client must send one of them";
             return Err(Error::refused(Code::UnrecognizedClientType, reason));
@@ -72,7 +71,7 @@ fn complete_producer(shared: &Shared, publishing: &mut Publishing) -> Result<(Cl
 
 async fn complete_consumer(
     shared: &Shared,
-    grant: &Grant,
+    requester: &Requester,
     subscription: &mut Subscription,
     is_lite: bool,
 ) -> Result<(ClientProfile, RetryPolicy), Error> {
@@ -92,7 +91,7 @@ async fn complete_consumer(
     };
     // Refresh the cached group, because a client decides only once whether it consumes in order, and would never
     // correct an outdated value.
-    let group = metadata::group(shared, grant, &name, route.as_deref(), Duration::ZERO).await?;
+    let group = metadata::group(shared, requester, &name, route.as_deref(), Duration::ZERO).await?;
     require!(
         is_lite == group.lite_parent().is_some(),
         IllegalConsumerGroup,

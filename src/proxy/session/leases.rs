@@ -13,7 +13,7 @@ use hashbrown::HashMap;
 
 use crate::protocol::ids::PhysicalOffset;
 use crate::proxy::Error;
-use crate::proxy::access::Grant;
+use crate::proxy::access::Requester;
 use crate::proxy::receipts::{Delivery, Receipt};
 
 /// Identifies a record by broker name and commit log offset. A redelivery of the record replaces the earlier lease.
@@ -35,7 +35,7 @@ pub(super) struct Lease {
     receipt: String,
     /// The user and access rights of the call that received the message. The lease is renewed only while the user still
     /// has those rights.
-    grant: Grant,
+    requester: Requester,
     /// Whether the broker accepted the short invisible time that the Proxy asked for, which the Proxy must then keep
     /// renewing. A Java broker ignores that request and applies a long invisible time, which is not renewed.
     needs_renewal: bool,
@@ -67,7 +67,7 @@ impl Lease {
             topic: &self.topic,
             lite_topic: self.lite_topic.as_deref(),
             receipt,
-            grant: &self.grant,
+            requester: &self.requester,
         })
     }
 }
@@ -84,7 +84,7 @@ impl Leases {
             topic: delivery.topic.to_owned(),
             lite_topic: delivery.lite_topic.map(str::to_owned),
             receipt: receipt.to_string(),
-            grant: delivery.grant.clone(),
+            requester: delivery.requester.clone(),
             needs_renewal: receipt.is_auto_renewed,
             is_changing: false,
             delivered_via,
@@ -183,7 +183,7 @@ mod tests {
             topic: "t",
             lite_topic: None,
             receipt: Receipt::parse(receipt).unwrap(),
-            grant: &Grant::Proxy,
+            requester: &Requester::Proxy,
         }
     }
 

@@ -18,11 +18,11 @@ use crate::protocol::body::heartbeat::{
 use crate::protocol::codes::{request, version};
 use crate::protocol::command::Command;
 use crate::protocol::topic_name;
-use crate::proxy::access::{Grant, RequestName};
+use crate::proxy::access::{RequestName, Requester};
 use crate::proxy::api::{MessageType, TelemetryCommand};
 use crate::proxy::brokers::{SHORT_TIMEOUT, command_with_body, ensure_success};
 use crate::proxy::routes::{CACHE_MAX_AGE, Master};
-use crate::proxy::service::rights::{Rule, join_group, subscribe};
+use crate::proxy::service::rights::{RequiredRights, join_group, subscribe};
 use crate::proxy::{Error, Shared, metadata};
 use crate::remoting::Connection;
 
@@ -68,12 +68,12 @@ impl Session {
     pub(in crate::proxy) async fn call(
         self: &Arc<Self>,
         shared: &Shared,
-        grant: &Grant,
+        requester: &Requester,
         master: &Master,
         mut command: Command,
         timeout: Duration,
     ) -> Result<Command, Error> {
-        shared.access.prepare(grant, master, &mut command).await?;
+        shared.access.prepare(requester, master, &mut command).await?;
         ensure_success(self.link(shared, master).await?.call(command, timeout).await?)
     }
 
@@ -186,24 +186,24 @@ impl Session {
     /// whether that succeeded.
     async fn send_heartbeat(self: &Arc<Self>, shared: &Shared, master: &Master, mut profile: ClientProfile) -> bool {
         // Fetch the user from the broker if it is not cached, because `allows` does no I/O.
-        shared.access.load(&self.owner, master).await;
+        shared.access.fetch_account_if_needed(&self.owner, master).await;
         let is_consumer = profile.group.is_some();
         profile.topics.retain(|SubscriptionData { topic, .. }| {
             let right = if is_consumer { subscribe(topic) } else { Right::publish(topic) };
-            shared.access.allows(&self.grant_for(right), master)
+            shared.access.allows(&self.requester_for(right), master)
         });
-        let grant = self.grant_for(profile.group.as_deref().map(join_group));
-        if !shared.access.allows(&grant, master) {
+        let requester = self.requester_for(profile.group.as_deref().map(join_group));
+        if !shared.access.allows(&requester, master) {
             return false;
         }
         let command = command_with_body(request::HEART_BEAT, &heartbeat_data(&self.id, profile));
         let command = Command { language: self.language, version: version::CURRENT, ..command };
-        self.call(shared, &grant, master, command, SHORT_TIMEOUT).await.is_ok()
+        self.call(shared, &requester, master, command, SHORT_TIMEOUT).await.is_ok()
     }
 
     /// Pairs the client's user (`owner`) with the `right` that it needs for a request that the Proxy sends on its own
     /// initiative, such as a heartbeat. Access control attributes that request to the client's telemetry call.
-    pub(super) fn grant_for<'r>(&self, right: impl Into<Option<Right<'r>>>) -> Grant {
+    pub(super) fn requester_for<'r>(&self, right: impl Into<Option<Right<'r>>>) -> Requester {
         self.owner.for_request(RequestName::Grpc(TelemetryCommand::NAME), right.into())
     }
 

@@ -18,7 +18,7 @@ use crate::protocol::body::heartbeat::ConsumerIdList;
 use crate::protocol::codes::{request, response};
 use crate::protocol::headers::client::ConsumerGroupRequest;
 use crate::protocol::ids::millis;
-use crate::proxy::access::Grant;
+use crate::proxy::access::Requester;
 use crate::proxy::api::Code;
 use crate::proxy::brokers::{SHORT_TIMEOUT, command, decode_body};
 use crate::proxy::receipts::VisibilityChange;
@@ -102,7 +102,7 @@ async fn is_registered(shared: &Shared, broker: &str, group: &str, client: &str)
     let master = shared.routes.master(broker).await.ok()?;
     match shared
         .brokers
-        .request_with_timeout(&Grant::Proxy, &master, request, SHORT_TIMEOUT)
+        .request_with_timeout(&Requester::Proxy, &master, request, SHORT_TIMEOUT)
         .await
         .and_then(decode_body)
     {
@@ -146,7 +146,7 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
 pub(in crate::proxy) async fn renew_before_shutdown(shared: &Arc<Shared>) {
     for session in shared.sessions.all().into_iter().filter(|session| session.lease_count() > 0) {
         let Some(group) = session.profile().group else { continue };
-        let Ok(group) = metadata::group(shared, &Grant::Proxy, &group, None, Duration::MAX).await else { continue };
+        let Ok(group) = metadata::group(shared, &Requester::Proxy, &group, None, Duration::MAX).await else { continue };
         let change = VisibilityChange::renewal(group.consume_timeout_millis().max(millis(shared.options.lease_time)));
         start_changes(shared, &session, session.state().leases.begin_changes(&Lease::is_renewable), change);
     }

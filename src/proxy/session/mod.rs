@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 
-use super::access::Grant;
+use super::access::Requester;
 use super::budget::Account;
 use super::receipts::Delivery;
 use super::{Error, locked};
@@ -57,7 +57,7 @@ pub(super) struct Session {
     /// The client id that brokers see.
     id: Arc<str>,
     /// The access control identity of the user whose call created the session.
-    owner: Grant,
+    owner: Requester,
     remote: SocketAddr,
     language: u8,
     state: Mutex<State>,
@@ -107,12 +107,12 @@ impl Sessions {
     pub(super) fn get_or_create(
         &self,
         id: &str,
-        grant: &Grant,
+        requester: &Requester,
         remote: SocketAddr,
         language: u8,
         now: Duration,
     ) -> Result<Arc<Session>, Error> {
-        let key = self.key(id, grant);
+        let key = self.key(id, requester);
         let mut table = locked(&self.table);
         if let Some(session) = table.get(&*key) {
             session.state().on_contact(now);
@@ -124,22 +124,22 @@ impl Sessions {
         let state = Mutex::new(State { last_contact: now, ..State::default() });
         let key: Arc<str> = key.into();
         // A Java broker keeps lite subscriptions by client id alone, so the ids of different users must differ.
-        let id = qualified_client_id(grant.user().map(|(user, _)| user), id);
-        let session = Arc::new(Session { key, id, owner: grant.with_rights([]), remote, language, state });
+        let id = qualified_client_id(requester.user().map(|(user, _)| user), id);
+        let session = Arc::new(Session { key, id, owner: requester.with_rights([]), remote, language, state });
         table.insert(Arc::clone(&session.key), Arc::clone(&session));
         Ok(session)
     }
 
-    pub(super) fn find(&self, id: &str, grant: &Grant) -> Option<Arc<Session>> {
-        locked(&self.table).get(&*self.key(id, grant)).cloned()
+    pub(super) fn find(&self, id: &str, requester: &Requester) -> Option<Arc<Session>> {
+        locked(&self.table).get(&*self.key(id, requester)).cloned()
     }
 
     /// Returns the key of a session: the client id, the user name and a hash of the secret, separated by line breaks.
     /// The secret is included because the same name may belong to different users on different brokers. The client id
     /// comes from a gRPC header, which cannot contain a line break, so a client cannot choose an id that equals the key
     /// of another user's session.
-    fn key<'i>(&self, id: &'i str, grant: &Grant) -> Cow<'i, str> {
-        match grant.user() {
+    fn key<'i>(&self, id: &'i str, requester: &Requester) -> Cow<'i, str> {
+        match requester.user() {
             Some((user, secret)) => format!("{id}\n{user}\n{:x}", self.secret_hasher.hash_one(secret.expose())).into(),
             None => id.into(),
         }

@@ -101,7 +101,7 @@ impl TelemetryRelay {
             ClientCommand::VerifyMessageCommand(verify) => Some(subscribe(topic(&verify.message))),
             _ => None,
         };
-        self.access.allows(&session.grant_for(right), &self.master)
+        self.access.allows(&session.requester_for(right), &self.master)
     }
 
     fn action_for(&self, session: &Session, command: &Command, nonce: String) -> Result<RelayAction, Error> {

@@ -90,7 +90,7 @@ impl Connection {
     /// (before RocketMQ 4.9.4). Requests to such a peer name JAVA as their language instead.
     pub(in crate::remoting) fn observe_peer_version(&self, version: i32) {
         if language::reported_to(version) != language::RUST {
-            self.shared.peer_predates_rust.store(true, Ordering::Relaxed);
+            self.shared.peer_lacks_rust_language_code.store(true, Ordering::Relaxed);
         }
     }
 
@@ -101,7 +101,7 @@ impl Connection {
             command.version = version::CURRENT;
             command.language = language::RUST;
         }
-        if command.language == language::RUST && self.shared.peer_predates_rust.load(Ordering::Relaxed) {
+        if command.language == language::RUST && self.shared.peer_lacks_rust_language_code.load(Ordering::Relaxed) {
             command.language = language::JAVA;
         }
     }

@@ -57,7 +57,7 @@ struct Shared {
     local: SocketAddr,
     /// Whether the peer's requests show a RocketMQ version before 4.9.4, which does not know the language code `RUST`.
     /// Requests to such a peer name `JAVA` instead.
-    peer_predates_rust: AtomicBool,
+    peer_lacks_rust_language_code: AtomicBool,
     push_filter: OnceLock<Arc<dyn PushFilter>>,
     transport: Arc<Transport>,
     counters: Arc<Counters>,
@@ -144,7 +144,7 @@ impl Connection {
                 peer,
                 proxy_source: OnceLock::new(),
                 local,
-                peer_predates_rust: AtomicBool::new(false),
+                peer_lacks_rust_language_code: AtomicBool::new(false),
                 push_filter: OnceLock::new(),
                 transport: Arc::clone(transport),
                 counters: Arc::clone(counters),
@@ -190,14 +190,21 @@ impl Connection {
     /// Returns the bytes of requests that one lane (a class of a broker's requests that share an admission limit) may
     /// hold now. See [`Transport::set_lane_count`].
     #[must_use]
-    pub fn request_share(&self) -> usize {
-        self.shared.transport.request_share(0)
+    pub fn lane_byte_limit(&self) -> usize {
+        self.shared.transport.lane_byte_limit(0)
     }
 
-    /// Like `request_share`, but memory that is reserved for large requests counts as used.
-    pub(crate) fn unreserved_request_share(&self) -> usize {
+    /// Former name of [`Self::lane_byte_limit`].
+    #[deprecated(note = "renamed to `lane_byte_limit`")]
+    #[must_use]
+    pub fn request_share(&self) -> usize {
+        self.lane_byte_limit()
+    }
+
+    /// Like `lane_byte_limit`, but memory that is reserved for large requests counts as used.
+    pub(crate) fn unreserved_lane_byte_limit(&self) -> usize {
         let transport = &self.shared.transport;
-        transport.request_share(transport.reserved_request_bytes.load(Ordering::SeqCst))
+        transport.lane_byte_limit(transport.reserved_request_bytes.load(Ordering::SeqCst))
     }
 
     /// Closes the connection; responses that are not written yet are lost.
@@ -238,7 +245,7 @@ impl Connection {
     }
 
     /// Returns the budgets for this connection's partially received frames.
-    pub(super) fn partial_frame_budget(&self) -> InboundBudgets<'_> {
+    pub(super) fn inbound_budgets(&self) -> InboundBudgets<'_> {
         let Shared { transport, counters, .. } = &*self.shared;
         InboundBudgets {
             big_frames: PortBudget {
@@ -290,7 +297,7 @@ impl Connection {
                 }
             }
             _ => {
-                let waker = outbox.wake_if(|parked| parked.wake_on_capacity);
+                let waker = outbox.take_waker_if(|parked| parked.wake_on_capacity);
                 drop(outbox);
                 wake(waker);
             }
@@ -348,7 +355,7 @@ impl Connection {
             let (queued, limits) = (outbox.bytes, self.read_limits());
             let Some(grant) = outbox.throttle.begin(queued, limits) else { return true };
             // Wake the connection's task, which grants waiting reads.
-            let waker = outbox.wake_if(|_| true);
+            let waker = outbox.take_waker_if(|_| true);
             drop(outbox);
             wake(waker);
             grant
@@ -370,7 +377,7 @@ impl Connection {
     pub(super) fn close_with_reason(&self, reason: CloseReason) {
         let mut outbox = self.outbox();
         outbox.closing.get_or_insert(reason);
-        let waker = outbox.wake_if(|_| true);
+        let waker = outbox.take_waker_if(|_| true);
         drop(outbox);
         wake(waker);
     }
@@ -379,7 +386,7 @@ impl Connection {
     pub(crate) fn drain(&self) {
         let mut outbox = self.outbox();
         outbox.draining = true;
-        let waker = outbox.wake_if(|_| true);
+        let waker = outbox.take_waker_if(|_| true);
         drop(outbox);
         wake(waker);
     }
@@ -503,7 +510,7 @@ impl Outbox {
 
     /// Takes the waker of the parked task if `should_wake` accepts the task or the connection is closing. The caller
     /// must wake it after unlocking the outbox.
-    fn wake_if(&mut self, should_wake: impl FnOnce(&ParkedTask) -> bool) -> Option<Waker> {
+    fn take_waker_if(&mut self, should_wake: impl FnOnce(&ParkedTask) -> bool) -> Option<Waker> {
         if self.parked.as_ref().is_some_and(should_wake) || (self.closing.is_some() && self.parked.is_some()) {
             self.parked.take().map(|parked| parked.waker)
         } else {
@@ -514,7 +521,7 @@ impl Outbox {
 
 /// Wakes the task after unlocking the outbox, because the task needs the lock immediately.
 fn wake_to_write(mut outbox: MutexGuard<'_, Outbox>) {
-    let waker = outbox.wake_if(|parked| parked.wake_on_commands);
+    let waker = outbox.take_waker_if(|parked| parked.wake_on_commands);
     drop(outbox);
     wake(waker);
 }

@@ -61,7 +61,7 @@ impl Connection {
     fn wake_waiting_reads(&self) {
         let mut outbox = self.outbox();
         let has_waiters = outbox.throttle.has_waiters();
-        let waker = outbox.wake_if(|_| has_waiters);
+        let waker = outbox.take_waker_if(|_| has_waiters);
         drop(outbox);
         wake(waker);
     }

@@ -41,7 +41,7 @@ pub(super) async fn start(stream: &mut Stream, credentials: &Credentials, entrop
     let transcript = Transcript { dialer_nonce: nonce(entropy), acceptor_nonce, channel_binding };
     send(stream, &[&transcript.dialer_nonce, &transcript.proof(Side::Dialer, credentials)]).await?;
     match receive(stream).await {
-        Ok(proof) if transcript.is_proof(&proof, Side::Acceptor, credentials) => Ok(()),
+        Ok(proof) if transcript.is_valid_proof(&proof, Side::Acceptor, credentials) => Ok(()),
         _ => Err(denied(REJECTED)),
     }
 }
@@ -59,7 +59,7 @@ pub(super) async fn respond(stream: &mut Stream, accepted: &[Credentials], entro
     send(stream, &[&OPENING, &acceptor_nonce]).await?;
     let (dialer_nonce, proof) = (receive(stream).await?, receive(stream).await?);
     let transcript = Transcript { dialer_nonce, acceptor_nonce, channel_binding: stream.channel_binding()? };
-    let credentials = accepted.iter().find(|credentials| transcript.is_proof(&proof, Side::Dialer, credentials));
+    let credentials = accepted.iter().find(|credentials| transcript.is_valid_proof(&proof, Side::Dialer, credentials));
     let credentials = credentials.ok_or_else(|| denied("the peer has other credentials in [security]"))?;
     send(stream, &[&transcript.proof(Side::Acceptor, credentials)]).await
 }

@@ -72,7 +72,7 @@ struct Shared {
 }
 
 /// An accepted connection after its TLS handshake and challenge, if it had any.
-pub struct Opened {
+pub struct AcceptedLink {
     /// The connection. Its next bytes belong to the link's own protocol.
     pub stream: Stream,
     is_authenticated: bool,
@@ -101,7 +101,7 @@ impl LinkSecurity {
 
     /// Creates settings that use neither TLS nor credentials.
     #[must_use]
-    pub fn open(env: &Env) -> LinkSecurity {
+    pub fn unsecured(env: &Env) -> LinkSecurity {
         LinkSecurity::new(env, &Security::default(), None, None)
     }
 
@@ -123,7 +123,7 @@ impl LinkSecurity {
     ///
     /// # Errors
     /// The TLS mode refuses the peer, one of the two steps fails, or the connection ends.
-    pub async fn accept(&self, mut stream: Stream) -> io::Result<Opened> {
+    pub async fn accept(&self, mut stream: Stream) -> io::Result<AcceptedLink> {
         if let Some((mode, server)) = &self.0.tls_server {
             stream = server.negotiate(*mode, stream).await?;
         }
@@ -132,15 +132,15 @@ impl LinkSecurity {
         if is_authenticated {
             challenge::respond(&mut stream, &self.0.accepted, &*self.0.env.entropy).await?;
         }
-        Ok(Opened { stream, is_authenticated })
+        Ok(AcceptedLink { stream, is_authenticated })
     }
 
     /// Returns the stream if its peer may use a link of this `kind`. Otherwise asks the peer for credentials.
     ///
     /// # Errors
     /// [`io::ErrorKind::PermissionDenied`] if the port is closed to the peer.
-    pub async fn admit(&self, opened: Opened, kind: LinkKind) -> io::Result<Stream> {
-        let Opened { mut stream, is_authenticated } = opened;
+    pub async fn admit(&self, opened: AcceptedLink, kind: LinkKind) -> io::Result<Stream> {
+        let AcceptedLink { mut stream, is_authenticated } = opened;
         if is_authenticated || !self.needs_credentials(kind, stream.remote().ip()) {
             return Ok(stream);
         }

@@ -80,7 +80,7 @@ pub enum HandshakeResponse {
 ///
 /// # Errors
 /// Returns [`LinkError`] if the link ends first.
-pub async fn read_response(stream: &mut Stream) -> Result<HandshakeResponse, LinkError> {
+pub async fn read_handshake_response(stream: &mut Stream) -> Result<HandshakeResponse, LinkError> {
     let mut header = [0; WELCOME_BYTES];
     stream.read_exact(&mut header[..4]).await.map_err(to_link_error)?;
     if header[..4] != GREETING.to_be_bytes() {

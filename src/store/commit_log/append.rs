@@ -158,7 +158,7 @@ impl Writer {
     }
 
     /// Records that the file at `base` has been created.
-    pub(crate) fn prepared(&mut self, base: i64) {
+    pub(crate) fn on_file_created(&mut self, base: i64) {
         self.newest_file_base = self.newest_file_base.max(Some(base));
     }
 
@@ -312,7 +312,7 @@ impl Writer {
                 pending.assignments.push(QueueAssignment { position, queue, offset });
                 if lists_lmqs {
                     for (name, _) in lmq::names_and_offsets(&message.topic, &message.properties) {
-                        let queue = lmq::queue(&self.shared, name);
+                        let queue = lmq::get_or_create(&self.shared, name);
                         pending.assignments.push(QueueAssignment { position, offset: queue.assign(), queue });
                     }
                 }
@@ -469,7 +469,7 @@ impl Writer {
         }
         let exists = self.newest_file_base.is_some_and(|newest| newest >= base);
         let file = if exists { self.shared.log.open(base)? } else { self.shared.log.create(base)? };
-        self.prepared(base);
+        self.on_file_created(base);
         self.file = Some((base, Arc::clone(&file)));
         Ok(file)
     }

@@ -80,7 +80,7 @@ impl FlushState {
 
     /// Enables commit tracking for a log in a replication group. The log is known to be committed up to `committed`,
     /// and the data below `dispatched` was already readable.
-    pub(crate) fn enable_commits(&mut self, committed: PhysicalOffset, dispatched: PhysicalOffset) {
+    pub(crate) fn enable_commit_tracking(&mut self, committed: PhysicalOffset, dispatched: PhysicalOffset) {
         let committed = committed.min(self.written);
         self.commit_state = Some(CommitState { committed, visible: committed.max(dispatched) });
     }
@@ -114,7 +114,7 @@ impl FlushState {
             // On a change to SYNC_FLUSH, unflushed records must stay readable. On a change to ASYNC_FLUSH, producers
             // that already wait for an fsync must still get it at once.
             self.confirmed_before_switch = self.locally_confirmed();
-            self.request();
+            self.request_sync();
         }
         self.policy = policy;
     }
@@ -176,7 +176,7 @@ impl FlushState {
     }
 
     /// Requests an fsync of everything written, regardless of the flush policy.
-    pub(crate) fn request(&mut self) {
+    pub(crate) fn request_sync(&mut self) {
         self.is_sync_requested = self.flushed < self.written;
     }
 
@@ -319,7 +319,7 @@ mod tests {
             assert_eq!((flush.committed().0, flush.confirmed().0), (committed, confirmed));
         };
         let mut flush = flush_state(FlushDiskType::Async);
-        flush.enable_commits(PhysicalOffset(40), PhysicalOffset(60));
+        flush.enable_commit_tracking(PhysicalOffset(40), PhysicalOffset(60));
         check(&flush, 40, 60);
         flush.on_appended(PhysicalOffset(300));
         flush.commit(PhysicalOffset(50));
@@ -337,17 +337,17 @@ mod tests {
     #[should_panic(expected = "committed data must not be truncated")]
     fn committed_data_is_never_truncated() {
         let mut flush = flush_state(FlushDiskType::Async);
-        flush.enable_commits(PhysicalOffset(40), PhysicalOffset(60));
+        flush.enable_commit_tracking(PhysicalOffset(40), PhysicalOffset(60));
         flush.truncate(PhysicalOffset(39));
     }
 
     #[test]
     fn a_requested_flush_is_due_immediately() {
         let mut flush = flush_state(FlushDiskType::Async);
-        flush.request();
+        flush.request_sync();
         check(&flush, 1_000, None);
         flush.on_appended(PhysicalOffset(200));
-        flush.request();
+        flush.request_sync();
         check(&flush, 1_000, Some((100, 200)));
     }
 }

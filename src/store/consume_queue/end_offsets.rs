@@ -140,7 +140,7 @@ fn parse(line: &str) -> Option<(i64, QueueId, &str)> {
 impl QueueTable {
     /// Applies the reported ends to all queues when this store becomes leader, and reverts that when it becomes a
     /// follower.
-    pub(crate) fn adopt_reported_ends(&self, is_leader: bool) {
+    pub(crate) fn set_reported_ends_applied(&self, is_leader: bool) {
         if self.ends_file.is_used.load(Ordering::Acquire) {
             self.all().iter().for_each(|queue| queue.adopt_reported_end(is_leader));
         }
@@ -200,7 +200,7 @@ impl Store {
         queues.ends_file.is_partial.store(false, Ordering::Release);
         queues.ends_file.is_used.store(true, Ordering::Release);
         queues.ends_file.mark_dirty();
-        self.maintenance.ends_to_save = Some(PhysicalOffset(reported.position));
+        self.maintenance.unsaved_queue_ends_position = Some(PhysicalOffset(reported.position));
     }
 
     /// Discards the reported ends, because this store, whose log is empty, is about to replicate from a different
@@ -230,7 +230,7 @@ impl Store {
 
     /// Takes the pending save of the reported ends, if there is one, and returns it as work for the I/O pool.
     pub(in crate::store) fn take_save_ends_work(&mut self) -> Option<Work> {
-        self.maintenance.ends_to_save.take().map(|position| Work::SaveQueueEnds { position })
+        self.maintenance.unsaved_queue_ends_position.take().map(|position| Work::SaveQueueEnds { position })
     }
 
     /// Handles the result of saving the reported ends. After a failure, `reported_ends_position` is not updated, so the
@@ -239,7 +239,7 @@ impl Store {
         self.maintenance.is_job_running = false;
         match result {
             // A newer report arrived during the save.
-            Ok(_) if self.maintenance.ends_to_save.is_some() => {}
+            Ok(_) if self.maintenance.unsaved_queue_ends_position.is_some() => {}
             Ok(position) => self.reported_ends_position = Some(position),
             Err(error) => {
                 tracing::warn!(%error, "cannot save the max offsets reported by another broker; they will be requested again")

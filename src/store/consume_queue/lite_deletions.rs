@@ -9,7 +9,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::lmq::LITE_QUEUE;
+use super::lmq::LMQ_QUEUE_ID;
 use super::queue::OffsetSource;
 use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::lite::split;
@@ -77,7 +77,7 @@ pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: Off
     }
     let names = LiteDeletion::parse_all(record.body).flat_map(|deletion| match deletion {
         LiteDeletion::Expired { queue, end } => {
-            let unchanged = shared.queues.get(queue, LITE_QUEUE).filter(|queue| queue.range().max <= end);
+            let unchanged = shared.queues.get(queue, LMQ_QUEUE_ID).filter(|queue| queue.range().max <= end);
             unchanged.map(|queue| Arc::clone(&queue.topic)).into_iter().collect()
         }
         LiteDeletion::Parent(topic) => shared.queues.lite_queue_names(Some(topic)),

@@ -23,7 +23,7 @@ use crate::store::read::view::View;
 use crate::store::shared::Shared;
 
 /// The id of an LMQ's only queue.
-pub const LITE_QUEUE: QueueId = QueueId(0);
+pub const LMQ_QUEUE_ID: QueueId = QueueId(0);
 
 /// Hard limit on the number of LMQs, regardless of the properties that clients send.
 const LMQS_MAX: usize = 2_000_000;
@@ -48,7 +48,7 @@ fn assigns_offsets(shared: &Shared, list: &str) -> bool {
 /// Returns whether a new message in `topic` would create an LMQ.
 pub(crate) fn needs_new_lmq(shared: &Shared, topic: &str, properties: &[u8]) -> bool {
     let list = dispatch_list(topic, properties).filter(|list| assigns_offsets(shared, list));
-    list.is_some_and(|list| lmq::elements(list).any(|name| shared.queues.get(name, LITE_QUEUE).is_none()))
+    list.is_some_and(|list| lmq::elements(list).any(|name| shared.queues.get(name, LMQ_QUEUE_ID).is_none()))
 }
 
 /// Returns the name of each LMQ that a message lists, with the queue offset that the message was assigned in that LMQ.
@@ -70,7 +70,7 @@ pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<App
     for (original, message) in append.messages.iter().zip(&mut updated.messages) {
         if let Some(list) = dispatch_list(&original.topic, &original.properties) {
             message.properties = properties_with_offsets(shared, original, list, &mut assigned_counts).into();
-        } else if topic_name::is_lmq(&original.topic) && original.queue == LITE_QUEUE {
+        } else if topic_name::is_lmq(&original.topic) && original.queue == LMQ_QUEUE_ID {
             // This message is sent directly to an LMQ and takes an offset there. Count it, because a later message of
             // this append may list the same LMQ.
             *assigned_counts.entry(&original.topic).or_default() += 1;
@@ -98,7 +98,7 @@ fn properties_with_offsets<'a>(
         return text;
     }
     let offset_in = |name: &str| {
-        let next = shared.queues.get(name, LITE_QUEUE).map(|queue| queue.next_offset());
+        let next = shared.queues.get(name, LMQ_QUEUE_ID).map(|queue| queue.next_offset());
         let next = next.or_else(|| (lmq_count(shared) < LMQS_MAX).then_some(QueueOffset(0)))?;
         let assigned = assigned_counts.get(name).copied().unwrap_or(0);
         lmq::accepts_from(name, &message.topic).then(|| (next + assigned).to_string())
@@ -119,8 +119,8 @@ fn properties_with_offsets<'a>(
 }
 
 /// Returns an LMQ, creating it if needed.
-pub(crate) fn queue(shared: &Shared, name: &str) -> Arc<Queue> {
-    shared.queues.get_or_create(name, LITE_QUEUE, || name.into())
+pub(crate) fn get_or_create(shared: &Shared, name: &str) -> Arc<Queue> {
+    shared.queues.get_or_create(name, LMQ_QUEUE_ID, || name.into())
 }
 
 fn lmq_count(shared: &Shared) -> usize {
@@ -143,7 +143,7 @@ impl View {
     /// Returns whether an LMQ exists.
     #[must_use]
     pub fn has_lmq(&self, name: &str) -> bool {
-        self.shared.queues.get(name, LITE_QUEUE).is_some()
+        self.shared.queues.get(name, LMQ_QUEUE_ID).is_some()
     }
 
     /// Returns whether all LMQs in `names` exist, or the missing ones can be created without exceeding `limit` LMQs.
@@ -159,6 +159,6 @@ impl View {
     /// open.
     #[must_use]
     pub fn lite_serial(&self, queue: &str) -> Option<u64> {
-        self.shared.queues.get(queue, LITE_QUEUE).map(|queue| queue.serial)
+        self.shared.queues.get(queue, LMQ_QUEUE_ID).map(|queue| queue.serial)
     }
 }

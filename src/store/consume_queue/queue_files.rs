@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 
-use super::lmq::LITE_QUEUE;
+use super::lmq::LMQ_QUEUE_ID;
 use super::queue::{LoadedQueue, Queue, UNIT_BYTES, Unit};
 use super::search::{BLANK_SCAN_UNITS, Search, partition_point_near};
 use super::table::{QueueTable, TopicQueues};
@@ -204,7 +204,7 @@ impl QueueTable {
             Ok::<_, Error>((Arc::new(Queue::loaded(Arc::clone(&name), reader.queue.id, serial, bounds)), stale_end))
         };
         if search == FileSearch::AssumeSingleFile && topic_name::is_lmq(topic) {
-            let placeholder = new_placeholder(LITE_QUEUE);
+            let placeholder = new_placeholder(LMQ_QUEUE_ID);
             let mut reader = UnitPageReader::new(self, disk, &placeholder);
             if reader.open_partly_filled_first_file() {
                 return Ok(vec![load_queue(reader, &[0])?]);
@@ -295,7 +295,7 @@ impl QueueTable {
 
     /// Erases stale entries from the queue's files: zeroes those after its last entry, and deletes the files that it no
     /// longer uses. This is needed so that neither Java nor a later startup loads the stale entries.
-    pub(crate) fn trim(&self, disk: &dyn Disk, queue: &Queue) -> Result<(), Error> {
+    pub(crate) fn erase_stale_entries(&self, disk: &dyn Disk, queue: &Queue) -> Result<(), Error> {
         let dir = self.queue_dir(queue);
         let end = queue.file_end();
         let mut removed = false;

@@ -29,7 +29,7 @@ use crate::store::files::open_files::{FileId, OpenFiles};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WrittenFile {
     /// Queue offset at which the file starts.
-    pub(crate) first_unit: i64,
+    pub(crate) file_start: i64,
     /// Whether this write may have created the file, in which case its directory needs an fsync too.
     pub(crate) is_new: bool,
 }
@@ -454,7 +454,7 @@ impl QueueTable {
             // The file also counts as new if this is the queue's first real entry. An earlier run may have created the
             // file with only blank entries, and ended before it fsynced the directory.
             let is_new = queue_offset - blank_count == file_start || queue_offset == write.queue.range().min.0;
-            written_files.push(WrittenFile { first_unit: file_start, is_new });
+            written_files.push(WrittenFile { file_start, is_new });
             queue_offset += i64::try_from(current.len() / UNIT_BYTES).unwrap_or(0);
             rest = remaining;
         }

@@ -106,13 +106,14 @@ pub(crate) fn get_or_create_lmqs(
     let listed = lmq::names_and_offsets(record.topic, record.properties).into_iter();
     let live =
         listed.filter(|(name, _)| has_queue_offset(record) && !is_deleted(name) && !is_deleted(lite::topic_of(name)));
-    live.map(|(name, offset)| (lmq::queue(shared, name), offset)).collect()
+    live.map(|(name, offset)| (lmq::get_or_create(shared, name), offset)).collect()
 }
 
 /// Returns whether a record changes the replicated metadata (such as topics or consumer offsets) of this log's DLedger
 /// group. A store whose replicas do not agree on a commit offset treats such records as ordinary messages.
 pub(crate) fn is_metadata_change(shared: &Shared, record: &RecordView<'_>) -> bool {
-    shared.options.commits.is_some() && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)
+    shared.options.commit_offset_source.is_some()
+        && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)
 }
 
 /// If the record marks the deletion of a topic or of lite topics, removes their queues. All messages before the record

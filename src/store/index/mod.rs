@@ -116,13 +116,13 @@ impl Index {
     }
 
     /// Returns the exclusive upper bound of the item numbers in a file.
-    pub(super) fn items_max(&self) -> i32 {
+    pub(super) fn item_number_limit(&self) -> i32 {
         i32::try_from(self.options.entries).unwrap_or(i32::MAX)
     }
 
-    /// Returns whether a file is full (Java: `isWriteFull`). The last item has number `items_max() - 1`.
+    /// Returns whether a file is full (Java: `isWriteFull`). The last item has number `item_number_limit() - 1`.
     fn is_full(&self, header: &Header) -> bool {
-        header.next_item_number >= self.items_max()
+        header.next_item_number >= self.item_number_limit()
     }
 
     pub(super) fn open(&self, name: u64, create: bool) -> Result<Arc<dyn File>, Error> {
@@ -274,7 +274,7 @@ impl Index {
         let slot = slot_of(hash, self.slot_count());
         file.read_exact_at(HEADER_BYTES + u64::from(slot) * SLOT_BYTES, &mut slot_bytes)?;
         let mut item_number = i32::from_be_bytes(slot_bytes);
-        while item_number > 0 && item_number < self.items_max() && found.len() < max_positions {
+        while item_number > 0 && item_number < self.item_number_limit() && found.len() < max_positions {
             let item = self.read_item(file, item_number)?;
             let time = header.begin_time + i64::from(item.seconds_since_begin) * 1000;
             let position = PhysicalOffset(item.physical);

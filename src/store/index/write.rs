@@ -71,7 +71,7 @@ impl Index {
                 files.push(self.create_next_file(disk, files.last(), new_file_timestamp)?);
             }
             let Some(file) = files.last_mut() else { break };
-            let free_items = usize::try_from(self.items_max() - file.header.next_item_number).unwrap_or(0);
+            let free_items = usize::try_from(self.item_number_limit() - file.header.next_item_number).unwrap_or(0);
             let key_range = written.key_count..pending_count.min(written.key_count + free_items);
             let handle = self.open(file.name, false)?;
             written.key_count = key_range.end;
@@ -186,7 +186,7 @@ impl<'f> Batch<'f> {
     /// if there is none. After a partly failed write, a slot may point to items that this batch is about to rewrite.
     /// Their `previous` links lead back to the slot's earlier value.
     fn newest_item_before_batch(&self, mut item_number: i32) -> io::Result<i32> {
-        while (self.first_item..self.index.items_max()).contains(&item_number) {
+        while (self.first_item..self.index.item_number_limit()).contains(&item_number) {
             let previous = self.index.read_item(self.file, item_number)?.previous;
             item_number = if previous < item_number { previous } else { 0 };
         }

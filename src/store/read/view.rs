@@ -198,7 +198,7 @@ impl View {
     ///
     /// # Errors
     /// As [`View::record_at`].
-    pub fn log_bytes(
+    pub fn read_log_bytes(
         &self,
         from: PhysicalOffset,
         max_bytes: usize,

@@ -109,7 +109,7 @@ pub(super) fn execute(
     now: Millis,
 ) -> Result<RecoveredStore, Error> {
     let shared = Arc::new(Shared::new(options, Arc::clone(disk), disk_state.log_start, disk_state.files_end)?);
-    let committed = shared.options.commits.map(|commits| match commits {
+    let committed = shared.options.commit_offset_source.map(|commits| match commits {
         CommitOffsetSource::Unknown => PhysicalOffset(0),
         CommitOffsetSource::InCheckpoint => PhysicalOffset(disk_state.checkpoint.confirm_offset.max(0)),
     });
@@ -449,7 +449,7 @@ impl Recovery<'_> {
             self.queues_to_trim.sort_by_key(|queue| queue.serial);
             self.queues_to_trim.dedup_by_key(|queue| queue.serial);
             for queue in &self.queues_to_trim {
-                self.shared.queues.trim(self.disk, queue)?;
+                self.shared.queues.erase_stale_entries(self.disk, queue)?;
             }
         }
         Ok(())

@@ -102,8 +102,8 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: Physi
     let mut newest_item_per_slot = vec![0i32; index.slot_count() as usize];
     let mut header = Header { used_slots: 0, next_item_number: 1, ..old };
     let mut last_physical = old.begin_physical;
-    'items: while header.next_item_number < index.items_max() {
-        let batch_items = ITEMS_PER_READ.min(index.items_max() - header.next_item_number);
+    'items: while header.next_item_number < index.item_number_limit() {
+        let batch_items = ITEMS_PER_READ.min(index.item_number_limit() - header.next_item_number);
         let mut bytes = vec![0; usize::try_from(batch_items).unwrap_or(0) * Item::BYTES];
         file.read_exact_at(index.item_offset(header.next_item_number), &mut bytes)?;
         for bytes in bytes.as_chunks::<{ Item::BYTES }>().0 {

@@ -25,7 +25,7 @@ mod scan;
 
 pub(super) use execute::RecoveredStore;
 pub(super) use index::truncate_index;
-pub use missing_log::check_log;
+pub use missing_log::check_log_not_missing;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -34,7 +34,7 @@ use super::consume_queue::tombstones::Tombstones;
 use super::error::Error;
 use super::files::owner::claim;
 use super::options::Options;
-use super::replica::quarantine::{quarantine_store_if_requested, remove_unfinished};
+use super::replica::quarantine::{quarantine_store_if_requested, remove_incomplete_quarantine};
 use super::retention::disk_limits::PendingWork;
 use super::retention::reserve;
 use super::store::Store;
@@ -129,7 +129,7 @@ impl Store {
         if let Some(quarantine_dir) = quarantine_store_if_requested(store, disk.as_ref(), now.wall)? {
             tracing::warn!(dir = %quarantine_dir.display(), "resync requested: the store's data was moved to a quarantine directory, and the store starts empty");
         } else if !options.is_resyncing {
-            check_log(disk.as_ref(), store)?;
+            check_log_not_missing(disk.as_ref(), store)?;
         }
         for dir in [&store.root, &store.commit_log, &store.consume_queue()] {
             disk.create_dir(dir).map_err(Error::io("create", dir))?;
@@ -137,7 +137,7 @@ impl Store {
         let lock = lock(options, disk.as_ref())?;
         // A replica quarantines log data by copying it aside before a truncation. If a crash interrupted that, delete
         // the incomplete copy.
-        remove_unfinished(disk.as_ref(), &store.root);
+        remove_incomplete_quarantine(disk.as_ref(), &store.root);
         // Check that the directory belongs to this broker, and record the owner in a marker file. A directory that is
         // new or was copied from another store is a new replica, and gets the random `new_copy_id` as its id.
         if let Some((owner, new_copy_id)) = &options.owner {
@@ -162,7 +162,7 @@ impl Store {
                 result => result?,
             }
         }
-        super::timers::truncate(&recovered.shared, disk.as_ref(), recovered.end)?;
+        super::timers::invalidate_timer_log_if_stale(&recovered.shared, disk.as_ref(), recovered.end)?;
         let mut opened = Store::new(recovered, device, lock, now.steady);
         Tombstones::load(&opened.view())?;
         progress.enter(Phase::Done);

@@ -288,7 +288,7 @@ impl Store {
             }
         };
         if outcome.is_err() {
-            self.restart_stream();
+            self.reset_replication_stream();
         }
         outcome
     }
@@ -324,7 +324,7 @@ impl Store {
             }
             self.begin_at(at)?;
         }
-        self.restart_stream();
+        self.reset_replication_stream();
         Ok(())
     }
 
@@ -346,7 +346,7 @@ impl Store {
         Ok(())
     }
 
-    pub(crate) fn restart_stream(&mut self) {
+    pub(crate) fn reset_replication_stream(&mut self) {
         let written = self.written();
         if let Role::Following { stream, .. } = &mut self.role {
             stream.restart(written);

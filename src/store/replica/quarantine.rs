@@ -42,7 +42,7 @@ pub(crate) fn quarantine_dir(root: &Path, from: PhysicalOffset, now: Millis) -> 
 }
 
 /// Removes an incomplete copy left by a crash. A failure is ignored here, because the next copy reports it.
-pub(crate) fn remove_unfinished(disk: &dyn Disk, root: &Path) {
+pub(crate) fn remove_incomplete_quarantine(disk: &dyn Disk, root: &Path) {
     let _ignored_result = disk.remove_dir(&root.join(DIR_NAME).join(UNFINISHED_DIR_NAME));
 }
 
@@ -160,8 +160,8 @@ pub(crate) fn quarantine_store_if_requested(
     Ok(Some(quarantine_dir))
 }
 
-/// Returns the name of the directory for a whole store. The name is saved in the resync marker before anything is moved,
-/// so that a move that is resumed after a crash does not split the store between two directories.
+/// Returns the name of the directory for a whole store. The name is saved in the resync marker before anything is
+/// moved, so that a move that is resumed after a crash does not split the store between two directories.
 fn whole_store_dir_name(disk: &dyn Disk, marker: &Path, now: Millis) -> String {
     const SUFFIX: &str = "-whole";
     // The operator may have put anything into the marker.

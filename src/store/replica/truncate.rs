@@ -94,7 +94,7 @@ impl Store {
     }
 
     fn request_truncation(&mut self, to: PhysicalOffset, quarantine_dir: Option<PathBuf>) -> Result<(), AppendError> {
-        if let Some(reason) = self.poisoned() {
+        if let Some(reason) = self.write_failure() {
             return Err(AppendError::Poisoned(reason.to_owned()));
         }
         if self.is_leading() {
@@ -111,7 +111,7 @@ impl Store {
         if to < committed && !self.shared.options.revocable_commits {
             return Err(AppendError::TruncateBelowCommitted { to, committed });
         }
-        self.restart_stream();
+        self.reset_replication_stream();
         self.truncation = Some(Truncation::Requested { to, quarantine_dir });
         Ok(())
     }
@@ -179,7 +179,7 @@ impl Store {
         self.flush.truncate(result.end);
         self.reput.truncate(result.end);
         self.maintenance.truncate(result);
-        self.restart_stream();
+        self.reset_replication_stream();
         events.push(Event::Truncated(result.end));
     }
 }
@@ -196,10 +196,10 @@ pub(crate) fn truncate(
     let (dropped_units, shortened) = truncate_queues(shared, end)?;
     let checkpoint = lower_checkpoint(shared, disk, end, checkpoint)?;
     durable_offset::lower(disk, &durable_offset::path(&shared.options.store), end)?;
-    timers::truncate(shared, disk, end)?;
+    timers::invalidate_timer_log_if_stale(shared, disk, end)?;
     erase_after(shared, disk, end)?;
     for queue in &shortened {
-        shared.queues.trim(disk, queue)?;
+        shared.queues.erase_stale_entries(disk, queue)?;
     }
     let (index_changed, index_deleted) = truncate_index(&shared.index, disk, end)?;
     Ok(TruncationResult { end, checkpoint, dropped_units, index_changed, index_deleted })

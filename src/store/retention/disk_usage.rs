@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::policy::{self, Disks, SegmentAge};
+use super::policy::{self, Disks, SegmentInfo};
 use super::reserve;
 use crate::env::{Disk, Inodes, OpenMode};
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
@@ -39,7 +39,7 @@ pub(crate) struct DiskCheckInput {
 pub(crate) struct DiskReport {
     pub(crate) input: DiskCheckInput,
     /// The position, modification time and size of each commit log file.
-    pub(crate) segments: Vec<SegmentAge>,
+    pub(crate) segments: Vec<SegmentInfo>,
     pub(crate) disks: Disks,
     /// Inode usage of the disk that holds the consume queues.
     pub(super) inodes: Option<Inodes>,
@@ -64,7 +64,7 @@ pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput
     let inodes = disk.inodes(queues_dir).map_err(Error::io("measure", queues_dir))?;
     let Backlog { half_message, delay_levels } = &input.backlog;
     Ok(DiskReport {
-        segments: policy::ages(&entries),
+        segments: policy::list_segments(&entries),
         disks,
         // Some network file systems always report that no inode is free. Ignore such a report if a file can still be
         // created.

@@ -111,7 +111,7 @@ pub(crate) struct Maintenance {
     pub(crate) topics_to_delete: Vec<String>,
     /// Set when another broker has reported the max offsets of its queues and they are not saved yet. The value is that
     /// broker's log position at the time of the report.
-    pub(crate) ends_to_save: Option<PhysicalOffset>,
+    pub(crate) unsaved_queue_ends_position: Option<PhysicalOffset>,
     segments_to_delete: Vec<i64>,
     /// Start position of the log file that a job is creating ahead of time.
     pub(crate) creating_segment: Option<i64>,
@@ -177,7 +177,7 @@ impl Maintenance {
             queues_to_trim: Vec::new(),
             being_trimmed: Vec::new(),
             topics_to_delete: Vec::new(),
-            ends_to_save: None,
+            unsaved_queue_ends_position: None,
             segments_to_delete: Vec::new(),
             creating_segment: None,
             is_scanning_offsets: false,
@@ -221,7 +221,7 @@ impl Maintenance {
     /// Records written files that need an fsync. A file stays marked as new until its directory has been fsynced.
     fn note_unsynced(&mut self, files: impl Iterator<Item = QueueFile>) {
         for written in files {
-            let known = self.unsynced_files.entry((written.queue.serial, written.file.first_unit));
+            let known = self.unsynced_files.entry((written.queue.serial, written.file.file_start));
             let file = known.or_insert_with(|| written.clone());
             file.file.is_new |= written.file.is_new;
         }
@@ -242,8 +242,8 @@ impl Store {
         self.maintenance.pinned_from = position.into_iter().chain(self.timer_retention_pin()).min();
     }
 
-    /// Returns whether the next [`Store::jobs`] call starts a disk usage check. If so, call [`Store::set_backlog`]
-    /// first.
+    /// Returns whether the next [`Store::take_due_jobs`] call starts a disk usage check. If so, call
+    /// [`Store::set_backlog`] first.
     #[must_use]
     pub fn is_disk_check_due(&self, now: Moment) -> bool {
         !self.stopping && self.disk_check_deadline().is_some_and(|at| now >= at)
@@ -344,7 +344,7 @@ impl Store {
             self.maintenance.checkpoint_target = Some(self.queue_totals());
         }
         if self.maintenance.checkpoint_target.is_some_and(|target| self.flush.flushed() < target.position) {
-            self.flush.request();
+            self.flush.request_sync();
         }
     }
 
@@ -413,7 +413,7 @@ impl Store {
         let position = totals.map_or(flushed, |totals| totals.position);
         // A store may not track a committed position, for example after it has left a DLedger group. The checkpoint
         // then keeps the old committed position, because the log still holds the data that was committed.
-        let confirm_offset = match self.shared.options.commits {
+        let confirm_offset = match self.shared.options.commit_offset_source {
             Some(_) => self.flush.committed().min(self.flush.flushed()).0,
             None => self.maintenance.checkpoint.confirm_offset,
         };

@@ -11,7 +11,7 @@ use crate::store::files::layout;
 
 /// The position, modification time and size of a log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SegmentAge {
+pub(crate) struct SegmentInfo {
     /// Log position of the file's first byte.
     pub(crate) base: i64,
     /// Modification time of the file.
@@ -21,10 +21,10 @@ pub(crate) struct SegmentAge {
 }
 
 /// Returns the log files among the entries of the commit log directory, oldest first.
-pub(crate) fn ages(entries: &[DirEntry]) -> Vec<SegmentAge> {
+pub(crate) fn list_segments(entries: &[DirEntry]) -> Vec<SegmentInfo> {
     let age = |entry: &DirEntry| {
         let base = layout::parse_offset_name(&entry.name)?;
-        Some(SegmentAge { base, modified: Millis(entry.modified_millis), bytes: entry.len })
+        Some(SegmentInfo { base, modified: Millis(entry.modified_millis), bytes: entry.len })
     };
     let mut ages: Vec<_> = entries.iter().filter(|entry| !entry.is_dir).filter_map(age).collect();
     ages.sort_by_key(|segment| segment.base);
@@ -85,7 +85,7 @@ impl ClockJumps {
     /// Returns a lower bound for the age of each file. A file dated in the future was written while the clock was
     /// ahead, and gets the age of the next newer file with a plausible date. A file dated in the past always keeps its
     /// own age, so it does not expire just because a newer file was written while the clock was behind.
-    fn ages(&self, segments: &[SegmentAge], now: Millis) -> Vec<i64> {
+    fn ages(&self, segments: &[SegmentInfo], now: Millis) -> Vec<i64> {
         let mut newer_file_age = 0;
         let mut ages: Vec<i64> = Vec::with_capacity(segments.len());
         for segment in segments.iter().rev() {
@@ -139,7 +139,7 @@ impl RetentionDecision {
 /// advance, so one file is deleted per check.
 pub(crate) fn decide(
     options: &Retention,
-    segments: &[SegmentAge],
+    segments: &[SegmentInfo],
     active_base: i64,
     disks: Disks,
     (now, jumps): (Millis, &ClockJumps),
@@ -225,9 +225,9 @@ mod tests {
 
     /// Returns six files of 100 bytes, of which the oldest three are older than 72 hours and the newest is being
     /// written. They start at the positions 0, 100 and so on.
-    fn segments(now: i64) -> Vec<SegmentAge> {
+    fn segments(now: i64) -> Vec<SegmentInfo> {
         let ages = [100, 90, 80, 70, 60, 0];
-        let segment = |(index, age): (usize, &i64)| SegmentAge {
+        let segment = |(index, age): (usize, &i64)| SegmentInfo {
             base: i64::try_from(index).unwrap() * 100,
             modified: Millis(now - age * HOUR),
             bytes: 100,
@@ -275,7 +275,7 @@ mod tests {
     fn forced_cleaning_deletes_only_as_many_files_as_needed() {
         // There are six files of 100 bytes on a disk of 10,000 bytes, so each is one percent.
         let now = Millis(1_700_000_000_000);
-        let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentAge { modified: now, ..s }).collect();
+        let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentInfo { modified: now, ..s }).collect();
         // Takes the used bytes. Returns the files to delete, and whether the disk counts as full.
         let decide = |bytes| {
             let decision = decide(&options(vec![]), &fresh, 500, used(bytes), (now, &ClockJumps::default()), false);
@@ -290,8 +290,8 @@ mod tests {
     #[test]
     fn a_separate_queue_disk_also_triggers_deletion() {
         let now = Millis(1_700_000_000_000);
-        let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentAge { modified: now, ..s }).collect();
-        let decide = |segments: &[SegmentAge], percent: u64| {
+        let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentInfo { modified: now, ..s }).collect();
+        let decide = |segments: &[SegmentInfo], percent: u64| {
             let queues = Some(DiskSpace { total: 100, available: 100 - percent });
             let (disks, now) = (Disks { queues, ..used(5_000) }, (now, &ClockJumps::default()));
             let decision = decide(&options(vec![]), segments, 500, disks, now, false);
@@ -308,7 +308,7 @@ mod tests {
     /// are listed oldest first, and the clock may have been wrong when they were written.
     fn check_ages(jumps: &ClockJumps, written: &[i64], expected: &[i64]) {
         let now = jumps.last_observed.unwrap_or_default().wall;
-        let segment = |hours: &i64| SegmentAge { base: 0, modified: Millis(now.0 - hours * HOUR), bytes: 100 };
+        let segment = |hours: &i64| SegmentInfo { base: 0, modified: Millis(now.0 - hours * HOUR), bytes: 100 };
         let segments: Vec<_> = written.iter().map(segment).collect();
         let ages: Vec<i64> = jumps.ages(&segments, now).iter().map(|age| age / HOUR).collect();
         assert_eq!(ages, expected, "{written:?}");
@@ -363,14 +363,14 @@ mod tests {
     fn the_active_file_is_never_deleted() {
         let now = Millis(1_700_000_000_000);
         let old: Vec<_> =
-            segments(now.0).into_iter().map(|s| SegmentAge { modified: Millis(0), ..s }).skip(4).collect();
-        let decide = |segments: &[SegmentAge], active_base| {
+            segments(now.0).into_iter().map(|s| SegmentInfo { modified: Millis(0), ..s }).skip(4).collect();
+        let decide = |segments: &[SegmentInfo], active_base| {
             decide(&options(vec![]), segments, active_base, used(9_900), (now, &ClockJumps::default()), false).to_delete
         };
         assert_eq!(decide(&old, 500), [400]);
         // The first file of an empty log has length 0 while it is being created. Deleting it would make every send
         // fail.
-        let being_created: Vec<_> = [0, 100].map(|base| SegmentAge { base, modified: now, bytes: 0 }).into();
+        let being_created: Vec<_> = [0, 100].map(|base| SegmentInfo { base, modified: now, bytes: 0 }).into();
         assert!(decide(&being_created[..1], 0).is_empty());
         assert_eq!(decide(&being_created, 100), [0]);
     }

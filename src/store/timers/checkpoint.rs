@@ -69,7 +69,7 @@ impl EscapedProgress {
     pub(super) fn merge(&mut self, other: &EscapedProgress, end: QueueOffset) {
         if !self.progress.includes(&other.progress) {
             self.progress.merge(&other.progress);
-            self.progress.limit(end);
+            self.progress.cap_offsets_at(end);
             self.min_offset = self.min_offset.max(other.min_offset);
         }
     }
@@ -112,7 +112,7 @@ impl ExternalProgress {
 fn java_progress(java: &TimerCheckpoint) -> TimerProgress {
     let mut progress = TimerProgress::default();
     // The range ends before the first tick of the slot `last_read` (`true` would select its second tick).
-    progress.raise(Tick::ALL.start..Tick::new(java.last_read, false), QueueOffset(java.master_queue_offset));
+    progress.mark_done_below(Tick::ALL.start..Tick::new(java.last_read, false), QueueOffset(java.master_queue_offset));
     progress
 }
 
@@ -182,8 +182,8 @@ impl TimerCheckpointFile {
     /// Returns the checkpoint to use when the timer log has to be rebuilt.
     pub(super) fn without_timer_log(mut self, shared: &Shared) -> TimerCheckpointFile {
         let end = shared.queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default();
-        self.external.limit(end);
-        self.exceptions.escaped.limit(end);
+        self.external.cap_offsets_at(end);
+        self.exceptions.escaped.cap_offsets_at(end);
         let java = TimerCheckpoint { log_flushed: 0, queue_offset: 0, master_queue_offset: 0, ..self.java };
         TimerCheckpointFile {
             java,
@@ -209,7 +209,11 @@ impl TimerCheckpointFile {
 
 /// Invalidates the timer log if it was built from records beyond `end`, the end of the commit log after a truncation or
 /// recovery.
-pub(in crate::store) fn truncate(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result<(), Error> {
+pub(in crate::store) fn invalidate_timer_log_if_stale(
+    shared: &Shared,
+    disk: &dyn Disk,
+    end: PhysicalOffset,
+) -> Result<(), Error> {
     let checkpoint = TimerCheckpointFile::load(shared, disk)?;
     // Importing a Java broker's store copies its timer checkpoint but not its timer log. Reset such a checkpoint, so
     // that a Java broker that later opens this store does not rely on positions in the missing timer log.

@@ -90,7 +90,7 @@ mod tests {
         let [not_replicated, left_to_master, rolled] = [1, 3, 5].map(|time| Millis(time)..Millis(time + 1));
         let mut exceptions =
             ProgressExceptions { not_replicated, left_to_master, rolled, escaped: TimerProgress::default() };
-        exceptions.escaped.raise(Tick::ALL, QueueOffset(7));
+        exceptions.escaped.mark_done_below(Tick::ALL, QueueOffset(7));
         assert_eq!(ProgressExceptions::decode(&[exceptions.encode(), vec![0; 100]].concat()), Some(exceptions));
         assert_eq!(ProgressExceptions::decode(&[0; 100]), None);
     }

@@ -207,9 +207,9 @@ impl Wheel {
         Ok(builder.has_progressed.then_some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.batch }))
     }
 
-    /// Drops those scans in progress (`self.open`) whose timers have all been delivered, here or by another broker.
+    /// Drops the unfinished scans whose timers have all been delivered, here or by another broker.
     pub(super) fn drop_finished_scans(&mut self) {
-        self.open.retain(|scan| match scan.bookmarks.first() {
+        self.unfinished_scans.retain(|scan| match scan.bookmarks.first() {
             Some((_, newest)) => !self.done.covers(scan.tick, *newest),
             None => scan.next.is_some() && self.slots.contains_key(&scan.tick.slot()),
         });
@@ -223,7 +223,7 @@ impl Wheel {
             && tick.due_time(self.options.precision_millis) <= now
         {
             if slot.unit_count > BURST_UNITS {
-                builder.batch.progress.raise(finished_ticks.start..tick, self.next_index_offset);
+                builder.batch.progress.mark_done_below(finished_ticks.start..tick, self.next_index_offset);
                 finished_ticks = tick.next()..tick.next();
                 bursts.push((tick, slot));
                 continue;
@@ -234,7 +234,7 @@ impl Wheel {
                 break;
             }
             finished_ticks.end = tick.next();
-            builder.batch.progress.raise(finished_ticks.clone(), self.next_index_offset);
+            builder.batch.progress.mark_done_below(finished_ticks.clone(), self.next_index_offset);
             // The batch takes no further ticks once it holds a record to requeue. That record may be a recall, which
             // must be back in the wheel before the slot of the timer that it cancels is scanned. Otherwise that timer
             // would be delivered.
@@ -242,15 +242,16 @@ impl Wheel {
                 break;
             }
         }
-        builder.batch.progress.raise(finished_ticks, self.next_index_offset);
+        builder.batch.progress.mark_done_below(finished_ticks, self.next_index_offset);
         Ok(bursts)
     }
 
     /// Adds the pending timers of one tick to the batch, oldest first, and updates the batch's progress. Adds nothing
     /// until the tick's chain is completely scanned, which may take several calls.
     fn add_tick(&mut self, tick: Tick, slot: Slot, builder: &mut BatchBuilder) -> Result<(), Error> {
-        let existing_index = self.open.iter().position(|scan| scan.tick == tick);
-        let mut scan = existing_index.map_or_else(|| TickScan::new(tick, slot), |index| self.open.swap_remove(index));
+        let existing_index = self.unfinished_scans.iter().position(|scan| scan.tick == tick);
+        let mut scan =
+            existing_index.map_or_else(|| TickScan::new(tick, slot), |index| self.unfinished_scans.swap_remove(index));
         self.scan_chain(&mut scan, builder)?;
         while scan.next.is_none() && !builder.is_full() {
             let mut done_below = builder.batch.progress.done_below(tick);
@@ -268,19 +269,19 @@ impl Wheel {
                 builder.add(record.map(|record| DueTimer { record, should_requeue: unit.is_beyond_span }));
                 done_below = unit.offset + 1;
             }
-            builder.batch.progress.raise(tick..tick.next(), done_below);
+            builder.batch.progress.mark_done_below(tick..tick.next(), done_below);
         }
-        self.open.push(scan);
+        self.unfinished_scans.push(scan);
         Ok(())
     }
 
     /// Continues the scan of a tick's chain until it is complete or the batch may read no more units.
     fn scan_chain(&mut self, scan: &mut TickScan, builder: &mut BatchBuilder) -> Result<(), Error> {
-        scan.next = scan.next.filter(|next| *next >= self.log.start());
+        scan.next = scan.next.filter(|next| *next >= self.timer_log.start());
         while builder.units_left > 0
             && let Some(position) = scan.next
         {
-            let unit = self.log.read_backward(position)?;
+            let unit = self.timer_log.read_backward(position)?;
             if (unit.is_recall || unit.is_rolled)
                 && !unit.is_beyond_span
                 && let Some(record) = self.read_record(&unit)?
@@ -307,7 +308,7 @@ impl Wheel {
     ) -> Result<Vec<TimerUnit>, Error> {
         let (mut units, mut next) = (Vec::new(), Some(bookmark));
         while let Some(position) = next {
-            let unit = self.log.read_backward(position)?;
+            let unit = self.timer_log.read_backward(position)?;
             if unit.offset < done_below {
                 break;
             }
@@ -321,8 +322,8 @@ impl Wheel {
     /// regardless of their due time. They are requeued so that retention can delete their commit log file.
     fn add_expiring(&mut self, before: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
         let (mut position, mut done_below) = (self.oldest_pending, QueueOffset(0));
-        while position < self.log.end() && !builder.is_full() && builder.units_left > 0 {
-            let unit = self.log.read_forward(position)?;
+        while position < self.timer_log.end() && !builder.is_full() && builder.units_left > 0 {
+            let unit = self.timer_log.read_forward(position)?;
             if unit.physical >= before || self.must_keep_recall(&unit) {
                 break;
             }
@@ -333,9 +334,9 @@ impl Wheel {
                 );
             }
             (position, done_below, builder.units_left) =
-                (self.log.next_position(position), unit.offset + 1, builder.units_left - 1);
+                (self.timer_log.next_position(position), unit.offset + 1, builder.units_left - 1);
         }
-        builder.batch.progress.raise(Tick::ALL, done_below);
+        builder.batch.progress.mark_done_below(Tick::ALL, done_below);
         Ok(())
     }
 
@@ -348,9 +349,9 @@ impl Wheel {
         // newest to oldest is not enough, because a superseded record that was copied forward lies after the rolled one
         // in the log.
         for is_marking_pass in [false, true] {
-            let mut next = Some(slot.last).filter(|last| *last >= self.log.start());
+            let mut next = Some(slot.last).filter(|last| *last >= self.timer_log.start());
             while let Some(position) = next {
-                let unit = self.log.read_backward(position)?;
+                let unit = self.timer_log.read_backward(position)?;
                 let is_relevant = if is_marking_pass { !scan.rolled.is_empty() } else { unit.is_rolled };
                 if is_relevant
                     && !(unit.is_recall || unit.is_beyond_span)
@@ -359,7 +360,7 @@ impl Wheel {
                     if !is_marking_pass {
                         scan.track_cancellations(&record);
                     } else if scan.cancels(&record) {
-                        self.log.mark_done(position)?;
+                        self.timer_log.mark_done(position)?;
                     }
                 }
                 next = unit.previous;

@@ -40,7 +40,7 @@ mod unit;
 mod wheel;
 
 pub use checkpoint::ExternalProgress;
-pub(super) use checkpoint::truncate;
+pub(super) use checkpoint::invalidate_timer_log_if_stale;
 pub use dequeue::{Delivery, DueBatch, DueTimer};
 pub(super) use metrics::PublishedTimerState;
 pub use metrics::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS, TimerCounts, WheelMetrics};

@@ -60,7 +60,7 @@ impl Wheel {
             // queue offsets, so all earlier ones of that tick are done too.
             if let Some(unit) = record.and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
             {
-                self.done.raise(unit.tick..unit.tick.next(), unit.offset + 1);
+                self.done.mark_done_below(unit.tick..unit.tick.next(), unit.offset + 1);
             }
         }
         Ok(())

@@ -29,15 +29,15 @@ pub(super) struct Tick(i64);
 impl Tick {
     pub(super) const ALL: Range<Tick> = Tick(0)..Tick(i64::MAX);
 
-    pub(super) fn new(slot: Millis, is_late: bool) -> Tick {
-        Tick(slot.0.clamp(0, i64::MAX / 4) * 2 + i64::from(is_late))
+    pub(super) fn new(slot: Millis, is_second_half: bool) -> Tick {
+        Tick(slot.0.clamp(0, i64::MAX / 4) * 2 + i64::from(is_second_half))
     }
 
     pub(super) fn slot(self) -> Millis {
         Millis(self.0 / 2)
     }
 
-    pub(super) fn is_late(self) -> bool {
+    pub(super) fn is_second_half(self) -> bool {
         self.0 % 2 == 1
     }
 
@@ -47,7 +47,7 @@ impl Tick {
 
     /// Returns the time at which all timers of the tick are due.
     pub(super) fn due_time(self, precision_millis: i64) -> Millis {
-        self.slot().plus(if self.is_late() { precision_millis } else { precision_millis / 2 })
+        self.slot().plus(if self.is_second_half() { precision_millis } else { precision_millis / 2 })
     }
 }
 
@@ -72,7 +72,7 @@ impl TimerProgress {
     }
 
     /// Marks the timers of `ticks` with queue offsets less than `below` as done.
-    pub(super) fn raise(&mut self, ticks: Range<Tick>, below: QueueOffset) {
+    pub(super) fn mark_done_below(&mut self, ticks: Range<Tick>, below: QueueOffset) {
         if !ticks.is_empty() {
             self.merge(&TimerProgress { steps: vec![(ticks.start, below), (ticks.end, QueueOffset(0))] });
         }
@@ -93,7 +93,7 @@ impl TimerProgress {
 
     /// Caps all offsets at `end`, the end of the timer topic, because new timers will get the offsets from `end` on and
     /// must not count as done.
-    pub(super) fn limit(&mut self, end: QueueOffset) {
+    pub(super) fn cap_offsets_at(&mut self, end: QueueOffset) {
         self.steps.iter_mut().for_each(|(_, below)| *below = end.min(*below));
         self.coalesce();
     }
@@ -142,11 +142,11 @@ mod tests {
             let mut progress = TimerProgress::default();
             for &(from, until, below) in &raises {
                 let before = progress.clone();
-                progress.raise(Tick(from)..Tick(until), QueueOffset(below));
+                progress.mark_done_below(Tick(from)..Tick(until), QueueOffset(below));
                 prop_assert!(progress.includes(&before));
                 prop_assert_eq!(before.includes(&progress), before == progress);
             }
-            progress.limit(QueueOffset(end));
+            progress.cap_offsets_at(QueueOffset(end));
             for tick in 0..13 {
                 let raised = raises.iter().filter(|(from, until, _)| (*from..*until).contains(&tick));
                 prop_assert_eq!(progress.done_below(Tick(tick)).0, raised.map(|raise| raise.2.min(end)).max().unwrap_or(0));

@@ -102,7 +102,7 @@ impl TimerStep {
         // As a slave, this broker may have skipped timers that only a master can deliver. Now that it is master, it
         // reopens the wheel to deliver them, and carries over `escaped`, the set of timers that were already sent to
         // other masters, so that those are not delivered twice.
-        if self.delivery == Some(Delivery::Append) && wheel.reclaim_left_timers(disk)? {
+        if self.delivery == Some(Delivery::Append) && wheel.reclaim_timers_left_to_master(disk)? {
             self.external = self
                 .wheel
                 .take()
@@ -148,7 +148,7 @@ impl Store {
     /// [`Event::TimersDue`]. The broker passes `None` while it delivers a batch. It requests the next batch by passing
     /// `Some` again, once the store can tell that the previous batch is done: either that batch's progress record is
     /// readable, or the broker has called `add_external_timer_progress`.
-    pub fn deliver_timers(&mut self, delivery: Option<Delivery>) {
+    pub fn set_timer_delivery(&mut self, delivery: Option<Delivery>) {
         self.timers.delivery = delivery.filter(|_| !self.stopping);
     }
 

@@ -1,6 +1,5 @@
 //! The occupied slots of the timer wheel, and the file `timerwheel` (Java: `TimerWheel`). A slot groups the timers that
-//! are due in the same interval. A tick is one half of that interval, and `is_late` means the second half. A unit is
-//! one timer's entry in the timer log.
+//! are due in the same interval. A tick is one half of that interval. A unit is one timer's entry in the timer log.
 //!
 //! The file is written only for Java brokers and never read here, since the snapshot (`snapshot.rs`) holds more
 //! information. At startup, Java brings `timerwheel` up to date by replaying the last two timer log files, so it is
@@ -44,20 +43,21 @@ impl Slot {
 
     pub(super) fn add(&mut self, position: TimerLogOffset, unit: &TimerUnit) {
         (self.last, self.unit_count) = (position, self.unit_count.saturating_add(1));
-        self.tick_end_offsets[usize::from(unit.tick.is_late())] = unit.offset + 1;
+        self.tick_end_offsets[usize::from(unit.tick.is_second_half())] = unit.offset + 1;
     }
 
     /// Returns whether `tick`, one half of this slot, has timers that are not in `done`, the set of delivered or
     /// otherwise finished timers.
     pub(super) fn has_pending(&self, tick: Tick, done: &TimerProgress) -> bool {
-        done.done_below(tick) < self.tick_end_offsets[usize::from(tick.is_late())]
+        done.done_below(tick) < self.tick_end_offsets[usize::from(tick.is_second_half())]
     }
 }
 
 /// Returns the first tick at or after `from` with pending timers.
 pub(super) fn next_pending(slots: &Slots, from: Tick, done: &TimerProgress) -> Option<(Tick, Slot)> {
     let later = slots.range(from.slot()..);
-    let mut ticks = later.flat_map(|(time, slot)| [false, true].map(|is_late| (Tick::new(*time, is_late), *slot)));
+    let mut ticks =
+        later.flat_map(|(time, slot)| [false, true].map(|is_second_half| (Tick::new(*time, is_second_half), *slot)));
     ticks.find(|(tick, slot)| *tick >= from && slot.has_pending(*tick, done))
 }
 

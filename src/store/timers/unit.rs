@@ -7,8 +7,7 @@
 //!
 //! A slot of the timer wheel groups the timers that are due in the same interval. The fields `time` and `delay` add up
 //! to the start time of the timer's slot. The reserved bytes, which Java never reads, hold the queue offset (44 bits),
-//! four flags and a checksum. Each half of a slot is called a tick, and the flag `is_late` says that the timer is due
-//! in the second one.
+//! four flags and a checksum. Each half of a slot is called a tick.
 
 use bytes::{Buf, BufMut};
 
@@ -91,7 +90,7 @@ impl TimerUnit {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let (start, slot) = (out.len(), self.tick.slot());
         let delay = i32::try_from(slot.since(self.store_time)).unwrap_or(0);
-        let flags = [self.tick.is_late(), self.is_recall, self.is_beyond_span, self.is_rolled];
+        let flags = [self.tick.is_second_half(), self.is_recall, self.is_beyond_span, self.is_rolled];
         out.put_uint(UNIT_BYTES as u64, 4);
         out.put_i64(self.previous.map_or(-1, |position| position.0));
         out.put_i32(MAGIC + MAGIC_ROLL * i32::from(self.is_beyond_span) + MAGIC_DELETE * i32::from(self.is_recall));
@@ -114,9 +113,9 @@ impl TimerUnit {
             (fields.get_i64(), fields.get_i32(), Millis(fields.get_i64()), fields.get_i32());
         let (physical, size, topic_hash) = (PhysicalOffset(fields.get_i64()), fields.get_u32(), fields.get_i32());
         let bits = fields.get_uint(6).cast_signed();
-        let [is_late, is_recall, is_beyond_span, is_rolled] = [8, 4, 2, 1].map(|flag| bits & flag != 0);
+        let [is_second_half, is_recall, is_beyond_span, is_rolled] = [8, 4, 2, 1].map(|flag| bits & flag != 0);
         let (previous, offset) = ((previous >= 0).then_some(TimerLogOffset(previous)), QueueOffset(bits >> 4));
-        let tick = Tick::new(store_time.plus(delay.into()), is_late);
+        let tick = Tick::new(store_time.plus(delay.into()), is_second_half);
         Some(TimerUnit {
             previous,
             tick,
@@ -153,8 +152,8 @@ mod tests {
             flags: [bool; 5],
             bit in 0..UNIT_BYTES * 8,
         ) {
-            let ([previous, slot, offset, physical], [is_chained, is_late, is_recall, is_beyond_span, is_rolled]) = (numbers, flags);
-            let (previous, tick) = (is_chained.then_some(TimerLogOffset(previous)), Tick::new(Millis(slot), is_late));
+            let ([previous, slot, offset, physical], [is_chained, is_second_half, is_recall, is_beyond_span, is_rolled]) = (numbers, flags);
+            let (previous, tick) = (is_chained.then_some(TimerLogOffset(previous)), Tick::new(Millis(slot), is_second_half));
             let (store_time, offset, physical) = (Millis(slot - i64::from(delay)), QueueOffset(offset), PhysicalOffset(physical));
             let unit = TimerUnit { previous, tick, store_time, offset, physical, size, topic_hash, is_recall, is_beyond_span, is_rolled };
             let mut bytes = Vec::new();

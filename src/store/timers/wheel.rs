@@ -59,7 +59,7 @@ const ROLLED_UNITS_MAX: i64 = 20_000;
 pub(super) struct Wheel {
     pub(super) view: View,
     pub(super) options: Timers,
-    pub(super) log: TimerLog,
+    pub(super) timer_log: TimerLog,
     pub(super) slots: Slots,
     /// Position of the first unit not yet loaded into `slots`. It lags behind the timer log's end only after a start.
     loaded_until: TimerLogOffset,
@@ -93,7 +93,7 @@ pub(super) struct Wheel {
     /// Chains of finished slots whose units are still counted as waiting in the metrics.
     finished_chains: Vec<RangeInclusive<TimerLogOffset>>,
     /// Unfinished scans of ticks whose delivery takes more than one step.
-    pub(super) open: Vec<TickScan>,
+    pub(super) unfinished_scans: Vec<TickScan>,
     checkpoint: TimerCheckpointFile,
     metrics: WheelMetrics,
     /// Number of units added or removed since the last snapshot.
@@ -127,7 +127,7 @@ impl Wheel {
             checkpoint.format = format;
         }
         let mut wheel = Wheel {
-            log: TimerLog::open(
+            timer_log: TimerLog::open(
                 shared,
                 disk,
                 options.log_file_bytes,
@@ -148,7 +148,7 @@ impl Wheel {
             oldest_pending: checkpoint.oldest_pending,
             oldest_unit: None,
             finished_chains: Vec::new(),
-            open: Vec::new(),
+            unfinished_scans: Vec::new(),
             metrics: WheelMetrics::default(),
             changes_since_snapshot: 0,
             is_dirty: true,
@@ -165,7 +165,7 @@ impl Wheel {
     /// Restores the state from the snapshot, if the timer log still has all units from the snapshot's start on.
     fn restore(&mut self, disk: &dyn Disk) {
         if let Some((snapshot, slots)) = Snapshot::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
-            && snapshot.units.start >= self.log.start()
+            && snapshot.units.start >= self.timer_log.start()
         {
             (self.oldest_pending, self.loaded_until) = (snapshot.units.start, snapshot.units.end);
             (self.slots, self.newest_indexed) = (slots, snapshot.newest);
@@ -219,7 +219,7 @@ impl Wheel {
     }
 
     pub(super) fn is_loaded(&self) -> bool {
-        self.loaded_until >= self.log.end()
+        self.loaded_until >= self.timer_log.end()
     }
 
     fn timer_queue_range(&self) -> Range {
@@ -252,7 +252,7 @@ impl Wheel {
         }
         self.next_progress_offset = scan.next;
         self.done.merge(&self.logged_progress);
-        self.done.raise(Tick::ALL, self.timer_queue_range().min);
+        self.done.mark_done_below(Tick::ALL, self.timer_queue_range().min);
         Ok(())
     }
 
@@ -266,7 +266,7 @@ impl Wheel {
         self.escaped.merge(&escaped, self.timer_queue_range().max);
         let local_version = &mut self.checkpoint.java.version;
         *local_version = version.map_or(*local_version, |version| version.max(*local_version));
-        progress.limit(self.timer_queue_range().max);
+        progress.cap_offsets_at(self.timer_queue_range().max);
         if self.done.includes(&progress) {
             return;
         }
@@ -289,7 +289,7 @@ impl Wheel {
 
     /// Takes over the timers that this broker, now the leader, skipped as a slave because only a master can deliver
     /// them. Returns `true` if the wheel must be reopened, because their units were already removed.
-    pub(super) fn reclaim_left_timers(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
+    pub(super) fn reclaim_timers_left_to_master(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
         if self.checkpoint.exceptions.left_to_master.is_empty()
             || self.logged_progress.includes(&self.checkpoint.external)
         {
@@ -314,7 +314,7 @@ impl Wheel {
             if self.is_loaded() {
                 break;
             }
-            let unit = self.log.read_forward(self.loaded_until)?;
+            let unit = self.timer_log.read_forward(self.loaded_until)?;
             // This unit started a new chain, so the earlier units of its slot were already done.
             if unit.previous.is_none()
                 && let Some(slot) = self.slots.remove(&unit.tick.slot())
@@ -333,7 +333,7 @@ impl Wheel {
         let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(visible_end);
         let (end, time) = self.index_target.map_or((assigned_end, now), |(end, time)| (end.min(assigned_end), time));
         for _ in 0..SCANS_PER_STEP {
-            if self.next_index_offset >= end.min(visible_end) || !self.log.has_capacity() {
+            if self.next_index_offset >= end.min(visible_end) || !self.timer_log.has_capacity() {
                 break;
             }
             let scan = self.scan_topic(WHEEL_TIMER, self.next_index_offset)?;
@@ -344,7 +344,7 @@ impl Wheel {
                     Some(unit) => {
                         self.record_progress_exceptions(&unit);
                         let previous = self.add_to_slot(&unit, true);
-                        self.log.push(&TimerUnit { previous, ..unit });
+                        self.timer_log.push(&TimerUnit { previous, ..unit });
                         self.next_index_offset = entry.offset + 1;
                     }
                     None if entry.physical < self.view.log_range().0 => {}
@@ -385,7 +385,8 @@ impl Wheel {
     /// reloaded from the timer log at startup.
     fn add_to_slot(&mut self, unit: &TimerUnit, is_new: bool) -> Option<TimerLogOffset> {
         let (position, time) = (self.loaded_until, unit.tick.slot());
-        (self.loaded_until, self.newest_indexed) = (self.log.next_position(position), (unit.physical, unit.store_time));
+        (self.loaded_until, self.newest_indexed) =
+            (self.timer_log.next_position(position), (unit.physical, unit.store_time));
         self.changes_since_snapshot += 1;
         if self.done.covers(unit.tick, unit.offset)
             && !self.slots.contains_key(&time)
@@ -404,8 +405,8 @@ impl Wheel {
     fn remove_finished(&mut self, now: Millis) -> Result<bool, Error> {
         let mut units_left = STEP_UNITS;
         self.oldest_unit = None;
-        while self.oldest_pending < self.log.end() {
-            let unit = self.log.read_forward(self.oldest_pending)?;
+        while self.oldest_pending < self.timer_log.end() {
+            let unit = self.timer_log.read_forward(self.oldest_pending)?;
             if units_left == 0 || !self.done.covers(unit.tick, unit.offset) || self.must_keep_recall(&unit) {
                 self.oldest_unit = Some(unit);
                 break;
@@ -415,7 +416,7 @@ impl Wheel {
                 self.metrics.on_dequeued(&unit);
             }
             (self.oldest_pending, self.is_dirty, units_left) =
-                (self.log.next_position(self.oldest_pending), true, units_left - 1);
+                (self.timer_log.next_position(self.oldest_pending), true, units_left - 1);
         }
         while !self.is_catching_up()
             && self.oldest_slot_end_if_finished().is_some_and(|end| end <= now)
@@ -426,7 +427,7 @@ impl Wheel {
         while units_left > 0
             && let Some(chain) = self.finished_chains.pop()
         {
-            let unit = self.log.read_backward(*chain.end())?;
+            let unit = self.timer_log.read_backward(*chain.end())?;
             self.metrics.on_dequeued(&unit);
             self.finished_chains
                 .extend(unit.previous.filter(|previous| chain.contains(previous)).map(|last| *chain.start()..=last));
@@ -446,8 +447,9 @@ impl Wheel {
     /// because a Java broker that takes over the store would resume at the oldest slot and read every later one.
     fn oldest_slot_end_if_finished(&self) -> Option<Millis> {
         let (time, slot) = self.slots.iter().next()?;
-        let has_pending =
-            [false, true].into_iter().any(|is_late| slot.has_pending(Tick::new(*time, is_late), &self.done));
+        let has_pending = [false, true]
+            .into_iter()
+            .any(|is_second_half| slot.has_pending(Tick::new(*time, is_second_half), &self.done));
         (!has_pending).then(|| time.plus(self.options.precision_millis))
     }
 
@@ -485,7 +487,7 @@ impl Wheel {
     }
 
     fn next_save(&self) -> Option<Moment> {
-        let Some(saved_at) = self.saved_at.filter(|_| self.log.has_capacity()) else { return Some(Moment(0)) };
+        let Some(saved_at) = self.saved_at.filter(|_| self.timer_log.has_capacity()) else { return Some(Moment(0)) };
         let is_idle = self.slots.is_empty() && self.metrics.enqueue_rate + self.metrics.dequeue_rate == 0;
         match self.is_dirty {
             true => Some(saved_at.plus(millis(self.options.flush_interval))),
@@ -521,29 +523,29 @@ impl Wheel {
                 TimerRetentionPin { from: self.newest_indexed.0, unneeded_at_queue_end: Some(self.next_index_offset) }
             }
         };
-        let has_completed_file = self.log.save(disk)?;
+        let has_completed_file = self.timer_log.save(disk)?;
         self.refresh_snapshot(disk);
         let (shared, precision) = (&*self.view.shared, self.options.precision_millis);
         let (java, current_slot) = (&mut self.checkpoint.java, timer::slot_of(now.plus(1), precision));
         java.last_read = self.slots.keys().next().map_or(current_slot, |first| current_slot.min(*first));
         (java.log_flushed, java.queue_offset, java.master_queue_offset) =
-            (self.log.end().0, self.next_index_offset.0, self.next_index_offset.0);
+            (self.timer_log.end().0, self.next_index_offset.0, self.next_index_offset.0);
         self.checkpoint.oldest_pending = self.oldest_pending;
         self.checkpoint.save(shared, disk)?;
         self.is_dirty = false;
         if has_completed_file {
             slots::save(&self.slots, disk, &shared.options.store.root, precision)?;
         }
-        if self.finished_chains.is_empty() { self.log.delete_before(self.oldest_pending) } else { Ok(()) }
+        if self.finished_chains.is_empty() { self.timer_log.delete_before(self.oldest_pending) } else { Ok(()) }
     }
 
     /// Writes a snapshot if a start would have to replay many changes since the last one, or if timer log files that
     /// the last one needs are about to be deleted.
     fn refresh_snapshot(&mut self, disk: &dyn Disk) {
-        let threshold =
-            (SNAPSHOT_CHANGES_PER_SLOT * self.slots.len()).max(self.log.units_per_file() / SNAPSHOTS_PER_FILE_MAX);
+        let threshold = (SNAPSHOT_CHANGES_PER_SLOT * self.slots.len())
+            .max(self.timer_log.units_per_file() / SNAPSHOTS_PER_FILE_MAX);
         if !self.finished_chains.is_empty()
-            || self.changes_since_snapshot <= threshold && !self.log.has_file_before(self.oldest_pending)
+            || self.changes_since_snapshot <= threshold && !self.timer_log.has_file_before(self.oldest_pending)
         {
             return;
         }
@@ -562,16 +564,16 @@ impl Wheel {
     /// Marks the units with queue offsets in `offsets` as done in the timer log. These timers were copied forward, but
     /// their originals still exist, so a Java broker would otherwise deliver both.
     fn mark_copied_as_done(&mut self, offsets: std::ops::Range<QueueOffset>) -> Result<(), Error> {
-        let mut position = self.log.start();
-        while !offsets.is_empty() && position < self.log.end() {
-            let unit = self.log.read_forward(position)?;
+        let mut position = self.timer_log.start();
+        while !offsets.is_empty() && position < self.timer_log.end() {
+            let unit = self.timer_log.read_forward(position)?;
             if unit.offset >= offsets.end {
                 break;
             }
             if unit.offset >= offsets.start {
-                self.log.mark_done(position)?;
+                self.timer_log.mark_done(position)?;
             }
-            position = self.log.next_position(position);
+            position = self.timer_log.next_position(position);
         }
         Ok(())
     }
@@ -588,12 +590,12 @@ impl Wheel {
         for (time, slot) in self.slots.iter() {
             let is_partly_delivered = [false, true]
                 .into_iter()
-                .any(|is_late| self.done.done_below(Tick::new(*time, is_late)) > done_in_all_ticks);
-            let mut next = Some(slot.last).filter(|last| is_partly_delivered && *last >= self.log.start());
+                .any(|is_second_half| self.done.done_below(Tick::new(*time, is_second_half)) > done_in_all_ticks);
+            let mut next = Some(slot.last).filter(|last| is_partly_delivered && *last >= self.timer_log.start());
             while let Some(position) = next {
-                let unit = self.log.read_backward(position)?;
+                let unit = self.timer_log.read_backward(position)?;
                 if self.done.covers(unit.tick, unit.offset) {
-                    self.log.mark_done(position)?;
+                    self.timer_log.mark_done(position)?;
                 }
                 next = unit.previous;
             }

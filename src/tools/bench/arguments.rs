@@ -80,7 +80,7 @@ impl Arguments {
             let common = load.common_mut();
             let connection = common.access.resolve(host).map_err(|error| Error::Arguments(error.to_string()))?;
             common.namesrv = common.namesrv.take().or_else(|| connection.namesrv.clone());
-            common.resolved = Some(connection);
+            common.resolved_access = Some(connection);
         }
         Ok(())
     }
@@ -141,7 +141,7 @@ pub(super) struct CommonArguments {
     pub(super) access: AccessOptions,
     /// The result of resolving `access`. Without it, the clients use neither credentials nor TLS.
     #[arg(skip)]
-    pub(super) resolved: Option<Connection>,
+    pub(super) resolved_access: Option<Connection>,
 }
 
 /// Process IDs, parsed from a list separated by commas, spaces or newlines.
@@ -181,7 +181,7 @@ impl CommonArguments {
 #[derive(Args, Clone, Debug)]
 pub(super) struct SendArguments {
     #[command(flatten)]
-    pub(super) shared: CommonArguments,
+    pub(super) common: CommonArguments,
     /// Body size in bytes, or a range of sizes ("1KiB", "100-4000")
     #[arg(long, default_value = "1KiB", value_parser = parse_sizes)]
     pub(super) size: SizeRange,
@@ -213,7 +213,7 @@ pub(super) struct SendArguments {
 #[derive(Args, Clone, Debug)]
 pub(super) struct ConsumeArguments {
     #[command(flatten)]
-    pub(super) shared: CommonArguments,
+    pub(super) common: CommonArguments,
     /// Consumer group; the benchmark reads all queues itself and does not share them with other members
     #[arg(long, default_value = "bench-consumer")]
     pub(super) group: String,
@@ -269,7 +269,7 @@ impl SendArguments {
 
     /// Checks that the number of requests in flight at all brokers is within the limit.
     pub(super) fn check_total_slots(&self, brokers: usize) -> Result<(), Error> {
-        let slots = self.slots_per_connection()? as usize * self.shared.connections as usize * brokers;
+        let slots = self.slots_per_connection()? as usize * self.common.connections as usize * brokers;
         if slots > SLOTS_MAX {
             let formula = "--connections times --inflight times the brokers";
             return Err(Error::Arguments(format!("{formula} is {slots}, more than {SLOTS_MAX}")));
@@ -291,7 +291,7 @@ impl SendArguments {
     /// Returns the parameters that all send requests of the run share.
     pub(super) fn request_shape(&self) -> RequestShape {
         RequestShape {
-            queue_count: self.shared.queues,
+            queue_count: self.common.queues,
             messages_per_request: self.batch,
             sizes: self.size,
             has_send_time_property: self.send_time,
@@ -300,7 +300,7 @@ impl SendArguments {
 
     /// Returns the names of the topics to send to.
     pub(super) fn topics(&self) -> Vec<Arc<str>> {
-        let name = self.shared.topic.as_str();
+        let name = self.common.topic.as_str();
         match self.topics {
             1 => vec![name.into()],
             topics => (0..topics).map(|number| format!("{name}-{number}").into()).collect(),

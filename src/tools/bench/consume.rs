@@ -61,7 +61,7 @@ struct QueueProgress {
 /// Starts the workers, and divides each broker's queues among its connections. The workers run until their tasks are
 /// cancelled.
 pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<RunningLoad, Error> {
-    let (common, connections) = (&arguments.shared, arguments.shared.connections as usize);
+    let (common, connections) = (&arguments.common, arguments.common.connections as usize);
     let cluster = Cluster::new(common, env);
     let targets = cluster.find_or_create_targets(common, &[common.topic.as_str().into()], Access::Read).await?;
     let role =
@@ -115,7 +115,7 @@ async fn fetch_start_offset(
     arguments: &ConsumeArguments,
     target: &TargetQueue,
 ) -> Result<QueueOffset, Error> {
-    let topic = &arguments.shared.topic;
+    let topic = &arguments.common.topic;
     let mut command = Command { code: request::QUERY_CONSUMER_OFFSET, ..Command::default() };
     let header = QueryConsumerOffsetRequest {
         consumer_group: &arguments.group,
@@ -140,7 +140,7 @@ async fn fetch_min_or_max_offset(
     target: &TargetQueue,
     position: StartPosition,
 ) -> Result<QueueOffset, Error> {
-    let topic = &arguments.shared.topic;
+    let topic = &arguments.common.topic;
     let (operation, code) = match position {
         StartPosition::First => ("min offset", request::GET_MIN_OFFSET),
         StartPosition::Last => ("max offset", request::GET_MAX_OFFSET),
@@ -186,7 +186,7 @@ impl Worker {
             {
                 let queue = &mut self.queues[index];
                 if queue.drain_until.take_if(|drain_until| queue.next_offset >= *drain_until).is_some() {
-                    self.completion.part_done();
+                    self.completion.finish_part();
                 }
                 command.ext.clear();
                 self.pull_header(&self.queues[index]).encode(&mut command.ext);
@@ -239,7 +239,7 @@ impl Worker {
                         let sent_us = record.property(SENT_TIME_PROPERTY).and_then(|sent_us| sent_us.parse().ok());
                         let born_us = sent_us.unwrap_or(record.born_timestamp.0.saturating_mul(1_000));
                         let age_us = now_us.saturating_sub(born_us);
-                        interval.latency(Duration::from_micros(u64::try_from(age_us).unwrap_or(0)));
+                        interval.record_latency(Duration::from_micros(u64::try_from(age_us).unwrap_or(0)));
                     }
                     Err(error) => malformed = Some(error.to_string()),
                 }

@@ -90,7 +90,7 @@ impl IntervalStats {
     }
 
     /// Records a latency sample.
-    pub(super) fn latency(&mut self, elapsed: Duration) {
+    pub(super) fn record_latency(&mut self, elapsed: Duration) {
         self.latency.saturating_record(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX));
     }
 
@@ -113,7 +113,7 @@ impl IntervalStats {
     }
 
     /// Records the age of a request that is still in flight when the run ends.
-    pub(super) fn in_flight(&mut self, age: Duration) {
+    pub(super) fn record_in_flight(&mut self, age: Duration) {
         self.in_flight.push(age);
     }
 
@@ -258,7 +258,7 @@ mod tests {
         let mut interval = IntervalStats::new();
         for micros in latencies {
             interval.record_success(1, 10);
-            interval.latency(Duration::from_micros(micros));
+            interval.record_latency(Duration::from_micros(micros));
         }
         errors.iter().for_each(|reason| interval.record_error(reason));
         interval
@@ -301,7 +301,7 @@ mod tests {
     fn take_resets_all_recorders_and_keeps_brokers_separate() {
         let recorders = Recorders::new(2, 2);
         recorders.record((0, 0), |interval| interval.record_success(1, 10));
-        recorders.record((0, 3), |interval| interval.latency(Duration::from_secs(1)));
+        recorders.record((0, 3), |interval| interval.record_latency(Duration::from_secs(1)));
         recorders.record((1, 1), |interval| interval.record_success(2, 20));
         recorders.record((1, 1), |interval| interval.late += 1);
         let taken = recorders.take();
@@ -309,7 +309,7 @@ mod tests {
         let taken = sum(&taken);
         assert_eq!((taken.messages, taken.bytes, taken.requests, taken.late), (3, 30, 2, 1));
         assert_eq!(recorders.take(), [IntervalStats::new(), IntervalStats::new()]);
-        recorders.record((1, 0), |interval| interval.latency(Duration::from_millis(1)));
+        recorders.record((1, 0), |interval| interval.record_latency(Duration::from_millis(1)));
         assert_eq!(sum(&recorders.take()).percentiles().map(|latency| latency.max_us), Some(1_000));
     }
 
@@ -327,7 +327,7 @@ mod tests {
     fn a_stall_at_the_end_of_the_run_counts_as_latency() {
         let check = |is_open_loop, in_flight_count: usize, overdue, expected_p99_us: std::ops::Range<u64>| {
             let mut run = interval(std::iter::repeat_n(1_000, 3_300), &[]);
-            (0..in_flight_count).for_each(|_| run.in_flight(Duration::from_millis(2_700)));
+            (0..in_flight_count).for_each(|_| run.record_in_flight(Duration::from_millis(2_700)));
             let in_flight_at_end = run.finalize(is_open_loop, overdue);
             assert_eq!(
                 in_flight_at_end,
@@ -358,7 +358,7 @@ mod tests {
     fn recent_in_flight_requests_do_not_change_the_percentiles() {
         let mut run = interval(std::iter::repeat_n(1_000, 1_000), &[]);
         let before = run.percentiles();
-        (0..8).for_each(|age| run.in_flight(Duration::from_micros(100 * age)));
+        (0..8).for_each(|age| run.record_in_flight(Duration::from_micros(100 * age)));
         assert_eq!(run.finalize(CLOSED_LOOP, None), InFlightAtEnd { requests: 8, oldest_us: 700, is_unusual: false });
         assert_eq!(run.percentiles(), before);
     }

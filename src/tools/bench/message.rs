@@ -50,7 +50,7 @@ pub(super) struct RequestShape {
     pub(super) has_send_time_property: bool,
 }
 
-/// Name of the property that holds `SendTimes::due_us`, the time from which a message's latency is measured.
+/// Name of the property that holds `SendTimes::latency_start_us`, the time from which a message's latency is measured.
 pub(super) const SENT_TIME_PROPERTY: &str = "BENCH_SENT";
 
 /// The timestamps of a request.
@@ -60,7 +60,7 @@ pub(super) struct SendTimes {
     pub(super) born: Millis,
     /// The time from which the request's latency is measured, in microseconds since the Unix epoch. It is the due time
     /// if the request was held up by a late response to an earlier one, and otherwise the time of sending.
-    pub(super) due_us: i64,
+    pub(super) latency_start_us: i64,
 }
 
 impl RequestBuilder {
@@ -152,7 +152,11 @@ impl RequestBuilder {
         properties::append(&mut self.properties, key::UNIQ_KEY, &self.message_id);
         properties::append(&mut self.properties, key::WAIT_STORE_MSG_OK, "true");
         if self.shape.has_send_time_property {
-            properties::append(&mut self.properties, SENT_TIME_PROPERTY, itoa::Buffer::new().format(times.due_us));
+            properties::append(
+                &mut self.properties,
+                SENT_TIME_PROPERTY,
+                itoa::Buffer::new().format(times.latency_start_us),
+            );
         }
     }
 }
@@ -185,7 +189,7 @@ mod tests {
         RequestBuilder::new("G", shape, 7)
     }
 
-    const TIMES: SendTimes = SendTimes { born: Millis(9), due_us: 8_765 };
+    const TIMES: SendTimes = SendTimes { born: Millis(9), latency_start_us: 8_765 };
 
     #[test]
     fn a_single_send_matches_the_java_client_request() {

@@ -307,7 +307,7 @@ mod tests {
         let mut total = IntervalStats::new();
         for micros in 1..=1000 {
             total.record_success(1, 1024);
-            total.latency(Duration::from_micros(micros * 10));
+            total.record_latency(Duration::from_micros(micros * 10));
         }
         total.record_error("code 2 SYSTEM_BUSY");
         total.late += 1;

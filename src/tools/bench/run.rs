@@ -41,15 +41,15 @@ pub(super) struct RunningLoad {
 impl Workload {
     pub(super) fn common(&self) -> &CommonArguments {
         match self {
-            Workload::Send(send) => &send.shared,
-            Workload::Consume(consume) => &consume.shared,
+            Workload::Send(send) => &send.common,
+            Workload::Consume(consume) => &consume.common,
         }
     }
 
     pub(super) fn common_mut(&mut self) -> &mut CommonArguments {
         match self {
-            Workload::Send(send) => &mut send.shared,
-            Workload::Consume(consume) => &mut consume.shared,
+            Workload::Send(send) => &mut send.common,
+            Workload::Consume(consume) => &mut consume.common,
         }
     }
 
@@ -93,7 +93,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
     }
     // The run fails if one of the watched server processes exited during it.
     match report.server.as_ref().and_then(|server| server.ended.first()) {
-        Some(pid) => Err(servers::ended(*pid)),
+        Some(pid) => Err(servers::exited_error(*pid)),
         None => Ok(()),
     }
 }
@@ -220,7 +220,7 @@ fn send_settings(arguments: &super::arguments::SendArguments) -> Result<Settings
         size_min: Some(arguments.size.min),
         size_max: Some(arguments.size.max),
         rate: arguments.rate,
-        ..common_settings(&arguments.shared)
+        ..common_settings(&arguments.common)
     })
 }
 
@@ -229,7 +229,7 @@ fn consume_settings(arguments: &super::arguments::ConsumeArguments) -> Settings 
         mode: "pull",
         messages_per_request: arguments.batch.unsigned_abs(),
         group: Some(arguments.group.clone()),
-        ..common_settings(&arguments.shared)
+        ..common_settings(&arguments.common)
     }
 }
 

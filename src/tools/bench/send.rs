@@ -77,7 +77,7 @@ struct BrokerSchedule {
 
 /// Starts all workers. They run until their tasks are cancelled.
 pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<RunningLoad, Error> {
-    let common = &arguments.shared;
+    let common = &arguments.common;
     arguments.check_size()?;
     let slots_per_connection = arguments.slots_per_connection()?;
     let rate = arguments.request_rate()?;
@@ -97,7 +97,7 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     let completion = Arc::new(Completion::new(pipelines.len()));
     let recorders = Arc::new(Recorders::new(brokers.len(), common.connections as usize));
     let (oneway, broker_count) = (arguments.mode == Mode::Oneway, brokers.len());
-    let stored_count = if oneway { Some(StoredCount::before(&cluster, &brokers).await?) } else { None };
+    let stored_count = if oneway { Some(StoredCount::take_baseline(&cluster, &brokers).await?) } else { None };
     let builder = RequestBuilder::new("bench-producer", arguments.request_shape(), run_id);
     let broker = |(index, targets)| BrokerSchedule { targets, schedule: Schedule::new(rate, index, broker_count) };
     let context = Arc::new(SendContext {
@@ -150,7 +150,7 @@ impl SendContext {
         let targets = &self.brokers[broker].targets;
         let index = request.number / self.brokers.len() as u64 % targets.len() as u64;
         let delay_us = i64::try_from(now.elapsed.saturating_sub(request.latency_start).as_micros()).unwrap_or(0);
-        let times = SendTimes { born: Millis(now.unix_us / 1_000), due_us: now.unix_us - delay_us };
+        let times = SendTimes { born: Millis(now.unix_us / 1_000), latency_start_us: now.unix_us - delay_us };
         builder.request(request.number, &targets[usize::try_from(index).unwrap_or(0)], times)
     }
 
@@ -171,7 +171,7 @@ impl Worker {
         let send_all = async { if context.oneway { self.send_oneway().await } else { self.send().await } };
         tokio::select! {
             () = context.workers.cancelled() => self.record_in_flight(),
-            () = send_all => context.completion.part_done(),
+            () = send_all => context.completion.finish_part(),
         }
         self.pipeline
     }
@@ -185,7 +185,8 @@ impl Worker {
         let sent = self.pipeline.pending().map(|request| request.latency_start);
         let unwritten = std::iter::from_fn(|| self.slots.take_due()).map(|request| request.latency_start);
         self.context.recorders.record(self.recorder_key, |interval| {
-            sent.chain(unwritten).for_each(|latency_start| interval.in_flight(now.saturating_sub(latency_start)));
+            sent.chain(unwritten)
+                .for_each(|latency_start| interval.record_in_flight(now.saturating_sub(latency_start)));
         });
     }
 
@@ -232,12 +233,12 @@ impl Worker {
                 match &outcome {
                     Ok(response) if response.code == response::SUCCESS => {
                         interval.record_success(self.builder.messages_per_request(), request.bytes);
-                        interval.latency(latency);
+                        interval.record_latency(latency);
                         continue;
                     }
                     Ok(_) => {}
                     // Record a timeout as a latency too, since the real latency is at least this long.
-                    Err(CallError::Timeout { .. }) => interval.latency(latency),
+                    Err(CallError::Timeout { .. }) => interval.record_latency(latency),
                     Err(_) => has_connection_failed = true,
                 }
                 interval.record_error(&failure_reason(&outcome));

@@ -30,7 +30,7 @@ impl Servers {
     /// Looks up the processes. Fails unless all of them are running.
     pub(super) fn find(pids: &[u32]) -> Result<Servers, Error> {
         let find = |pid: &u32| match Usage::from_pid(*pid) {
-            Ok(_) if Usage::has_exited(*pid) => Err(ended(*pid)),
+            Ok(_) if Usage::has_exited(*pid) => Err(exited_error(*pid)),
             Ok(usage) => Ok(Process { pid: *pid, usage, has_exited: false }),
             Err(source) => Err(Error::Server { pid: *pid, source }),
         };
@@ -71,7 +71,7 @@ impl Process {
 }
 
 /// Returns the error for a server process that has exited.
-pub(super) fn ended(pid: u32) -> Error {
+pub(super) fn exited_error(pid: u32) -> Error {
     Error::Server { pid, source: std::io::Error::new(std::io::ErrorKind::NotFound, "the process has ended") }
 }
 

@@ -23,7 +23,7 @@ pub(super) struct StoredCount {
 
 impl StoredCount {
     /// Takes the initial counts. Must be called before the load starts.
-    pub(super) async fn before(cluster: &Cluster, brokers: &[Vec<TargetQueue>]) -> Result<StoredCount, Error> {
+    pub(super) async fn take_baseline(cluster: &Cluster, brokers: &[Vec<TargetQueue>]) -> Result<StoredCount, Error> {
         let mut initial_sums = Vec::new();
         for targets in brokers {
             initial_sums.push(fetch_max_offset_sum(cluster, targets).await?);

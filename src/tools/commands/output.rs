@@ -166,7 +166,7 @@ impl Output {
     }
 
     /// Records that the command found a problem in the cluster, which leads to a non-zero exit code.
-    pub fn set_unhealthy(&mut self) {
+    pub fn set_failure_exit_code(&mut self) {
         self.outcome = Outcome::Unhealthy;
     }
 

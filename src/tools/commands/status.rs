@@ -54,7 +54,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     };
     if !status.is_healthy {
         // This makes the command exit with a non-zero code.
-        out.set_unhealthy();
+        out.set_failure_exit_code();
     }
     out.show(&status, |out| print_health(&status.health, out))
 }

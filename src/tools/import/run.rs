@@ -166,7 +166,7 @@ impl Import<'_> {
     /// the first corrupt one.
     fn discards_entries_after(&self, end: &ScanEnd) -> Result<bool, ImportError> {
         Ok(self.arguments.cut_damaged
-            && !self.source.stopped_at(end)
+            && !self.source.shutdown_confirms_end(end)
             && scan::find_entry_after(&self.source.dledger_log, end)?.is_some())
     }
 
@@ -174,7 +174,7 @@ impl Import<'_> {
     /// Such entries are tolerated with `--cut-damaged`, and when a graceful shutdown recorded `end` as the end of the
     /// log.
     fn check_end(&self, end: &ScanEnd) -> Result<(), ImportError> {
-        if self.arguments.cut_damaged || self.source.stopped_at(end) {
+        if self.arguments.cut_damaged || self.source.shutdown_confirms_end(end) {
             return Ok(());
         }
         let dledger_log = &self.source.dledger_log;

@@ -136,7 +136,7 @@ impl Source {
     /// Returns whether the last entry that a scan found (`end.last`) is the one that a graceful shutdown recorded as
     /// the last of the log. Any later bytes are then left over from a truncation, because DLedger does not erase
     /// truncated entries.
-    pub(super) fn stopped_at(&self, end: &ScanEnd) -> bool {
+    pub(super) fn shutdown_confirms_end(&self, end: &ScanEnd) -> bool {
         end.last.is_some() && end.last.map(|last| last.index) == self.last_index_at_shutdown
     }
 }

@@ -167,11 +167,11 @@ fn shut_down(store: &mut Store, disk: &dyn Disk, now: Now) -> Result<(), ImportE
     while !store.is_drained() {
         // Dispatch the remaining records to the consume queues and the index.
         store.reput(&mut Vec::new());
-        for job in store.jobs(now) {
+        for job in store.take_due_jobs(now) {
             events.extend(store.complete(job.run(disk), now.wall));
         }
     }
-    let final_result = store.stopping(now).run(disk);
+    let final_result = store.create_final_job(now).run(disk);
     events.extend(store.complete(final_result, now.wall));
     match events.into_iter().find_map(|event| if let Event::Failed(error) = event { Some(error) } else { None }) {
         Some(error) => Err(ImportError::Store(error)),

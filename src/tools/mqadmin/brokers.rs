@@ -23,7 +23,8 @@ impl Selection {
         Scope { cluster: self.cluster.clone(), brokers: Vec::new() }
     }
 
-    /// Returns the broker of `-b`, or else the masters of the cluster. It warns about each broker name without a master.
+    /// Returns the broker of `-b`, or else the masters of the cluster. It warns about each broker name without a
+    /// master.
     pub async fn masters(&self, admin: &AdminClient, out: &mut Output) -> Result<Vec<Broker>, Error> {
         if let Some(address) = &self.address {
             return Ok(vec![Broker::from_address(address)]);
@@ -42,7 +43,7 @@ impl Selection {
 }
 
 /// Returns a broker to query for each broker name in the route of `topic`.
-pub(super) async fn with_topic(topic: &str, admin: &AdminClient, out: &mut Output) -> Result<Vec<Broker>, Error> {
+pub(super) async fn hosting_topic(topic: &str, admin: &AdminClient, out: &mut Output) -> Result<Vec<Broker>, Error> {
     Ok(out.warn_and_unwrap(admin.brokers_to_query_for(topic, &Scope::default()).await?))
 }
 

@@ -77,9 +77,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let brokers = match (topic, &arguments.cluster) {
         // `cluster` is looked up as a topic: it is either a parent topic or the topic named after the cluster.
         (Some(topic), Some(cluster)) if admin.route(topic).await?.is_none() => {
-            brokers::with_topic(cluster, admin, out).await?
+            brokers::hosting_topic(cluster, admin, out).await?
         }
-        (Some(topic), _) => brokers::with_topic(topic, admin, out).await?,
+        (Some(topic), _) => brokers::hosting_topic(topic, admin, out).await?,
         (None, _) => out.warn_and_unwrap(admin.brokers_to_query().await?),
     };
     let mut progress = Progress::default();

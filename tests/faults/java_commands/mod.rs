@@ -1,5 +1,5 @@
-//! Java's commands in `deploy/bin`, `mqcontainer health` and the notifications to systemd. Each test has its own network
-//! and PID namespaces, so it can use the default ports, and `mqshutdown` and `health` see only its processes.
+//! Java's commands in `deploy/bin`, `mqcontainer health` and the notifications to systemd. Each test has its own
+//! network and PID namespaces, so it can use the default ports, and `mqshutdown` and `health` see only its processes.
 
 mod health;
 mod scripts;

@@ -239,7 +239,7 @@ async fn a_revocation_survives_a_failover_in_controller_mode() -> TestResult<()>
     };
     let mut group = Group::start(2, &controller, keys).await?;
     let until_in_sync = async |group: &Group| {
-        let status = |running: &TestContainer| running.container.brokers()[0].replica();
+        let status = |running: &TestContainer| running.container.brokers()[0].controller_mode_status();
         until("one replica is a slave in the SyncStateSet", || async {
             let mut statuses = group.running.iter().flatten().filter_map(status);
             statuses.any(|status| status.role == ReplicaRole::Slave && status.is_in_sync())

@@ -58,7 +58,8 @@ impl UserAdmin {
         until("the change is acknowledged", || async { self.call(broker, command.clone()).await.is_ok() }).await;
     }
 
-    /// Describes each user as `name:password`, followed by its status if disabled, and by the resources of its policies.
+    /// Describes each user as `name:password`, followed by its status if disabled, and by the resources of its
+    /// policies.
     pub async fn users(&self, broker: &str) -> TestResult<Vec<String>> {
         let users: Vec<UserInfo> = self.list(broker, request::AUTH_LIST_USER).await?;
         let acls: Vec<AclInfo> = self.list(broker, request::AUTH_LIST_ACL).await?;

@@ -89,8 +89,9 @@ async fn find_replica(running: &TestContainer, is_wanted: impl Fn(&ReplicaInfo) 
     let found = std::cell::RefCell::new(None);
     until("a matching replica exists", || async {
         let brokers = running.container.brokers().into_iter();
-        let mut replicas =
-            brokers.filter_map(|broker| Some((broker.identity.id.0, broker.endpoint.clone(), broker.replica()?)));
+        let mut replicas = brokers.filter_map(|broker| {
+            Some((broker.identity.id.0, broker.endpoint.clone(), broker.controller_mode_status()?))
+        });
         found.replace(replicas.find(&is_wanted));
         found.borrow().is_some()
     })

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 
 use mqcontainer::broker::ReplicaRole;
-use mqcontainer::broker::transactions::GROUP;
+use mqcontainer::broker::transactions::CHECKPOINT_GROUP;
 use mqcontainer::env::{SystemClock, Tasks};
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
@@ -90,7 +90,8 @@ async fn bodies(peer: &TestClient, broker: &str) -> String {
 /// Waits until the consumer offset of the half topic, where the next master would resume checking, has passed both half
 /// messages.
 async fn until_half_offset_advances(peer: &TestClient, broker: &str) {
-    let offset = || query_offset(peer, broker, request::QUERY_CONSUMER_OFFSET, topic_name::TRANSACTION_HALF, GROUP);
+    let offset =
+        || query_offset(peer, broker, request::QUERY_CONSUMER_OFFSET, topic_name::TRANSACTION_HALF, CHECKPOINT_GROUP);
     until("the consumer offset of the half topic advances", || async {
         offset().await.is_ok_and(|offset| offset >= Some(2))
     })

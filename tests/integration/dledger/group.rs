@@ -283,7 +283,7 @@ pub async fn start(
     let client = Client::new(&broker_label, transport, Arc::clone(&env.clock), &tasks, None);
     let channels = PeerChannels {
         listener: Listener::Port(listening?),
-        link_security: LinkSecurity::open(env),
+        link_security: LinkSecurity::unsecured(env),
         server_client: client.clone(),
         client,
         upstream: Arc::new(watch::channel(Upstream::default()).0),

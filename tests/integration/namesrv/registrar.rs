@@ -199,8 +199,8 @@ async fn members_discover_each_other_with_old_and_new_name_servers() {
         registrar.remove(&online_member(0).identity).await;
         wait_for_members(&registrar, &slave, &[1]).await;
 
-        // The last known member list is kept when no NameServer responds. A pre-online broker sends only member queries,
-        // so its registrar reports a NameServer as unreachable once such a query has failed.
+        // The last known member list is kept when no NameServer responds. A pre-online broker sends only member
+        // queries, so its registrar reports a NameServer as unreachable once such a query has failed.
         let (observer, observer_registrar) =
             (pre_online_member(2), Registrar::start(&list, &harness.env, &harness.transport));
         observer_registrar.update(observer.clone()).await;

@@ -71,7 +71,7 @@ impl Service for ScriptedService {
             READ_HELD => {
                 let (held, mut request) = (Arc::clone(&self.held), Request { command, reply, connection });
                 drop(tokio::spawn(async move {
-                    if request.reply.may_read().await {
+                    if request.reply.acquire_read_permit().await {
                         held.lock().unwrap().push(request);
                     }
                 }));
@@ -87,7 +87,7 @@ impl Service for ScriptedService {
 }
 
 async fn respond_when_outbox_has_capacity(command: Command, mut reply: ReplySlot) {
-    if reply.may_read().await {
+    if reply.acquire_read_permit().await {
         let length = command.ext.get("bytes").unwrap().parse().unwrap();
         reply.respond(Command { body: Body::from(vec![b'x'; length]), ..Command::default() });
     }

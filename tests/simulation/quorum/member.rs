@@ -46,7 +46,7 @@ impl Member {
         let now = time_at(now);
         let hard_state = std::fs::read_to_string(root.join("promises")).ok();
         let commits = if hard_state.is_some() { CommitOffsetSource::InCheckpoint } else { CommitOffsetSource::Unknown };
-        let options = Options { commits: Some(commits), ..support::store::options(root, "").unwrap() };
+        let options = Options { commit_offset_source: Some(commits), ..support::store::options(root, "").unwrap() };
         let mut store = Store::open(options, Arc::clone(&disk), now, &Progress::default()).unwrap();
         store.follow_master();
         let member_id = MemberId(u32::try_from(id).unwrap());
@@ -112,12 +112,12 @@ impl Member {
                 self.apply_effect(effect, &mut outbox);
             }
         }
-        if self.is_promotion_pending && self.store.lead() {
+        if self.is_promotion_pending && self.store.try_promote() {
             self.is_promotion_pending = false;
             self.log.on_promoted(self.store.written());
             self.save_epochs();
         }
-        for job in self.store.jobs(self.now) {
+        for job in self.store.take_due_jobs(self.now) {
             let job_result = job.run(&*self.disk);
             self.store.complete(job_result, self.now.wall);
         }
@@ -136,16 +136,16 @@ impl Member {
             }
             Effect::Send { to, message } => outbox.push((to, message)),
             Effect::Commit { end } => self.store.commit(end),
-            Effect::StepsDown { .. } => self.store.follow_master(),
+            Effect::StepDown { .. } => self.store.follow_master(),
             Effect::Elected { .. } => (self.is_promotion_pending, self.following) = (true, None),
-            Effect::Follows { term, leader } => self.following = leader.map(|leader| (term, leader)),
+            Effect::Follow { term, leader } => self.following = leader.map(|leader| (term, leader)),
             // A new leader appends a marker as the first entry of its term.
-            Effect::Mark { term, text } => {
+            Effect::AppendMarker { term, text } => {
                 let end = self.append("MARKS", text);
                 let extent = self.extent();
                 self.log.on_marker_appended(extent, term, Ok(end), &mut self.effects);
             }
-            Effect::Leads { .. } | Effect::Members { .. } => {}
+            Effect::BecameLeader { .. } | Effect::MembershipChanged { .. } => {}
             Effect::Fail { reason } => panic!("{reason}"),
         }
     }
@@ -196,7 +196,8 @@ impl Member {
             self.handle_event(Event::Following { term, end: leader_end });
             leader.handle_event(Event::LinkOpened { member: self.id, term });
         }
-        if let Some(bytes) = leader.store.view().log_bytes(own_end, REPLICATION_BYTES_MAX, ReadMode::Blocking).unwrap()
+        if let Some(bytes) =
+            leader.store.view().read_log_bytes(own_end, REPLICATION_BYTES_MAX, ReadMode::Blocking).unwrap()
         {
             self.store.append_raw(own_end, bytes, self.now.wall).unwrap();
         }

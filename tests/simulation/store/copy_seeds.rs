@@ -206,7 +206,7 @@ impl Pair {
         if rng.percent(50) {
             self.follower.dispatch();
         }
-        let mut is_waiting = !self.follower.store().lead();
+        let mut is_waiting = !self.follower.store().try_promote();
         while is_waiting {
             self.follower.collect_jobs();
             assert!(!self.follower.pending_jobs.is_empty(), "a pending promotion must have a job to run");

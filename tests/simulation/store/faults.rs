@@ -232,7 +232,7 @@ fn failed_fsync_of_many_queues_poisons_the_store() {
     world.collect_jobs();
     // Run jobs until the sync of the whole file system, which flushes the queues, has failed. It is not the first job,
     // because the commit log must be fsynced before it.
-    while world.disk.volume_syncs() == 0 && world.store().poisoned().is_none() {
+    while world.disk.volume_syncs() == 0 && world.store().write_failure().is_none() {
         if world.pending_jobs.is_empty() {
             world.collect_jobs();
         }
@@ -240,7 +240,7 @@ fn failed_fsync_of_many_queues_poisons_the_store() {
         world.disk.fail_volume_syncs(1);
         world.run_job(0);
     }
-    assert!(world.store().poisoned().is_some());
+    assert!(world.store().write_failure().is_some());
     assert!(matches!(world.append_one("t", 0, 100), Err(AppendError::Poisoned(_))));
 }
 

@@ -14,8 +14,8 @@ use crate::store::world::{LOG_FILE_BYTES, World, options, path};
 
 /// Builds a stopped group member whose messages are all committed.
 fn stopped_member(seed: u64) -> World {
-    let commits = Some(CommitOffsetSource::Unknown);
-    let mut world = World::with_options(seed, Options { commits, ..options(FlushDiskType::Sync) });
+    let commit_offset_source = Some(CommitOffsetSource::Unknown);
+    let mut world = World::with_options(seed, Options { commit_offset_source, ..options(FlushDiskType::Sync) });
     for index in 0..30 {
         world.append_one("t", index % 2, 700).unwrap();
     }
@@ -24,7 +24,7 @@ fn stopped_member(seed: u64) -> World {
     world.store().commit(end);
     world.run_until_idle();
     world.stop();
-    world.options.commits = Some(CommitOffsetSource::InCheckpoint);
+    world.options.commit_offset_source = Some(CommitOffsetSource::InCheckpoint);
     world
 }
 
@@ -80,7 +80,7 @@ fn log_loss_is_still_detected_after_a_failed_start() {
         }
         for _ in 0..3 {
             world.open();
-            assert!(world.store().has_lost_committed() || world.store().has_lost_messages(), "{corruption}");
+            assert!(world.store().has_lost_committed_data() || world.store().has_lost_messages(), "{corruption}");
             // This crash stands for a later step of the startup that fails before the loss has been recorded.
             world.crash(Crash::Process);
         }
@@ -91,7 +91,7 @@ fn log_loss_is_still_detected_after_a_failed_start() {
         world.run_until_idle();
         world.crash(Crash::Process);
         world.open();
-        assert!(!world.store().has_lost_committed(), "{corruption}");
+        assert!(!world.store().has_lost_committed_data(), "{corruption}");
     }
 }
 
@@ -129,7 +129,7 @@ fn commit_offset_may_fall_inside_a_recovered_record() {
     {
         world.store().commit(commit_offset);
         world.run_until_idle();
-        assert_eq!(world.store().poisoned(), None);
+        assert_eq!(world.store().write_failure(), None);
         assert_eq!(world.view().queue_range("t", QueueId(0)).max.0, visible_messages);
     }
 }

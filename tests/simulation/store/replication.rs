@@ -24,7 +24,7 @@ pub fn follower(seed: u64, flush: FlushDiskType) -> World {
 
 /// Reads up to `max` bytes of the commit log at `from`, without crossing a file boundary.
 pub fn bytes_at(world: &World, from: PhysicalOffset, max: usize) -> Option<Bytes> {
-    world.view().log_bytes(from, max, ReadMode::Blocking).unwrap()
+    world.view().read_log_bytes(from, max, ReadMode::Blocking).unwrap()
 }
 
 /// Replicates frames of at most `frame_bytes` bytes until the follower has caught up.
@@ -160,7 +160,7 @@ fn follower_rejects_messages_and_leader_rejects_raw_bytes() {
     }
     let refused = world.store().append_raw(end, bytes, now);
     assert!(matches!(refused, Err(AppendError::Corrupt { position, .. }) if position == end), "{refused:?}");
-    assert_eq!(world.store().poisoned(), None);
+    assert_eq!(world.store().write_failure(), None);
     world.run_until_idle();
     check_replica(&leader, &mut world);
 }
@@ -240,7 +240,7 @@ fn promoted_replica_continues_offsets_of_undispatched_records() {
     leader.append_one("u", 0, 20).unwrap();
     catch_up(&leader, &mut follower, 1000);
     follower.model = leader.model.clone();
-    assert!(!follower.store().lead());
+    assert!(!follower.store().try_promote());
     assert_eq!(follower.append_one("t", 0, 20), Err(AppendError::NotLeading));
     follower.collect_jobs();
     let count_job = follower.pending_jobs.iter().position(|job| job.name() == "count queues").unwrap();
@@ -267,7 +267,7 @@ fn promotion_triggers_an_immediate_fsync() {
         follower.pending_jobs.iter().any(|job| job.name() == "sync log")
     };
     assert!(!has_fsync_job(&mut follower), "a replica must wait for its flush interval");
-    follower.store().lead();
+    follower.store().try_promote();
     assert!(has_fsync_job(&mut follower));
     follower.run_until_idle();
     assert_eq!(follower.store().flushed(), follower.store().written());

@@ -262,7 +262,7 @@ impl World {
     /// Adds the store's new jobs to `pending_jobs` without running them.
     pub fn collect_jobs(&mut self) {
         let now = self.clocks();
-        let jobs = self.store().jobs(now);
+        let jobs = self.store().take_due_jobs(now);
         self.pending_jobs.extend(jobs);
     }
 
@@ -331,7 +331,7 @@ impl World {
         }
         assert!(self.store().is_drained(), "the store must drain");
         let now = self.clocks();
-        let job = self.store().stopping(now);
+        let job = self.store().create_final_job(now);
         self.pending_jobs.push(job);
         self.run_job(0);
         assert!(matches!(self.events.last(), Some(Event::Stopped)));

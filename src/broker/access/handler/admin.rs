@@ -6,7 +6,6 @@
 //!
 //! A `Session` lasts while the broker keeps one role as master or slave. A slave's `Link` is the state of the
 //! replication of users from its master. A new master is "current" once it has merged the users of enough replicas.
-//! `config.is_elected()` means that the broker runs in DLedger or Controller mode.
 
 use std::time::Duration;
 
@@ -106,12 +105,14 @@ impl Users {
 
     /// Returns where a change goes, or `None` if it must wait.
     fn destination(&self, session: &Session) -> Option<Destination> {
-        match (&session.standing, session.link) {
+        match (&session.role, session.link) {
             (SyncRole::Stopped, _) => Some(Destination::Stopped),
             (SyncRole::Master { .. }, _) => session.is_current.then_some(Destination::Local(session.id)),
             (SyncRole::Slave { source, .. }, Link::Synced) => source.clone().map(Destination::Master),
             (SyncRole::Slave { .. }, Link::Unsupported) => Some(Destination::Local(session.id)),
-            (SyncRole::Slave { .. }, Link::Down) if !self.config.is_elected() => Some(Destination::Local(session.id)),
+            (SyncRole::Slave { .. }, Link::Down) if !self.config.uses_elections() => {
+                Some(Destination::Local(session.id))
+            }
             _ => None,
         }
     }

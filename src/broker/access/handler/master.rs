@@ -4,7 +4,7 @@
 //!
 //! A ledger is a broker's users and policies in a form that can be merged. Its digest identifies its content, and its
 //! revision counts the master's changes. A session lasts while this broker keeps one role, and revisions are comparable
-//! only within one session. `config.is_elected()` means DLedger or Controller mode.
+//! only within one session.
 
 use std::time::Duration;
 
@@ -90,9 +90,9 @@ impl Users {
     /// Returns the id of the session, if replicas may fetch users from this broker.
     fn serving_session(&self) -> Result<i64, Error> {
         let session = self.session.borrow();
-        match session.standing {
+        match session.role {
             SyncRole::Master { .. } => Ok(session.id),
-            SyncRole::Slave { .. } if !self.config.is_elected() => Ok(session.id),
+            SyncRole::Slave { .. } if !self.config.uses_elections() => Ok(session.id),
             _ => Err(Error::Busy { reason: format!("{} is not the master", self.owner) }),
         }
     }
@@ -107,13 +107,13 @@ impl Users {
             let now = self.env.clock.monotonic();
             let (is_same_session, is_master, replicas) = {
                 let current = sessions.borrow_and_update();
-                (current.id == session, matches!(current.standing, SyncRole::Master { .. }), current.replicas.clone())
+                (current.id == session, matches!(current.role, SyncRole::Master { .. }), current.replicas.clone())
             };
             // A broker without credentials for other brokers does not replicate users, so it waits for no replica.
             let needs_replicas = is_master && self.context.credentials.is_some();
             let is_durable = is_same_session && (!needs_replicas || replicas.required_have_saved(&view, revision));
             if is_durable && (now >= deadline || replicas.all_connected_have_saved(now, revision)) {
-                let count = replicas.unsupported(&view).count();
+                let count = replicas.not_fetching_users(&view).count();
                 if count > 0 {
                     tracing::warn!(broker = %self.owner, count, "some replicas do not fetch users, because they run Java or an earlier release or lack a super user's key; apply each change to them too, with mqadmin -c");
                 }

@@ -22,7 +22,7 @@ use super::{AccessContext, LoadError};
 use crate::auth::{Credentials, Secret};
 use crate::broker::error::Error;
 use crate::broker::runtime::handle::Control;
-use crate::config::{Broker, names_address_key};
+use crate::config::{Broker, contains_address_key};
 use crate::env::mailbox::Sender;
 use crate::env::{Device, Env, PoolError, TaskKind};
 use crate::protocol::codes::{own, request};
@@ -58,7 +58,7 @@ pub(crate) struct Users {
     session: watch::Sender<Session>,
     /// The newest term in which this broker, as master, is known to have every acknowledged change of users and
     /// policies, or -1 if there is none.
-    current_term: AtomicI64,
+    users_complete_in_term: AtomicI64,
     /// The address of this slave's master, once the slave has fetched the master's users or found that replication is
     /// unsupported, for example because the master runs Java.
     synced_master: watch::Sender<Option<String>>,
@@ -98,7 +98,7 @@ impl Users {
             actor,
             sources,
             session: watch::Sender::new(Session::default()),
-            current_term: AtomicI64::new(-1),
+            users_complete_in_term: AtomicI64::new(-1),
             synced_master: watch::Sender::new(None),
         });
         users.spawn(Arc::clone(&users).run());
@@ -134,7 +134,7 @@ impl Users {
         // request to admin accounts.
         let has_credentials = self.config.access.authenticates || self.context.credentials.is_some();
         let is_denied = has_credentials
-            && names_address_key(&String::from_utf8_lossy(&command.body.to_bytes()))
+            && contains_address_key(&String::from_utf8_lossy(&command.body.to_bytes()))
             && !Caller::identify(command, &self.storage.snapshot().table, container_credentials).is_super();
         if is_denied { Err(Error::SuperUserRequired) } else { Ok(()) }
     }

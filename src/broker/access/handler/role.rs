@@ -42,7 +42,7 @@ pub(crate) struct RoleSources {
     /// Set only in DLedger mode.
     pub(crate) raft_status: watch::Receiver<Option<RaftStatus>>,
     /// Set only in Controller mode.
-    pub(crate) replica_status: watch::Receiver<Option<ReplicaStatus>>,
+    pub(crate) controller_mode_status: watch::Receiver<Option<ReplicaStatus>>,
     /// The address of the broker that this one replicates from.
     pub(crate) upstream: watch::Receiver<Upstream>,
     /// The live brokers of the group, as the NameServers report them.
@@ -56,7 +56,7 @@ impl RoleSources {
     async fn changed(&mut self) -> bool {
         tokio::select! {
             result = self.raft_status.changed() => result.is_ok(),
-            Ok(()) = self.replica_status.changed() => true,
+            Ok(()) = self.controller_mode_status.changed() => true,
             Ok(()) = self.upstream.changed() => true,
             Ok(()) = self.members.changed() => true,
         }
@@ -86,7 +86,7 @@ pub(super) struct Session {
     /// A random number. Revisions (change counts of the users) are comparable only within one session.
     pub(super) id: i64,
     /// The role that the broker has during this session.
-    pub(super) standing: SyncRole,
+    pub(super) role: SyncRole,
     /// On a master, whether it has finished collecting.
     pub(super) is_current: bool,
     /// On a slave, the state of its replication of users.
@@ -103,7 +103,7 @@ impl Users {
             () = self.retry_failed_writes() => {}
             () = self.env.tasks.cancelled() => {}
         }
-        self.session.send_replace(Session { standing: SyncRole::Stopped, ..Session::default() });
+        self.session.send_replace(Session { role: SyncRole::Stopped, ..Session::default() });
         self.storage.close().await;
     }
 
@@ -124,7 +124,7 @@ impl Users {
         loop {
             let role = self.current_role();
             let id = self.env.entropy.next_u64().cast_signed();
-            self.session.send_replace(Session { id, standing: role.clone(), ..Session::default() });
+            self.session.send_replace(Session { id, role: role.clone(), ..Session::default() });
             let work = async {
                 match &role {
                     SyncRole::Master { term } => self.collect(*term).await,
@@ -151,7 +151,7 @@ impl Users {
         let mut id = self.config.identity.id.max(BrokerId::MASTER);
         if let Some(dledger) = &self.config.dledger {
             id = follower_id(MemberId(dledger.me));
-        } else if let Some(status) = &*self.sources.replica_status.borrow() {
+        } else if let Some(status) = &*self.sources.controller_mode_status.borrow() {
             id = status.id.unwrap_or(id);
         } else if let Some(Members(members)) = &*self.sources.members.borrow()
             && let Some((smallest, acting_master)) = members.first_key_value()
@@ -169,7 +169,7 @@ impl Users {
             let status = (*self.sources.raft_status.borrow())?;
             (status.role == raft::Role::Leader).then_some(status.term.0.into())
         } else if self.config.controller_mode.is_some() {
-            let status = self.sources.replica_status.borrow();
+            let status = self.sources.controller_mode_status.borrow();
             let status = status.as_ref()?;
             matches!(status.role, ReplicaRole::Master | ReplicaRole::Fenced).then_some(status.epoch.0.into())
         } else {
@@ -195,7 +195,7 @@ impl Users {
                 break;
             }
         }
-        self.current_term.store(term, Ordering::Release);
+        self.users_complete_in_term.store(term, Ordering::Release);
         self.session.send_modify(|session| session.is_current = true);
     }
 
@@ -221,7 +221,7 @@ impl Users {
     }
 
     pub(super) fn is_collecting(&self) -> bool {
-        self.leading_term().is_some_and(|term| term != self.current_term.load(Ordering::Acquire))
+        self.leading_term().is_some_and(|term| term != self.users_complete_in_term.load(Ordering::Acquire))
     }
 
     /// Holds a request until the users are current. If they have not changed meanwhile, the request proceeds. Otherwise
@@ -239,7 +239,7 @@ impl Users {
     }
 
     pub(super) async fn wait_until_current(&self) {
-        let is_wait_over = |session: &Session| session.standing == SyncRole::Stopped || !self.is_collecting();
+        let is_wait_over = |session: &Session| session.role == SyncRole::Stopped || !self.is_collecting();
         drop(self.session.subscribe().wait_for(is_wait_over).await);
     }
 }
@@ -256,7 +256,7 @@ pub(crate) fn group_view(core: &Core) -> GroupView {
     let mode = if let Some(member) = ha.dledger_member() {
         let others = member.raft().membership().voters.iter().filter(|voter| **voter != member.me());
         Mode::Dledger { voters: others.copied().map(follower_id).collect() }
-    } else if let Some(replica) = ha.replica() {
+    } else if let Some(replica) = ha.controller_replica() {
         let ReplicaStatus { id, sync_state_set, .. } = replica.status();
         let sync_state_set = sync_state_set.into_iter().filter(|member| Some(*member) != id).collect();
         Mode::Controller { sync_state_set, is_fenced: ha.is_fenced(turn) }

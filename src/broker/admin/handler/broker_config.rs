@@ -42,7 +42,7 @@ impl Core {
         // Change the Raft voters only if the request sets `dLegerPeers` or `raft.learners`. The configured list may be
         // outdated, so an unrelated update must not apply it. Do so even if the value is unchanged: this broker may
         // have stored it earlier as a follower, when it could not change the voters.
-        if update.names_members {
+        if update.has_membership_key {
             self.change_voters(now, config.dledger.as_ref(), actions)?;
         }
         for Change { key, from, to, .. } in &changes {
@@ -67,7 +67,7 @@ impl Core {
             self.metadata.topics.bump_version(now);
         }
         // A requested value that is already in effect is written too, because the file may have been edited.
-        changes.extend(update.confirmed);
+        changes.extend(update.unchanged_to_save);
         self.responses.config_file.on_update(to, changes, remarks, actions);
         Ok(Outcome::Deferred)
     }

@@ -33,7 +33,7 @@ pub struct ConsumeQueueQuery {
 
 /// Validates a QUERY_CONSUME_QUEUE request and builds the query for it. A negative `index` counts back from the end of
 /// the queue.
-pub(crate) fn consume_queue(
+pub(crate) fn build_query(
     catalogue: &Catalogue,
     clients: &Clients,
     turn: &Turn,

@@ -155,7 +155,7 @@ pub(crate) fn topic_stats(
     let queues = config.write_queue_nums.max(config.read_queue_nums);
     let body = TopicStatsTable {
         offset_table: (0..queues)
-            .map(|queue_id| (queue(turn, topic, queue_id), offset_range(turn, topic, queue_id)))
+            .map(|queue_id| (message_queue(turn, topic, queue_id), offset_range(turn, topic, queue_id)))
             .collect(),
         topic_put_tps: tps_over_last_minute(stats, name::TOPIC_PUT_NUMS, topic),
     };
@@ -245,7 +245,7 @@ pub(crate) fn consume_time_span(
     let (_, config) = catalogue.topic_or_light_queue(turn, topic)?;
     let queues = (0..config.write_queue_nums).map(|queue_id| {
         let consumed = consumption.offsets.get(topic, header.group, QueueId(queue_id)).unwrap_or(QueueOffset(-1));
-        (queue(turn, topic, queue_id), offset_range(turn, topic, queue_id), consumed)
+        (message_queue(turn, topic, queue_id), offset_range(turn, topic, queue_id), consumed)
     });
     Ok(Query::Stats(StatsQuery::TimeSpan { now: turn.time.wall, queues: queues.collect() }))
 }
@@ -298,7 +298,7 @@ pub(crate) fn producer_table(clients: &Clients) -> Command {
 }
 
 /// Returns the `MessageQueue` that identifies a queue of this broker in response bodies.
-pub(crate) fn queue(turn: &Turn, topic: &str, queue: i32) -> MessageQueue {
+pub(crate) fn message_queue(turn: &Turn, topic: &str, queue: i32) -> MessageQueue {
     MessageQueue { broker_name: turn.identity.name.clone(), queue_id: queue, topic: topic.to_owned() }
 }
 

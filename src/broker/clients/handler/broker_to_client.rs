@@ -1,4 +1,5 @@
-//! Administrative requests that the broker forwards to a group's consumers (Java: `AdminBrokerProcessor`, `Broker2Client`).
+//! Administrative requests that the broker forwards to a group's consumers (Java: `AdminBrokerProcessor`,
+//! `Broker2Client`).
 //!
 //! ```text
 //! running info (307)      forward to one client -> relay its response
@@ -39,7 +40,7 @@ pub(crate) fn forward_running_info(
 ) -> Result<Outcome, Error> {
     let header = ConsumerRunningInfoRequest::decode(&command.ext)?;
     let client = find_member_connection(clients, header.consumer_group, header.client_id)?;
-    actions.push(Action::CallClient { to: client, command: forwarded_request(command), then: reply_to });
+    actions.push(Action::CallClient { to: client, command: forwarded_request(command), reply_to });
     Ok(Outcome::Deferred)
 }
 
@@ -75,7 +76,7 @@ pub(crate) fn consumer_status(
     }
     let mut command = Command { code: request::GET_CONSUMER_STATUS_FROM_CLIENT, ..Command::default() };
     ConsumerStatusRequest { topic: header.topic, group: header.group, client_address: None }.encode(&mut command.ext);
-    actions.push(Action::CallClients { clients, command, then: reply_to });
+    actions.push(Action::CallClients { clients, command, reply_to });
     Ok(Outcome::Deferred)
 }
 
@@ -122,7 +123,7 @@ pub(in crate::broker) fn on_consume_directly_record(
         Error::Failed { reason: format!("no message has the msgId {id}, or it has been deleted") }
     })?;
     let command = Command { body: record.into(), ..command };
-    actions.push(Action::CallClient { to: client, command, then: reply_to });
+    actions.push(Action::CallClient { to: client, command, reply_to });
     Ok(())
 }
 

@@ -1,7 +1,8 @@
 //! HEART_BEAT (34), versions 1 and 2, with which a client joins its producer and consumer groups and stays in them.
 //!
 //! A connection's heartbeats and UNREGISTER_CLIENT requests take effect in order of arrival. While a large heartbeat is
-//! decoded outside the actor, the connection's later requests of these two kinds therefore wait in a `MembershipQueue`.
+//! decoded outside the actor, the connection's later requests of these two kinds therefore wait in
+//! `DeferredClientRequests`.
 //!
 //! `Core` is the state of the whole broker. `catalogue` holds the topic and group tables, and `turn` is the context
 //! that all handlers share: time, configuration and role.
@@ -10,7 +11,7 @@ use std::sync::Arc;
 
 use super::unregister_client;
 use crate::auth::ACCESS_KEY_FIELD;
-use crate::broker::clients::heartbeat::{DecodedHeartbeat, Heartbeat, LargeHeartbeat, MembershipQueue};
+use crate::broker::clients::heartbeat::{DecodedHeartbeat, DeferredClientRequests, Heartbeat, LargeHeartbeat};
 use crate::broker::clients::registry::{GroupHeartbeat, Member};
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
@@ -33,7 +34,7 @@ pub(in crate::broker) fn handle(
     command: &mut Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
-    if let Some(queue) = core.clients.membership_queues.get_mut(&client.connection) {
+    if let Some(queue) = core.clients.deferred_requests.get_mut(&client.connection) {
         queue.waiting.push_back((request_id, std::mem::take(command)));
         return Ok(Outcome::Deferred);
     }
@@ -43,7 +44,7 @@ pub(in crate::broker) fn handle(
     if command.body.len() <= TURN_JSON_BYTES_MAX {
         return Ok(register(core, client, command, Heartbeat::decode(command)?).into());
     }
-    core.clients.membership_queues.insert(client.connection, MembershipQueue::default());
+    core.clients.deferred_requests.insert(client.connection, DeferredClientRequests::default());
     let request = LargeHeartbeat { request_id, client: client.clone(), command: std::mem::take(command) };
     actions.push(Action::Compute(request.decode()));
     Ok(Outcome::Deferred)
@@ -52,7 +53,7 @@ pub(in crate::broker) fn handle(
 /// Continues a large heartbeat once it has been decoded, and then the requests that have waited for it.
 pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, actions: &mut Vec<Action>) {
     let LargeHeartbeat { request_id, client, command } = decoded.request;
-    let mut queue = core.clients.membership_queues.remove(&client.connection).unwrap_or_default();
+    let mut queue = core.clients.deferred_requests.remove(&client.connection).unwrap_or_default();
     let response = match decoded.content {
         Ok(heartbeat) if !queue.is_closed => register(core, &client, &command, heartbeat),
         // The connection closed during decoding, so do not register the client. Rebalancing would otherwise assign
@@ -65,7 +66,7 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
         if command.code == request::HEART_BEAT && !queue.is_closed {
             // Even a small heartbeat is decoded outside the actor here, because many may be waiting, and together they
             // could exceed a turn's limit on JSON parsing.
-            core.clients.membership_queues.insert(client.connection, queue);
+            core.clients.deferred_requests.insert(client.connection, queue);
             return actions.push(Action::Compute(LargeHeartbeat { request_id, client, command }.decode()));
         }
         let response = match queue.is_closed {
@@ -93,7 +94,7 @@ fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Hear
     // changed.
     let mut subscriptions_changed = heartbeat.fingerprint == 0;
     for group_heartbeat in heartbeat.consumer_groups {
-        let (group, settings) = match catalogue.require_group(turn, &group_heartbeat.data.group_name) {
+        let (group, settings) = match catalogue.get_or_create_group(turn, &group_heartbeat.data.group_name) {
             Ok(found) => found,
             Err(error) => {
                 // If the group could not be created for lack of memory, report a change, so that the client sends its

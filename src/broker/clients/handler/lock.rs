@@ -13,7 +13,7 @@ use crate::broker::clients::locks::LockedQueue;
 use crate::broker::engine::action::{Action, AfterCall};
 use crate::broker::engine::context::Turn;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::protocol::body::lock::{LockRequest, LockResponse};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -28,7 +28,7 @@ const VOTE_TIMEOUT_MILLIS: u64 = 1_000;
 /// Handles LOCK_BATCH_MQ: locks the available queues and responds with the requested queues that the client now holds.
 pub(crate) fn lock_queues(
     clients: &mut Clients,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     to: RequestId,
     command: &Command,
@@ -47,10 +47,10 @@ pub(crate) fn lock_queues(
         actions.push(Action::Reply { to, response: ok_json(&LockResponse { locked: granted }) });
         return Ok(());
     }
-    let other_brokers = leadership.other_members(turn);
+    let other_brokers = ha.other_members(turn);
     let vote_request = peer_request(request::LOCK_BATCH_MQ, &lock_request);
     match clients.votes.begin(to, lock_request, granted, other_brokers.len(), quorum) {
-        Some(outcome) => finish_vote(clients, leadership, turn, to, outcome, actions),
+        Some(outcome) => finish_vote(clients, ha, turn, to, outcome, actions),
         None => call_members(other_brokers, &vote_request, &AfterCall::Lock { to }, actions),
     }
     Ok(())
@@ -59,7 +59,7 @@ pub(crate) fn lock_queues(
 /// Records another broker's vote on a lock request. A failed call counts as granting no queues.
 pub(in crate::broker) fn on_vote_response(
     clients: &mut Clients,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     to: RequestId,
     response: Result<Command, String>,
@@ -69,7 +69,7 @@ pub(in crate::broker) fn on_vote_response(
     let granted = response.and_then(|response| json::from_java::<LockResponse>(&response.body.to_bytes()).ok());
     let granted: BTreeSet<LockedQueue> = granted.unwrap_or_default().locked;
     if let Some(outcome) = clients.votes.record_response(to, granted) {
-        finish_vote(clients, leadership, turn, to, outcome, actions);
+        finish_vote(clients, ha, turn, to, outcome, actions);
     }
 }
 
@@ -77,7 +77,7 @@ pub(in crate::broker) fn on_vote_response(
 /// may have locked them.
 fn finish_vote(
     clients: &mut Clients,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     to: RequestId,
     outcome: VoteOutcome,
@@ -86,21 +86,21 @@ fn finish_vote(
     let VoteOutcome { request: lock_request, locked, refused } = outcome;
     actions.push(Action::Reply { to, response: ok_json(&LockResponse { locked }) });
     if !refused.is_empty() {
-        unlock_everywhere(clients, leadership, turn, &LockRequest { mq_set: refused, ..lock_request }, actions);
+        unlock_everywhere(clients, ha, turn, &LockRequest { mq_set: refused, ..lock_request }, actions);
     }
 }
 
 /// Handles UNLOCK_BATCH_MQ: releases the requested locks that the client holds.
 pub(crate) fn unlock_queues(
     clients: &mut Clients,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Command, Error> {
     let lock_request: LockRequest = decode_body(command)?;
     if turn.config.group.strict_lock && !lock_request.only_this_broker {
-        unlock_everywhere(clients, leadership, turn, &lock_request, actions);
+        unlock_everywhere(clients, ha, turn, &lock_request, actions);
     } else {
         clients.locks.unlock(&lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
     }
@@ -109,14 +109,14 @@ pub(crate) fn unlock_queues(
 
 fn unlock_everywhere(
     clients: &mut Clients,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     lock_request: &LockRequest,
     actions: &mut Vec<Action>,
 ) {
     clients.locks.unlock(&lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
     call_members(
-        leadership.other_members(turn),
+        ha.other_members(turn),
         &peer_request(request::UNLOCK_BATCH_MQ, lock_request),
         &AfterCall::Ignore,
         actions,

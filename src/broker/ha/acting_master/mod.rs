@@ -75,7 +75,7 @@ impl GroupState {
     ) -> GroupState {
         let awaited = AwaitedSlaves {
             slaves: awaited.cloned().unwrap_or_default(),
-            without_member_group: !has_pre_online_phase(config),
+            lacks_namesrv_member_list: !has_pre_online_phase(config),
         };
         let starts_pre_online = has_pre_online_phase(config) || awaited.slaves != SlavesFile::default();
         let pre_online = starts_pre_online.then(|| PreOnline::new(config.identity.id, awaited));

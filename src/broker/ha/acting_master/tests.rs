@@ -178,7 +178,7 @@ fn an_acting_master_escapes_due_messages() {
     // The master was alive when the slave started, so the slave requested its HA address.
     assert_eq!(take_actions(&mut broker), ["906 to 10.0.0.0:10911"]);
     broker.handle_event(Event::CallCompleted {
-        then: AfterCall::PreOnline { request: PreOnlineQuery::Exchange },
+        then: AfterCall::PreOnline { request: PreOnlineQuery::ExchangeHaInfo },
         response: Ok(Command::default()),
     });
     assert_eq!(take_actions(&mut broker), ["online"]);
@@ -232,7 +232,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     // A Java slave reports nothing about its log.
     respond(&mut broker, PreOnlineQuery::Log, "");
     assert_eq!(take_actions(&mut broker), ["follow None None", "906 to 10.0.0.1:10911"]);
-    respond(&mut broker, PreOnlineQuery::Exchange, "");
+    respond(&mut broker, PreOnlineQuery::ExchangeHaInfo, "");
     assert_eq!(take_actions(&mut broker), [""; 0]);
     connect_slave(&mut broker, 1);
     assert_eq!(take_actions(&mut broker), ["21 to 10.0.0.1:10911"]);
@@ -283,7 +283,7 @@ fn master_awaiting_topics() -> TestBroker {
     let mut broker = TestBroker::with_config(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP}"));
     report_members(&mut broker, &[0, 1]);
     complete_query(&mut broker, PreOnlineQuery::Log, "");
-    complete_query(&mut broker, PreOnlineQuery::Exchange, "");
+    complete_query(&mut broker, PreOnlineQuery::ExchangeHaInfo, "");
     connect_slave(&mut broker, 1);
     broker
 }

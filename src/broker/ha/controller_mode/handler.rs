@@ -1,10 +1,10 @@
 //! Connects a [`Replica`], the state machine of Controller mode, to the broker. Passes the broker's state to the
 //! replica, and turns the replica's effects (the operations that it requests) into broker actions.
 //!
-//! `Core` is the state of the whole broker, `Leadership` is its HA state in any role, and `Turn` is the context of the
-//! current batch of events. A `Term` is a master epoch here. The confirm offset is the offset up to which consumers may
-//! read the log. A greeting is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO. The
-//! lease is the period in which the Controller elects no other master. A revision is a metadata table's change count.
+//! `Core` is the state of the whole broker, and `Turn` is the context of the current batch of events. A `Term` is a
+//! master epoch here. The confirm offset is the offset up to which consumers may read the log. A greeting is the set of
+//! extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO. The lease is the period in which the
+//! Controller elects no other master. A revision is a metadata table's change count.
 
 use smallvec::SmallVec;
 
@@ -15,7 +15,7 @@ use crate::broker::engine::action::{Action, AfterCall};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::ok;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::handler::append_marker_action;
 use crate::broker::responses::PendingResponses;
 use crate::broker::responses::handler::DurabilityAdvanced;
@@ -35,21 +35,21 @@ impl Core {
     /// meanwhile so that its slaves can fetch its metadata.
     pub fn hand_over(&mut self, now: Now) {
         self.set_time(now);
-        if let Some(replica) = &mut self.ha.replica {
+        if let Some(replica) = &mut self.ha.controller_replica {
             replica.begin_shutdown();
         }
     }
 
     /// Runs `decide` on the replica and applies the resulting effects.
     fn with_replica(&mut self, actions: &mut Vec<Action>, decide: impl FnOnce(&mut Replica, &mut Vec<Effect>)) {
-        let Some(replica) = &mut self.ha.replica else { return };
+        let Some(replica) = &mut self.ha.controller_replica else { return };
         let mut effects = Vec::new();
         decide(replica, &mut effects);
         effects.into_iter().for_each(|effect| self.apply_replica_effect(effect, actions));
     }
 
     fn apply_replica_effect(&mut self, effect: Effect, actions: &mut Vec<Action>) {
-        let (Some(replica), Some(mode)) = (self.ha.replica(), &self.turn.config.controller_mode) else {
+        let (Some(replica), Some(mode)) = (self.ha.controller_replica(), &self.turn.config.controller_mode) else {
             return;
         };
         let (now, id) = (self.turn.time.wall, replica.id().unwrap_or_default());
@@ -100,7 +100,7 @@ impl Core {
 
     /// Updates the replica with the current time, log offsets and replication links, and applies the result.
     pub(in crate::broker) fn tick_replica(&mut self, actions: &mut Vec<Action>) {
-        let Some(replica) = self.ha.replica() else { return };
+        let Some(replica) = self.ha.controller_replica() else { return };
         let (term, previously_confirmed) = (replica.term(), replica.replication_state().confirmed);
 
         let (now, revisions, links) = (self.turn.time.steady, self.revisions(), self.slave_links(term));
@@ -122,7 +122,7 @@ impl Core {
         };
         self.with_replica(actions, |replica, effects| replica.tick(&broker_state, effects));
 
-        if let Some(replica) = self.ha.replica.as_ref().filter(|replica| replica.is_leading()) {
+        if let Some(replica) = self.ha.controller_replica.as_ref().filter(|replica| replica.is_leading()) {
             let end = replica.replication_state().confirmed;
             self.responses
                 .slave_sync
@@ -182,7 +182,7 @@ impl Core {
     /// Makes this replica the master once the epoch's first record is appended. This also runs if a full disk rejected
     /// the record, because consumers still need a master.
     pub(in crate::broker) fn on_epoch_marker_appended(&mut self, term: Term, actions: &mut Vec<Action>) {
-        if self.ha.replica.as_mut().is_some_and(|replica| replica.on_marker_appended(term)) {
+        if self.ha.controller_replica.as_mut().is_some_and(|replica| replica.on_marker_appended(term)) {
             self.ha.links.divergence_reason = None;
             self.metadata.topics.become_master(self.turn.time.wall, term.0.into());
             // Consumer offsets are synced separately from the commit log, so they may be ahead of it.
@@ -201,21 +201,21 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Returns the replica state, if the broker runs in Controller mode.
     #[must_use]
-    pub fn replica(&self) -> Option<&Replica> {
-        self.replica.as_deref()
+    pub fn controller_replica(&self) -> Option<&Replica> {
+        self.controller_replica.as_deref()
     }
 
     /// Returns whether the broker runs in Controller mode and currently must not write.
     pub(in crate::broker) fn is_fenced(&self, turn: &Turn) -> bool {
-        self.replica().is_some_and(|replica| !replica.may_write(turn.time.steady))
+        self.controller_replica().is_some_and(|replica| !replica.may_write(turn.time.steady))
     }
 
     /// Returns whether this broker is a master that is handing over its role.
     pub(in crate::broker) fn is_handing_over(&self) -> bool {
-        self.replica().and_then(Replica::as_master).is_some_and(|master| master.has_announced_handover)
+        self.controller_replica().and_then(Replica::as_master).is_some_and(|master| master.has_announced_handover)
     }
 
     pub(in crate::broker) fn newest_epoch(&self) -> Term {
@@ -225,7 +225,7 @@ impl Leadership {
     /// Starts this replica's epoch after its promotion. `end` is the current end of the log, where the new master's own
     /// records begin.
     pub(in crate::broker) fn open_epoch(&mut self, turn: &Turn, end: PhysicalOffset) {
-        let Some(replica) = &mut self.replica else { return };
+        let Some(replica) = &mut self.controller_replica else { return };
         replica.on_log_promoted(end);
         let (Term(number), epochs) = (replica.term(), &mut self.log.epoch_log);
         match epochs.epochs().newest() {
@@ -246,7 +246,7 @@ impl Leadership {
         end: PhysicalOffset,
         actions: &mut Vec<Action>,
     ) {
-        if let Some(replica) = self.replica.as_mut().filter(|replica| replica.is_following_in(term)) {
+        if let Some(replica) = self.controller_replica.as_mut().filter(|replica| replica.is_following_in(term)) {
             replica.set_confirm_offset(end);
             actions.push(Action::Commit { end });
         }
@@ -255,7 +255,7 @@ impl Leadership {
     /// Handles NOTIFY_BROKER_ROLE_CHANGED (1008). As in Java, a broker that is not in Controller mode accepts and
     /// ignores it.
     pub(in crate::broker) fn on_role_change_notification(&mut self) -> Command {
-        if let Some(replica) = &mut self.replica {
+        if let Some(replica) = &mut self.controller_replica {
             replica.heartbeat_now();
         }
         ok()
@@ -272,13 +272,13 @@ pub(in crate::broker) fn slaves_required_for_metadata(turn: &Turn, is_message: b
 
 /// Handles the extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO (906).
 pub(in crate::broker) fn handle_replica_greeting(
-    leadership: &mut Leadership,
+    ha: &mut HaState,
     responses: &mut PendingResponses,
     turn: &Turn,
     request: &Command,
     response: &mut Command,
 ) {
-    let (Some(replica), Ok(peer)) = (&mut leadership.replica, ReplicaGreeting::decode(&request.ext)) else {
+    let (Some(replica), Ok(peer)) = (&mut ha.controller_replica, ReplicaGreeting::decode(&request.ext)) else {
         return;
     };
     replica.on_greeting(&peer).encode(&mut response.ext);

@@ -17,7 +17,7 @@ use super::{Effect, ReplicaCall, request};
 use crate::protocol::codes::{request as code, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::controller::AlterSyncStateSetRequest;
-use crate::protocol::headers::lease::{AlterFence, ReplicaGreeting};
+use crate::protocol::headers::lease::{FencingFlag, ReplicaGreeting};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::json;
 use crate::protocol::raft::Term;
@@ -101,7 +101,7 @@ impl Master {
                 && !broker_state.has_waiting_producers
                 && self.sync_state.confirm_offset() >= broker_state.log_ends.written
         };
-        let has_successors = self.phase == Phase::Leading && !self.sync_state.agreed().is_empty();
+        let has_successors = self.phase == Phase::Leading && !self.sync_state.agreed_slaves().is_empty();
         self.resigns_at
             .is_some_and(|at| now >= at || !has_successors && !broker_state.has_waiting_producers || is_replicated())
     }
@@ -159,7 +159,7 @@ impl Master {
             .encode(&mut command.ext);
             // The `fences` field makes the Controller raise the SyncStateSet's epoch even if the set is unchanged. Any
             // earlier proposal of this master that is still in transit then has a stale epoch and is rejected.
-            AlterFence { fences: true }.encode(&mut command.ext);
+            FencingFlag { fences: true }.encode(&mut command.ext);
             effects.push(Effect::Call(leader.to_string(), command, ReplicaCall::AlterSyncStateSet(self.term)));
         }
         if self.lease.start_round_if_due(now) {

@@ -24,7 +24,7 @@ use crate::protocol::headers::controller::{
     ApplyBrokerIdRequest, ControllerMetadata, ElectMasterRequest, GroupName, MasterInfo, NextBrokerIdResponse,
     RegisterReplicaRequest, ReplicaInfoRequest,
 };
-use crate::protocol::headers::lease::{AlterFence, LeaseResponse, ReplicaReport};
+use crate::protocol::headers::lease::{FencingFlag, LeaseResponse, ReplicaReport};
 use crate::protocol::headers::namesrv::BrokerHeartbeatRequest;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
@@ -295,7 +295,7 @@ impl ControllerSession {
                 ApplyBrokerIdRequest { cluster_name, broker_name, broker_id: *id, check_code }.encode(ext);
                 // In this request, `fences` means that the replica applies again for the id that it already had. A
                 // Controller that has lost its files then accepts that id.
-                AlterFence { fences: self.id == Some(*id) }.encode(ext);
+                FencingFlag { fences: self.id == Some(*id) }.encode(ext);
             }
             (code::CONTROLLER_REGISTER_BROKER, _, Some(broker_id)) => {
                 RegisterReplicaRequest { cluster_name, broker_name, broker_id, broker_address: &self.own_address }

@@ -109,7 +109,7 @@ impl SyncStateTracker {
         self.alive_replicas = alive;
     }
 
-    pub fn agreed(&self) -> &ReplicaIds {
+    pub fn agreed_slaves(&self) -> &ReplicaIds {
         &self.agreed
     }
 

@@ -96,12 +96,12 @@ impl DeferredQueries {
     }
 
     /// Returns when the oldest query times out.
-    pub(super) fn next_deadline(&self) -> Option<Moment> {
+    pub(super) fn next_query_deadline(&self) -> Option<Moment> {
         self.queries.front().map(|oldest| oldest.received_at.plus(WAIT_MILLIS))
     }
 
     /// Removes all queries, oldest first.
-    pub(super) fn take_all(&mut self) -> VecDeque<DeferredQuery> {
+    pub(super) fn take_queries(&mut self) -> VecDeque<DeferredQuery> {
         std::mem::take(&mut self.queries)
     }
 

@@ -32,7 +32,7 @@ pub struct BootMarker {
     content: Vec<u8>,
     /// Whether the previous incarnation ran with ASYNC_FLUSH and did not shut down gracefully, and the machine may have
     /// been rebooted since.
-    pub lost_power: bool,
+    pub may_have_lost_power: bool,
 }
 
 impl BootMarker {
@@ -52,11 +52,11 @@ impl BootMarker {
             None => !is_async,
         };
         let content = if is_async { boot_id } else { SYNC_FLUSH_MARKER.to_vec() };
-        BootMarker { path, content, lost_power: !stopped_cleanly && !kept_acknowledged_data }
+        BootMarker { path, content, may_have_lost_power: !stopped_cleanly && !kept_acknowledged_data }
     }
 
-    /// Writes the marker for the new incarnation. If `lost_power` is set, the caller must have recorded that on disk
-    /// first, because the new marker erases the evidence.
+    /// Writes the marker for the new incarnation. If `may_have_lost_power` is set, the caller must have recorded that
+    /// on disk first, because the new marker erases the evidence.
     ///
     /// # Errors
     /// Returns [`StateFileError::Io`] if the file cannot be written.

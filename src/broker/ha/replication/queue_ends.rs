@@ -153,7 +153,7 @@ impl QueueEndsFetcher {
     /// Returns whether an empty log may start at `at`. `known_position` is the commit log offset that the leader had
     /// reached when it reported its queue ends. If it is before `at`, the messages in between are covered neither by
     /// that report nor by replication. Outside DLedger mode, the log may also start once the wait has timed out.
-    pub(super) fn has_ends_for(
+    pub(super) fn may_start_log_at(
         &self,
         turn: &Turn,
         at: PhysicalOffset,
@@ -180,7 +180,7 @@ impl QueueEndsFetcher {
             self.waiting_since = None;
         } else if self.waiting_since.is_none() {
             self.waiting_since = Some(now);
-        } else if self.has_ends_for(turn, at, known_position, in_dledger) {
+        } else if self.may_start_log_at(turn, at, known_position, in_dledger) {
             tracing::warn!(broker = %turn.identity, %at,
                 "starting replication although the master has not reported the max offsets of its queues; if this \
                  broker becomes master before it does, idle queues restart at offset 0");
@@ -302,10 +302,15 @@ mod tests {
         broker.advance_millis(RETRY_MILLIS);
         assert!(
             take_request(&mut broker).is_some()
-                && !broker.machine.core.ha.queue_ends.has_ends_for(&broker.machine.core.turn, LOG_START, None, false)
+                && !broker.machine.core.ha.queue_ends.may_start_log_at(
+                    &broker.machine.core.turn,
+                    LOG_START,
+                    None,
+                    false
+                )
         );
         broker.advance_millis(WAIT_TIMEOUT_MILLIS);
-        assert!(broker.machine.core.ha.queue_ends.has_ends_for(&broker.machine.core.turn, LOG_START, None, false));
+        assert!(broker.machine.core.ha.queue_ends.may_start_log_at(&broker.machine.core.turn, LOG_START, None, false));
 
         // After a restart, the slave has the log and keeps querying.
         let mut restarted = slave();
@@ -316,7 +321,7 @@ mod tests {
         let known = |known: i64| Some(PhysicalOffset(known));
         broker.machine.core.ha.queue_ends.require_ends(&broker.machine.core.turn, now, LOG_START, known(500), false);
         assert_eq!(
-            [499, 500].map(|end| broker.machine.core.ha.queue_ends.has_ends_for(
+            [499, 500].map(|end| broker.machine.core.ha.queue_ends.may_start_log_at(
                 &broker.machine.core.turn,
                 LOG_START,
                 known(end),

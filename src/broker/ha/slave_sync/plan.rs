@@ -145,7 +145,7 @@ impl SyncPlan {
     }
 
     /// Returns the watch request, which asks which tables have changed, if it is due.
-    pub(super) fn watch(&self, now: Duration) -> Option<Command> {
+    pub(super) fn due_watch_request(&self, now: Duration) -> Option<Command> {
         self.watch.due().is_some_and(|due| due <= now).then(|| self.watch.request())
     }
 
@@ -221,7 +221,7 @@ impl SyncPlan {
                 (progress.fetched_at, progress.last_fetch_bytes) = (now, pages.bytes);
                 progress.due =
                     now + if self.watch.is_active() { POLL_INTERVAL_MAX } else { poll_interval(pages.bytes) };
-                self.watch.fetched(table);
+                self.watch.record_fetched(table);
                 fetched.map_or(Outcome::Continue, Outcome::Fetched)
             }
             Err(reason) => {

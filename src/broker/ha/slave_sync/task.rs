@@ -202,7 +202,7 @@ impl SlaveSyncTask {
                         has_awaited_users = true;
                     }
                     let long_poll = |request| Box::pin(self.client.call(master, request, WATCH_TIMEOUT));
-                    watch = plan.watch(now).map(long_poll);
+                    watch = plan.due_watch_request(now).map(long_poll);
                 }
                 let next_due = if watch.is_some() { plan.next_table_due() } else { plan.next_due() };
                 tokio::select! {

@@ -294,7 +294,7 @@ fn a_slave_that_watches_fetches_what_has_changed() {
         now += 1;
         fetch_due(plan, now, |request| Ok(master.respond(request)));
         let at = Duration::from_secs(now);
-        let request = plan.watch(at).expect("all tables were fetched, so a watch is due");
+        let request = plan.due_watch_request(at).expect("all tables were fetched, so a watch is due");
         let id = master.0.send(request);
         change(master);
         master.0.advance_millis(200);
@@ -321,7 +321,10 @@ fn a_slave_that_watches_fetches_what_has_changed() {
     let unknown = Command { code: crate::protocol::codes::response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
     plan.on_watch_response(Duration::from_secs(5), Some(unknown));
     assert_eq!(plan.next_table_due(), Duration::from_secs(6));
-    assert!(plan.watch(Duration::from_secs(64)).is_none() && plan.watch(Duration::from_secs(65)).is_some());
+    assert!(
+        plan.due_watch_request(Duration::from_secs(64)).is_none()
+            && plan.due_watch_request(Duration::from_secs(65)).is_some()
+    );
 }
 
 #[test]
@@ -341,7 +344,9 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
     fetch_due(&mut plan, 0, |request| Ok(master.respond(request)));
     let watch = |master: &mut Master, plan: &SyncPlan, second: u64| {
-        master.0.send(plan.watch(Duration::from_secs(second)).expect("all tables were fetched, so a watch is due"))
+        master.0.send(
+            plan.due_watch_request(Duration::from_secs(second)).expect("all tables were fetched, so a watch is due"),
+        )
     };
     let finish_watch = |master: &mut Master, plan: &mut SyncPlan, second: u64, id| {
         plan.on_watch_response(Duration::from_secs(second), master.0.take_response(id));

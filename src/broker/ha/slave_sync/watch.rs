@@ -118,7 +118,7 @@ impl TableWatch {
     }
 
     /// Records that a table was fetched, at the reported revision or a later one.
-    pub(super) fn fetched(&mut self, table: Table) {
+    pub(super) fn record_fetched(&mut self, table: Table) {
         match table {
             Table::Topics => self.fetched.topics = self.reported.topics,
             Table::Groups => self.fetched.groups = self.reported.groups,

@@ -58,7 +58,7 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
     let (lite, context) = &mut lite_and_context(core, actions);
     lite.polls.release(context, |consumer, _| *consumer.group == *group);
     lite.subscriptions.remove_group(group);
-    lite.leases.revoke_all(|topic_group| *topic_group.group == *group);
+    lite.leases.revoke_matching(|topic_group| *topic_group.group == *group);
     lite.evictions.clear_group(group);
     journal::write(context, LITE_EVICTIONS, lite.evictions.take_pending_lines());
     // If the group consumes lite topics, stop accepting inherited receipt handles, so that an old handle cannot
@@ -73,7 +73,7 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
 /// Outside a DLedger group, metadata and offsets are replicated separately from the commit log. A slave could miss the
 /// deletion of a topic that is recreated immediately, and a crash could bring back the deleted topic's offsets. A
 /// journal record therefore marks the point in the commit log at which its lite topics were deleted.
-pub(in crate::broker) fn delete_parent(core: &mut Core, topic: &str, actions: &mut Vec<Action>) {
+pub(in crate::broker) fn delete_lite_topics_of(core: &mut Core, topic: &str, actions: &mut Vec<Action>) {
     let is_parent = core.metadata.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent_topic(config));
     if is_parent && core.ha.dledger_member().is_none() {
         let (_, context) = &mut lite_and_context(core, actions);

@@ -37,7 +37,7 @@ use crate::protocol::pop::BATCH_MAX;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::{lite, topic_name};
 use crate::remoting::ConnectionId;
-use crate::store::{Appended, Arrival, LITE_QUEUE};
+use crate::store::{Appended, Arrival, LMQ_QUEUE_ID};
 
 /// The longest time for which a long poll is suspended.
 const POLL_MILLIS_MAX: i64 = 120_000;
@@ -48,8 +48,8 @@ pub(super) fn lite_and_context<'a>(
     core: &'a mut Core,
     actions: &'a mut Vec<Action>,
 ) -> (&'a mut Lite, LiteContext<'a>) {
-    let Core { lite, turn, metadata: catalogue, consumption, stats, ha: leadership, .. } = core;
-    let is_serving = leadership.may_start_deliveries(turn);
+    let Core { lite, turn, metadata: catalogue, consumption, stats, ha, .. } = core;
+    let is_serving = ha.may_start_deliveries(turn);
     let Consumption { offsets, recent_changes, .. } = consumption;
     let mut context = LiteContext { turn, catalogue, offsets, recent_changes, stats, effects: actions };
     if lite.is_serving != is_serving {
@@ -155,7 +155,7 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
         }
         return;
     }
-    if !core.ha.is_delivering(&core.turn) {
+    if !core.ha.performs_master_duties(&core.turn) {
         return;
     }
     // No group can have consumed a new message, so a consumer offset beyond it is stale: the queue has expired or the
@@ -165,20 +165,20 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     let epoch = core.ha.log.epoch_log.epochs().newest();
     let is_from_earlier_master = epoch.is_some_and(|epoch| arrival.physical < epoch.start);
     let max_valid = if is_from_earlier_master {
-        core.turn.view.next_queue_offset(&arrival.topic, LITE_QUEUE)
+        core.turn.view.next_queue_offset(&arrival.topic, LMQ_QUEUE_ID)
     } else {
         arrival.queue_offset
     };
     // The empty group name sorts before all groups of this queue.
     let first = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
     let pairs = core.consumption.offsets.iter_after(Some(&first)).take_while(|(pair, ..)| pair.topic == arrival.topic);
-    let ahead = pairs.filter(|(_, offsets, _)| offsets.get(&LITE_QUEUE) > Some(&max_valid));
+    let ahead = pairs.filter(|(_, offsets, _)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid));
     for pair in ahead.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
         core.consumption.offsets.commit(
             core.turn.time.wall,
             &pair.topic,
             &pair.group,
-            LITE_QUEUE,
+            LMQ_QUEUE_ID,
             arrival.queue_offset,
         );
         core.lite.leases.revoke(&pair);
@@ -203,7 +203,7 @@ pub(in crate::broker) fn on_read_result(
             context.effects.push(LiteEffect::Reply { to, response: not_serving_error(context.turn).to_response() });
         }
         ReadOutcome::Reset(search, result) => {
-            let to = search.to;
+            let to = search.request_id;
             let reset_result = match result {
                 Ok(result) if lite.is_serving => lite.reset(context, search, result),
                 Ok(_) => Err(not_serving_error(context.turn)),
@@ -273,7 +273,7 @@ impl From<LiteEffect> for Action {
             LiteEffect::Reply { to, response } => Action::Reply { to, response },
             LiteEffect::Scan(scan) => Action::Scan(scan),
             LiteEffect::AppendJournal(messages) => Action::Append { messages, then: AfterAppend::LiteJournal },
-            LiteEffect::FindOffsets(search) => Action::FindOffsets { search },
+            LiteEffect::ResetParentOffsets(search) => Action::FindOffsets { search },
             LiteEffect::NotifyClient { to, command } => Action::NotifyClient { to, command },
         }
     }

@@ -18,7 +18,7 @@ fn slave() -> LiteFixture {
 
 fn replicate_log(master: &TestBroker, slave: &mut TestBroker) {
     let (from, now) = (slave.machine.store.written(), slave.now.wall);
-    let bytes = master.machine.store.view().log_bytes(from, 1 << 20, ReadMode::Blocking).unwrap().unwrap();
+    let bytes = master.machine.store.view().read_log_bytes(from, 1 << 20, ReadMode::Blocking).unwrap().unwrap();
     slave.machine.store.append_raw(from, bytes, now).unwrap();
     slave.advance_millis(0);
 }
@@ -30,7 +30,7 @@ fn replicate_offsets(offsets: &[u8], slave: &mut TestBroker) {
 }
 
 fn promote(slave: &mut TestBroker) {
-    assert!(slave.machine.store.lead());
+    assert!(slave.machine.store.try_promote());
     slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId(0));
 }
 

@@ -104,7 +104,7 @@ pub(crate) fn delete_group(
     if !keeps_offsets {
         core.consumption.offsets.remove_group(now, group);
     }
-    core.consumption.recent_changes.record_clone_or_deletion(request_id, Some(group), None);
+    core.consumption.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(group), None);
     core.clients.consumers.remove_offline_group(group);
     core.stats.remove_group(group);
     Ok(GatedResponse::after_metadata_change(ConfigFile::Groups, ok()))
@@ -125,14 +125,14 @@ pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Com
     }))
 }
 
-/// GET_SUBSCRIPTIONGROUP_CONFIG. As in Java, the query creates an unknown group if automatic creation is allowed. Java's
-/// Proxy relies on this, because it queries a group before it forwards the group's first heartbeat.
+/// GET_SUBSCRIPTIONGROUP_CONFIG. As in Java, the query creates an unknown group if automatic creation is allowed.
+/// Java's Proxy relies on this, because it queries a group before it forwards the group's first heartbeat.
 pub(crate) fn group_config(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Command, Error> {
     let group = GroupRequest::decode(&command.ext)?.group;
     if GroupLookup::decode(&command.ext)?.existing_only {
         return Ok(ok_json(&*catalogue.group_or_light_group(turn, group)?.1));
     }
-    Ok(ok_json(&*catalogue.require_group(turn, group)?.1))
+    Ok(ok_json(&*catalogue.get_or_create_group(turn, group)?.1))
 }
 
 /// UPDATE_AND_GET_GROUP_FORBIDDEN: forbids or allows a group to read a topic, or only reports the current setting.
@@ -198,7 +198,7 @@ pub(crate) fn clone_group_offset(
     }
     core.pop.on_offsets_replaced();
     if source != target {
-        core.consumption.recent_changes.record_clone_or_deletion(request_id, Some(target), named_topic);
+        core.consumption.recent_changes.record_offsets_replaced_or_deleted(request_id, Some(target), named_topic);
         lite::handler::admin::clone_offsets(core, &header, actions);
     }
     Ok(GatedResponse::after_metadata_change(ConfigFile::offsets(&core.turn.config.store), ok()))

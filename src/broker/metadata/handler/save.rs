@@ -82,7 +82,9 @@ impl Core {
         let files = &self.responses.metadata_writes;
         let is_dirty = self.metadata.topics.is_dirty() || self.metadata.groups.is_dirty();
         files.retry_at.is_none()
-            && (is_dirty || files.is_writing(ConfigFile::Topics) || files.is_writing(ConfigFile::Groups))
+            && (is_dirty
+                || files.has_unfinished_write(ConfigFile::Topics)
+                || files.has_unfinished_write(ConfigFile::Groups))
     }
 
     /// Returns the final content of the metadata files, to be written at shutdown. All earlier writes have finished by
@@ -94,7 +96,7 @@ impl Core {
             (ConfigFile::offsets(&self.turn.config.store), self.consumption.offsets.begin_persist()),
             (ConfigFile::DelayOffsets, Computation::ready(self.schedule.delays.begin_persist(self.turn.time.wall))),
         ];
-        let order_info = self.pop.order_file(self.turn.time.wall);
+        let order_info = self.pop.order_info_to_import(self.turn.time.wall);
         files.extend(order_info.map(|content| (ConfigFile::OrderInfo, Computation::ready(content))));
         files
     }

@@ -69,8 +69,8 @@ impl Core {
         }
         check_not_system_topic(&self.metadata, name)?;
         self.metadata.check_not_being_deleted(&self.turn, name)?;
-        self.consumption.recent_changes.record_clone_or_deletion(request_id, None, Some(name));
-        lite::handler::admin::delete_parent(self, name, actions);
+        self.consumption.recent_changes.record_offsets_replaced_or_deleted(request_id, None, Some(name));
+        lite::handler::admin::delete_lite_topics_of(self, name, actions);
         // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is empty
         // if the requested topic must stay because it is both one group's pull retry topic and another group's POP
         // retry topic.

@@ -233,7 +233,7 @@ impl Stats {
 
     /// Counts one put of `messages` messages (at least one) with a total size of `bytes`. If `kind` is `None`, the put
     /// is left out of the metrics by message type.
-    pub fn put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
+    pub fn record_put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
         self.put.add(now, messages);
         self.put_bytes += bytes;
         let stats = self.topics.entry(series_name(topic)).or_insert_with_key(|name| {
@@ -251,7 +251,7 @@ impl Stats {
 
     /// Counts an append as one put, however many messages it stored.
     pub fn record_append(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, appended: &Appended) {
-        self.put(now, topic, kind, appended.physical.len() as u64, appended.bytes());
+        self.record_put(now, topic, kind, appended.physical.len() as u64, appended.bytes());
     }
 
     /// Counts messages that were delivered to a consumer.
@@ -574,7 +574,7 @@ mod tests {
     use crate::protocol::body::stats::BrokerStatsItem;
 
     fn put(stats: &mut Stats, at: i64, topic: &str, messages: u64) {
-        stats.put(Moment(at), &topic.into(), Some(MessageKind::Normal), messages, messages);
+        stats.record_put(Moment(at), &topic.into(), Some(MessageKind::Normal), messages, messages);
     }
 
     fn run_maintenance(stats: &mut Stats, at: i64, day: i64) {

@@ -83,7 +83,7 @@ mod tests {
     fn a_round_samples_every_key_in_slices() {
         let mut stats = Stats::default();
         let topics: Vec<Arc<str>> = (0..=2 * SLICE_KEYS_MAX).map(|index| format!("t{index}").into()).collect();
-        topics.iter().for_each(|topic| stats.put(Moment(1), topic, None, 1, 1));
+        topics.iter().for_each(|topic| stats.record_put(Moment(1), topic, None, 1, 1));
         let mut sampled_counts = Vec::new();
         while stats.next_deadline() <= Moment(1) {
             stats.run_maintenance(Moment(1), 0, |_, _| true);

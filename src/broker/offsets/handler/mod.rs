@@ -60,7 +60,7 @@ pub(crate) fn update_consumer_offset(
 ) -> Result<Command, Error> {
     let header = UpdateConsumerOffsetRequest::decode(&command.ext)?;
     let group = header.consumer_group;
-    catalogue.require_group(turn, group)?;
+    catalogue.get_or_create_group(turn, group)?;
     catalogue.topic_or_light_queue(turn, header.topic)?;
     let accepted =
         consumption.offsets.commit(turn.time.wall, header.topic, group, header.queue_id, header.commit_offset);

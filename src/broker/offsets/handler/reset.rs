@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::broker::admin::handler::stats::queue as queue_of;
+use crate::broker::admin::handler::stats::message_queue;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{Client, RequestId, ok_json};
@@ -35,7 +35,7 @@ impl Core {
     pub(crate) fn reset_offset(
         &mut self,
         now: Millis,
-        to: RequestId,
+        request_id: RequestId,
         client: &Client,
         command: &Command,
         actions: &mut Vec<Action>,
@@ -55,7 +55,7 @@ impl Core {
             return Err(Error::QueueIllegal { queue, topic, queues: config.read_queue_nums, client });
         }
         let search = OffsetSearch {
-            to,
+            request_id,
             group: group.clone(),
             topic: topic.clone(),
             queues: queue.map_or_else(|| (0..config.read_queue_nums).map(QueueId).collect(), |queue| vec![queue]),
@@ -98,7 +98,7 @@ impl Core {
         let checked = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
             self.metadata.topic_or_light_queue(&self.turn, &search.topic)?;
             self.metadata.group_or_light_group(&self.turn, &search.group)?;
-            self.consumption.recent_changes.check_order(search)?;
+            self.consumption.recent_changes.check_not_superseded(search)?;
             match offsets.iter().all(is_within_queue) && !self.turn.is_slave() {
                 true => Ok(offsets),
                 false => {
@@ -109,7 +109,7 @@ impl Core {
         let target = search.time.map_or(ResetTarget::End, ResetTarget::Time);
         match checked {
             Ok(offsets) => self.apply_offset_reset(now, search, target, &offsets, actions),
-            Err(error) => actions.push(Action::Reply { to: search.to, response: error.to_response() }),
+            Err(error) => actions.push(Action::Reply { to: search.request_id, response: error.to_response() }),
         }
     }
 
@@ -123,7 +123,7 @@ impl Core {
         offsets: &[(QueueId, QueueOffset)],
         actions: &mut Vec<Action>,
     ) {
-        let OffsetSearch { to, group, topic, .. } = search;
+        let OffsetSearch { request_id, group, topic, .. } = search;
         tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
         self.consumption.recent_changes.record_reset(search);
         let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
@@ -131,7 +131,7 @@ impl Core {
         let mut table = BTreeMap::new();
         for (queue, offset) in offsets {
             self.consumption.offsets.reset(now, topic, group, *queue, *offset);
-            table.insert(queue_of(&self.turn, topic, queue.0), offset.0);
+            table.insert(message_queue(&self.turn, topic, queue.0), offset.0);
         }
         for pull in self.consumption.pending_pulls.release_group(topic, group) {
             match self.consumption.offsets.take_reset(topic, group, pull.queue) {
@@ -142,6 +142,6 @@ impl Core {
         }
         let response = ok_json(&ResetOffsetBody { offset_table: table });
         let file = ConfigFile::offsets(&self.turn.config.store);
-        self.respond(*to, GatedResponse::after_metadata_change(file, response), actions);
+        self.respond(*request_id, GatedResponse::after_metadata_change(file, response), actions);
     }
 }

@@ -6,7 +6,7 @@
 //! service's *journal* writes its checkpoints and acks to the revive topic. *Unlogged* consumer offsets are those that
 //! a DLedger leader has not appended to its log yet. A *tombstone* is the record of a topic's deletion.
 
-use super::log_end_with_durability;
+use super::durable_offset_for;
 use super::respond_with_durability;
 use super::response_durability;
 use crate::broker::engine::action::Action;
@@ -29,7 +29,7 @@ const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 /// [`Error::Busy`] if messages may be in flight but this master cannot cancel their delivery now, because it is still
 /// catching up with its group (pre-online) or Controller mode forbids it to write (fenced).
 pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
-    if !core.ha.is_delivering(&core.turn) {
+    if !core.ha.performs_master_duties(&core.turn) {
         if !core.turn.is_slave()
             && ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets)
         {
@@ -112,6 +112,6 @@ fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: Physic
     }
     // Offset 0 means that the response need not wait. Otherwise it waits for `log_end` rather than `required_end`,
     // because the queue of waiting responses must stay sorted by offset.
-    let end = if log_end_with_durability(core, durability) >= required_end { PhysicalOffset(0) } else { log_end };
+    let end = if durable_offset_for(core, durability) >= required_end { PhysicalOffset(0) } else { log_end };
     respond_with_durability(core, vec![(held.request_id, held.response)], (durability, end), actions);
 }

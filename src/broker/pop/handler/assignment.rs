@@ -207,7 +207,7 @@ pub(crate) fn set_mode(
         });
     }
     catalogue.topic_or_light_queue(turn, &mode.topic)?;
-    catalogue.require_group(turn, &mode.consumer_group)?;
+    catalogue.get_or_create_group(turn, &mode.consumer_group)?;
     match consumption.request_modes.set(mode) {
         true => Ok(GatedResponse::after_metadata_change(ConfigFile::RequestModes, ok())),
         false => Err(Error::TableFull { what: "consume modes", limit: MODES_MAX }),

@@ -73,7 +73,7 @@ pub fn handle_request(
 }
 
 /// Passes the result of a store scan to the run of the POP service that started it.
-pub fn scanned(core: &mut Core, scanned: PopScanResult, actions: &mut Vec<Action>) {
+pub fn on_scan_result(core: &mut Core, scanned: PopScanResult, actions: &mut Vec<Action>) {
     let (pop, mut cx) = split_core(core, actions);
     if let Some(service) = pop.service_by_id(scanned.service_id) {
         service.on_scan_result(scanned.output, &mut cx);
@@ -82,12 +82,12 @@ pub fn scanned(core: &mut Core, scanned: PopScanResult, actions: &mut Vec<Action
 
 /// Applies the effects of this turn's requests and scans, and handles deadlines that have passed.
 pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
-    let (serves_consumers, first_new_action) = (core.ha.is_delivering(&core.turn), actions.len());
+    let (serves_consumers, first_new_action) = (core.ha.performs_master_duties(&core.turn), actions.len());
     let (pop, mut cx) = split_core(core, actions);
     pop.apply_role(serves_consumers, &mut cx);
     if let Some(service) = &mut pop.service {
         service.read_log(&mut cx);
-        if let Some(content) = pop.order_file.take_if(|_| service.is_loaded) {
+        if let Some(content) = pop.order_info_to_import.take_if(|_| service.is_loaded) {
             service.import_order_info(&content, &cx);
         }
         if service.is_loaded && !pop.handovers.is_empty() {
@@ -145,10 +145,10 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
             service.on_retry_appended(id, lease, &topic, result, &mut cx)
         }
         // An in-flight message was copied because retention is about to delete its commit log file.
-        (AppendPurpose::KeptCopy { id, lease }, Some(service), result) => {
+        (AppendPurpose::RetentionCopy { id, lease }, Some(service), result) => {
             service.on_kept_copy_appended(id, lease, result, &cx)
         }
-        (AppendPurpose::RetryCopy { .. } | AppendPurpose::KeptCopy { .. }, None, _) => {}
+        (AppendPurpose::RetryCopy { .. } | AppendPurpose::RetentionCopy { .. }, None, _) => {}
     }
 }
 
@@ -159,7 +159,7 @@ pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
         // master need not keep any files, because the master copies in-flight messages to the end of the log before
         // their file expires. Any other broker may serve consumers next, so it keeps the whole log while the revive
         // topic has unfinished records.
-        let may_serve = core.ha.is_delivering(&core.turn) || core.ha.links.leader_address.is_none();
+        let may_serve = core.ha.performs_master_duties(&core.turn) || core.ha.links.leader_address.is_none();
         let has_unfinished_revive_records =
             || ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets);
         return (may_serve && has_unfinished_revive_records()).then_some(PhysicalOffset(0));
@@ -187,7 +187,7 @@ fn respond_with_durability(
     (durability, end): (Durability, PhysicalOffset),
     actions: &mut Vec<Action>,
 ) {
-    let gate = if log_end_with_durability(core, durability) >= end {
+    let gate = if durable_offset_for(core, durability) >= end {
         ResponseGate::Immediate
     } else {
         ResponseGate::BestEffort { durability, end }
@@ -218,7 +218,7 @@ fn response_durability(core: &Core) -> Durability {
 }
 
 /// Returns the offset up to which the commit log is as flushed, replicated and committed as `durability` requires.
-fn log_end_with_durability(core: &Core, durability: Durability) -> PhysicalOffset {
+fn durable_offset_for(core: &Core, durability: Durability) -> PhysicalOffset {
     let view = &core.turn.view;
     let replicated_end = core.ha.replicated_offset(durability.replicas);
     [durability.flush.then(|| view.flushed()), durability.commit.then(|| view.dispatched())]
@@ -228,7 +228,7 @@ fn log_end_with_durability(core: &Core, durability: Durability) -> PhysicalOffse
 }
 
 fn broker_progress(core: &Core) -> BrokerProgress {
-    let (view, respondable_end) = (&core.turn.view, log_end_with_durability(core, response_durability(core)));
+    let (view, respondable_end) = (&core.turn.view, durable_offset_for(core, response_durability(core)));
     BrokerProgress {
         durable_end: if core.turn.is_slave() {
             PhysicalOffset(i64::MAX)

@@ -46,7 +46,13 @@ pub struct OffsetCommits {
 impl OffsetCommits {
     /// Notes that a cursor has moved or a lease has ended. The offset waits for the next round if recovery would depend
     /// on a checkpoint or a message copy that may not be durable yet. Otherwise it is committed at once.
-    pub fn moved(&mut self, now: Millis, queue: &GroupQueue, cursor: &mut Cursor, offsets: &mut ConsumerOffsets) {
+    pub fn on_cursor_moved(
+        &mut self,
+        now: Millis,
+        queue: &GroupQueue,
+        cursor: &mut Cursor,
+        offsets: &mut ConsumerOffsets,
+    ) {
         let can_commit_now = !cursor.relies_on_log() && self.rounds_finished >= cursor.durable_in_round;
         let is_committed = can_commit_now && commit(now, queue, cursor.committable_offset(), cursor, offsets);
         if !is_committed && !self.moved.contains(queue) {
@@ -96,7 +102,7 @@ impl OffsetCommits {
     }
 
     /// Starts a round with the current offsets of the cursors that moved, absorbing any round in progress. The caller
-    /// must append the matching records before the next [`OffsetCommits::finish`].
+    /// must append the matching records before the next [`OffsetCommits::finish_if_durable`].
     pub fn begin(&mut self, leases: &LeaseTable, replay_starts: Vec<RevivePosition>) {
         let oldest_copied = self.retention_pin();
         let mut offsets = self.round.take().map(|round| round.offsets).unwrap_or_default();
@@ -110,7 +116,7 @@ impl OffsetCommits {
 
     /// Ends and returns the round if it may be committed. The commit log ends at `log_end`, and nothing before
     /// `durable_end` can be lost.
-    pub fn finish(&mut self, log_end: PhysicalOffset, durable_end: PhysicalOffset) -> Option<CommitRound> {
+    pub fn finish_if_durable(&mut self, log_end: PhysicalOffset, durable_end: PhysicalOffset) -> Option<CommitRound> {
         let round = self.round.take_if(|round| *round.end.get_or_insert(log_end) <= durable_end)?;
         self.rounds_finished = self.rounds_started;
         Some(round)

@@ -55,7 +55,7 @@ pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::Json
         .iter()
         .flat_map(|(topic_group, queues)| queues.iter().map(move |(id, info)| (topic_group, id, info)));
     let read = queues.filter_map(|(topic_group, id, info)| {
-        let queue = GroupQueue { topic_group: TopicGroup::from_file(topic_group)?, id: QueueId(id.parse().ok()?) };
+        let queue = GroupQueue { topic_group: TopicGroup::parse_key(topic_group)?, id: QueueId(id.parse().ok()?) };
         let (first, distances) = info.offsets.split_first()?;
         let offsets = [0].iter().chain(distances).map(|distance| QueueOffset(first.saturating_add(*distance)));
         let batch = offsets.take(BATCH_MAX).enumerate().map(|(index, offset)| {

@@ -9,9 +9,8 @@
 //! has a tag that Java ignores, and a *twin*: a copy in Java's format that is sent through a timer. Its acks have twins
 //! as well.
 //!
-//! `CheckpointExtras` holds the fields that only mqcontainer writes. Three of them have one value per lease: `repeats`
-//! (the redelivery count), `since` (the delivery time) and `copies` (the offset of the message's copy in the internal
-//! topic `POP_KEPT`, which the broker makes before retention deletes the original).
+//! `CheckpointExtras` holds the fields that only mqcontainer writes. Its `kept_offsets` locate the messages' copies in
+//! the internal topic `POP_KEPT`, which the broker makes before retention deletes the originals.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -72,12 +71,12 @@ impl RecordBuilder<'_> {
         let Checkpoint { key, leases, .. } = checkpoint;
         let extras = CheckpointExtras {
             attempt: checkpoint.attempt_id.as_deref().map(Cow::Borrowed),
-            copies: values_unless_all_default(leases, None, |lease| lease.kept_offset.map(|copy| copy.0)),
+            kept_offsets: values_unless_all_default(leases, None, |lease| lease.kept_offset.map(|copy| copy.0)),
             deferred: checkpoint.is_ack_deferred,
             next: next.0,
             physical: checkpoint.min_physical_offset().0,
-            repeats: values_unless_all_default(leases, 0, |lease| lease.redeliveries),
-            since: values_unless_all_default(leases, key.pop_time.0, |lease| lease.delivered_at.0),
+            redeliveries: values_unless_all_default(leases, 0, |lease| lease.redeliveries),
+            delivered_at: values_unless_all_default(leases, key.pop_time.0, |lease| lease.delivered_at.0),
         };
         let is_due_much_later =
             self.has_timers && has_long_invisible_time(key) && key.visible_at().since(self.now) > LONG_INVISIBLE_MILLIS;
@@ -127,18 +126,23 @@ impl RecordBuilder<'_> {
     }
 
     fn ack_at(&self, key: &CheckpointKey, offsets: &[QueueOffset], at: Millis) -> NewMessage {
-        let (tag, acked, all_acked) = match offsets {
+        let (tag, acked, batch_acked_offsets) = match offsets {
             [only] => (tag::ACK, only.0, Vec::new()),
             _ => (tag::BATCH_ACK, -1, offsets.iter().map(|offset| offset.0).collect()),
         };
-        self.message(key.revive_queue, tag, &ReviveBody { acked: Some(acked), all_acked, ..self.key_body(key) }, at)
+        self.message(
+            key.revive_queue,
+            tag,
+            &ReviveBody { acked: Some(acked), batch_acked_offsets, ..self.key_body(key) },
+            at,
+        )
     }
 
     fn checkpoint_body<'b>(&'b self, checkpoint: &'b Checkpoint) -> ReviveBody<'b> {
         let Checkpoint { key, leases, .. } = checkpoint;
         ReviveBody {
             acked_bits: Some(0),
-            distances: leases.iter().map(|lease| lease.offset - key.start).collect(),
+            offset_deltas: leases.iter().map(|lease| lease.offset - key.start).collect(),
             invisible_time: Some(key.invisible_time),
             messages: Some(leases.len()),
             suspended: Some(checkpoint.is_suspended),
@@ -251,7 +255,7 @@ impl ReviveRecord {
             tag::BATCH_ACK => Ok(ReviveRecord::Ack {
                 queue,
                 pop_time,
-                offsets: body.all_acked.into_iter().map(QueueOffset).collect(),
+                offsets: body.batch_acked_offsets.into_iter().map(QueueOffset).collect(),
             }),
             tag @ (tag::CHECKPOINT | tag::LONG_CHECKPOINT | tag::ORDERED_CHECKPOINT) => {
                 let key = CheckpointKey {
@@ -276,13 +280,15 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
     let unacked = indexes.filter(|(index, _)| body.acked_bits.unwrap_or(0) >> index & 1 == 0);
     let leases = unacked.map(|(index, default_distance)| Lease {
         offset: QueueOffset(
-            key.start.0.saturating_add(body.distances.get(index).map_or(default_distance, |distance| *distance).max(0)),
+            key.start
+                .0
+                .saturating_add(body.offset_deltas.get(index).map_or(default_distance, |distance| *distance).max(0)),
         ),
-        delivered_at: extras.since.get(index).copied().map_or(key.pop_time, Millis),
-        redeliveries: extras.repeats.get(index).copied().unwrap_or(0),
+        delivered_at: extras.delivered_at.get(index).copied().map_or(key.pop_time, Millis),
+        redeliveries: extras.redeliveries.get(index).copied().unwrap_or(0),
         physical_offset: PhysicalOffset(extras.physical),
         revive_position: Some((record.queue_id, record.queue_offset)),
-        kept_offset: extras.copies.get(index).copied().flatten().map(QueueOffset),
+        kept_offset: extras.kept_offsets.get(index).copied().flatten().map(QueueOffset),
     });
     let mut leases: smallvec::SmallVec<[Lease; 1]> = leases.collect();
     leases.sort_by_key(|lease| lease.offset);

@@ -90,7 +90,7 @@ fn drain(broker: &mut TestBroker) -> String {
     wait(broker, 2 * INVISIBLE_MILLIS);
     let mut popped = pop(broker, &[]);
     popped.iter().for_each(|popped| ack(broker, popped));
-    popped.sort_by(|one, other| (&one.body, one.attempts).cmp(&(&other.body, other.attempts)));
+    popped.sort_by(|one, other| (&one.body, one.earlier_deliveries).cmp(&(&other.body, other.earlier_deliveries)));
     bodies_with_retry_marks(&popped)
 }
 

@@ -30,7 +30,7 @@ fn a_poll_with_a_sql_filter_receives_only_matching_messages() {
     let test_broker = &mut broker("enablePropertyFilter = true", &["none"; 100]);
     let waiting = poll(test_broker, &[("expType", "SQL92"), ("exp", "price > 5")]);
     test_broker.produce("t", 0, "cheap", "price\u{1}5");
-    assert_eq!((poll_result(test_broker, waiting), committed(test_broker)), (None, Some(101)));
+    assert_eq!((poll_result(test_broker, waiting), consumer_offset(test_broker)), (None, Some(101)));
     test_broker.produce("t", 0, "dear", "price\u{1}6");
     assert_eq!(poll_result(test_broker, waiting).as_deref(), Some("dear"));
     assert_eq!(call(test_broker, request::POP_MESSAGE, &[("expType", "SQL92"), ("exp", "price >")]).code, 23);

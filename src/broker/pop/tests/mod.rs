@@ -39,7 +39,7 @@ struct ReceivedMessage {
     body: String,
     topic: String,
     /// The number of earlier deliveries.
-    attempts: i32,
+    earlier_deliveries: i32,
     handle: String,
 }
 
@@ -83,7 +83,7 @@ fn messages(response: &Command) -> Vec<ReceivedMessage> {
         ReceivedMessage {
             body: String::from_utf8_lossy(record.body).into_owned(),
             topic: record.topic.to_owned(),
-            attempts: record.reconsume_times + receipts.order_count(&handle),
+            earlier_deliveries: record.reconsume_times + receipts.order_count(&handle),
             handle: handle.to_string(),
         }
     });
@@ -94,7 +94,7 @@ fn messages(response: &Command) -> Vec<ReceivedMessage> {
 fn bodies_with_retry_marks(popped: &[ReceivedMessage]) -> String {
     popped
         .iter()
-        .map(|popped| popped.body.clone() + &"'".repeat(popped.attempts as usize))
+        .map(|popped| popped.body.clone() + &"'".repeat(popped.earlier_deliveries as usize))
         .collect::<Vec<_>>()
         .join(" ")
 }
@@ -137,7 +137,7 @@ fn change_invisible_time(
 }
 
 /// Returns the consumer offset of group `g` in queue 0.
-fn committed(broker: &TestBroker) -> Option<i64> {
+fn consumer_offset(broker: &TestBroker) -> Option<i64> {
     broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)).map(|offset| offset.0)
 }
 

@@ -1,8 +1,8 @@
 //! Tests of ordered POP consumption.
 //!
-//! Expected results list message bodies, and each apostrophe marks one earlier delivery. `committed` returns the
-//! group's consumer offset. The flag of `restart_keeping_offsets_if` says whether the saved consumer offsets survive.
-//! Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
+//! Expected results list message bodies, and each apostrophe marks one earlier delivery. The flag of
+//! `restart_keeping_offsets_if` says whether the saved consumer offsets survive. Response code 208 is NO_MESSAGE, which
+//! rejects a stale receipt handle.
 
 use super::*;
 
@@ -16,9 +16,9 @@ fn a_queue_unblocks_when_all_earlier_messages_are_acked() {
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_TWO)), "other");
     let waiting = poll(test_broker, ORDERED_TWO);
     ack(test_broker, &popped[1]);
-    assert_eq!((poll_result(test_broker, waiting), committed(test_broker)), (None, Some(0)));
+    assert_eq!((poll_result(test_broker, waiting), consumer_offset(test_broker)), (None, Some(0)));
     ack(test_broker, &popped[0]);
-    assert_eq!((poll_result(test_broker, waiting).as_deref(), committed(test_broker)), (Some("c"), Some(2)));
+    assert_eq!((poll_result(test_broker, waiting).as_deref(), consumer_offset(test_broker)), (Some("c"), Some(2)));
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn offset_reset_unblocks_the_queue_and_late_acks_do_not_move_the_offset() {
         reset(test_broker, to);
         assert_eq!(poll_result(test_broker, waiting).as_deref(), Some(expected));
         popped.iter().for_each(|popped| ack(test_broker, popped));
-        assert_eq!(committed(test_broker), to.parse().ok());
+        assert_eq!(consumer_offset(test_broker), to.parse().ok());
     }
 }
 
@@ -59,7 +59,7 @@ fn the_last_ack_commits_past_filtered_out_messages() {
     ["A", "B", "B"].iter().for_each(|tag| drop(test_broker.produce("t", 0, tag, &format!("TAGS\u{1}{tag}"))));
     let popped = pop(test_broker, &[("order", "true"), ("exp", "A")]);
     ack(test_broker, &popped[0]);
-    assert_eq!(committed(test_broker), Some(3));
+    assert_eq!(consumer_offset(test_broker), Some(3));
 }
 
 const ORDERED_ALL: &[(&str, &str)] = &[("order", "true")];
@@ -86,10 +86,10 @@ fn the_whole_batch_is_redelivered_when_its_first_message_is_unacked() {
         assert_eq!(bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), "");
         wait(broker, INVISIBLE_MILLIS + 250);
         let again = pop(broker, ORDERED_ALL);
-        assert_eq!((&*bodies_with_retry_marks(&again), committed(broker)), ("a' b' c'", Some(0)));
+        assert_eq!((&*bodies_with_retry_marks(&again), consumer_offset(broker)), ("a' b' c'", Some(0)));
         ack(broker, &again[0]);
         assert_eq!(
-            (&*bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), committed(broker)),
+            (&*bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), consumer_offset(broker)),
             ("", Some(1)),
             "the redelivery has discarded the deferred acks of b and c"
         );
@@ -102,7 +102,7 @@ fn out_of_order_acks_apply_once_the_head_is_acked_even_after_a_restart() {
     restart_keeping_offsets_if(broker, false);
     ack(broker, &popped[0]);
     wait(broker, 3 * INVISIBLE_MILLIS);
-    assert_eq!((&*bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), committed(broker)), ("d", Some(3)));
+    assert_eq!((&*bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), consumer_offset(broker)), ("d", Some(3)));
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn deferred_ack_makes_the_handle_stale_and_is_counted_once_in_metrics() {
 #[test]
 fn the_order_file_keeps_deferred_acks() {
     let (test_broker, popped) = &mut with_unacked_head();
-    let file = test_broker.machine.core.pop.order_file(test_broker.now.wall).unwrap();
+    let file = test_broker.machine.core.pop.order_info_to_import(test_broker.now.wall).unwrap();
     assert!(String::from_utf8_lossy(&file).contains(r#""cm":6"#));
     let importing_broker = &mut broker("", &["a", "b", "c", "d"]);
     importing_broker.commit_offset("t", "g", 0);
@@ -162,5 +162,5 @@ fn the_order_file_keeps_deferred_acks() {
     wait(importing_broker, INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(importing_broker, ORDERED_ALL)), "a' b' c'");
     ack(importing_broker, &popped[0]);
-    assert_eq!(committed(importing_broker), Some(0));
+    assert_eq!(consumer_offset(importing_broker), Some(0));
 }

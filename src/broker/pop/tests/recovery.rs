@@ -27,7 +27,7 @@ fn restart_restores_acks_invisible_messages_and_valid_handles() {
         wait(test_broker, 1_000);
         restart_keeping_offsets_if(test_broker, has_offsets);
         let mut rest = pop(test_broker, &[]);
-        rest.sort_by_key(|popped| popped.attempts);
+        rest.sort_by_key(|popped| popped.earlier_deliveries);
         assert_eq!(bodies_with_retry_marks(&rest), "new revived'");
         rest.iter().chain([&popped[1]]).for_each(|popped| ack(test_broker, popped));
         wait(test_broker, 2 * INVISIBLE_MILLIS);
@@ -52,7 +52,7 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
             at = new_master.machine.store.append_raw(at, record, new_master.now.wall).unwrap();
         }
         new_master.advance_millis(1);
-        assert!(new_master.machine.store.lead());
+        assert!(new_master.machine.store.try_promote());
         new_master.produce("t", 1, "b", "");
         restart_keeping_offsets_if(new_master, false);
         wait(new_master, 3 * INVISIBLE_MILLIS);
@@ -66,10 +66,10 @@ fn the_consumer_offset_advances_only_after_the_pop_checkpoint_is_on_disk() {
     test_broker.store_jobs_enabled = false;
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a");
     wait(test_broker, 2 * INVISIBLE_MILLIS);
-    assert_eq!(committed(test_broker), Some(0));
+    assert_eq!(consumer_offset(test_broker), Some(0));
     test_broker.store_jobs_enabled = true;
     wait(test_broker, 3 * INVISIBLE_MILLIS);
-    assert_eq!(committed(test_broker), Some(1));
+    assert_eq!(consumer_offset(test_broker), Some(1));
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn an_unacked_ordered_message_holds_back_the_offset_after_an_out_of_order_handov
     assert_eq!(change_invisible_time(test_broker, &popped_at_slave[0], INVISIBLE_MILLIS, &[]), 0);
     master_returns(test_broker);
     wait(test_broker, 2 * INVISIBLE_MILLIS);
-    assert_eq!(committed(test_broker), Some(0));
+    assert_eq!(consumer_offset(test_broker), Some(0));
 }
 
 #[test]

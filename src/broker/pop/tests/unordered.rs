@@ -1,7 +1,7 @@
 //! Tests of unordered POP consumption: acks, invisible time and redelivery.
 //!
-//! Expected results list message bodies, and each apostrophe marks one earlier delivery. `committed` returns the
-//! group's consumer offset. With `exactHandle`, a request is valid only with the message's newest receipt handle.
+//! Expected results list message bodies, and each apostrophe marks one earlier delivery. With `exactHandle`, a request
+//! is valid only with the message's newest receipt handle.
 //!
 //! Response codes: 0 is SUCCESS, 1 SYSTEM_ERROR, 13 MESSAGE_ILLEGAL, 17 TOPIC_NOT_EXIST, 23 SUBSCRIPTION_PARSE_FAILED,
 //! 29 INVALID_PARAMETER, 208 NO_MESSAGE and 210 POLLING_TIMEOUT.
@@ -84,9 +84,9 @@ fn a_batch_ack_is_one_record_and_the_offset_advances_when_all_messages_are_acked
     assert_eq!(test_broker.call(request::BATCH_ACK_MESSAGE, &[], &body).code, 0);
     // The revive topic holds the pop's checkpoint and one record for both acks.
     assert_eq!(test_broker.machine.store.view().queue_range(REVIVE_TOPIC, QueueId(0)).max.0, 2);
-    assert_eq!(committed(test_broker), Some(0));
+    assert_eq!(consumer_offset(test_broker), Some(0));
     ack(test_broker, &popped[1]);
-    assert_eq!(committed(test_broker), Some(3));
+    assert_eq!(consumer_offset(test_broker), Some(3));
 }
 
 #[test]

@@ -23,7 +23,7 @@ use crate::broker::engine::action::{Action, AfterAppend, AfterEscape, AfterRecor
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::metadata::Catalogue;
 use crate::broker::pop::inflight::LeaseTable;
 use crate::broker::scheduled::Schedule;
@@ -71,7 +71,7 @@ impl SendBack {
     /// Before retention deletes a popped message that is still in flight, the broker copies it to the internal topic
     /// `POP_KEPT`. That copy does not name its original topic. The client may therefore send it back only if the group
     /// has a lease on it under the topic that the request is authorized for. `leases` holds the in-flight POP messages.
-    pub(in crate::broker) fn may_reach(&self, record: &[u8], leases: Option<&LeaseTable>) -> bool {
+    pub(in crate::broker) fn is_authorized_for_record(&self, record: &[u8], leases: Option<&LeaseTable>) -> bool {
         if self.scope.contains_record(record) {
             return true;
         }
@@ -158,7 +158,7 @@ fn retry_topic(catalogue: &mut Catalogue, turn: &Turn, send_back: &SendBack) -> 
 pub(in crate::broker) fn on_send_back_record(
     catalogue: &mut Catalogue,
     schedule: &Schedule,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     send_back: &SendBack,
     record: Option<Bytes>,
@@ -232,7 +232,7 @@ pub(in crate::broker) fn on_send_back_record(
     // In DLedger and Controller mode, wait for replication. After the response, the consumer commits an offset beyond
     // the message. If that offset reached the next master and this copy did not, the message would never be retried.
     // The second argument requests the wait in Controller mode; a DLedger group always waits.
-    let durability = leadership.required_durability(turn, leadership.replica().is_some())?;
+    let durability = ha.required_durability(turn, ha.controller_replica().is_some())?;
     let then = AfterAppend::SendBack { to, group, topic: original_topic, is_dead_letter, durability };
     actions.push(Action::Append { messages: Append { messages: smallvec::smallvec![copy] }, then });
     Ok(())

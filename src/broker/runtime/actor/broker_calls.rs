@@ -19,7 +19,13 @@ const UPSTREAM_TIMEOUT_MILLIS: u64 = 10_000;
 impl ActorHost {
     /// Sends a request to another broker of the group, or to a Controller. `then` says how the core (the broker's
     /// logic) handles the response. The timeout ensures that every call ends in an `Event::CallCompleted`.
-    pub(super) fn call_member(&self, address: Option<String>, command: Command, timeout_millis: u64, then: AfterCall) {
+    pub(super) fn call_member_or_controller(
+        &self,
+        address: Option<String>,
+        command: Command,
+        timeout_millis: u64,
+        then: AfterCall,
+    ) {
         let client = match &then {
             AfterCall::ControllerMode(call) if call.is_to_controller() => &self.resources.server_client,
             _ => &self.resources.client,
@@ -45,7 +51,7 @@ impl ActorHost {
     /// Sends a request to the broker that this one replicates from.
     pub(super) fn call_upstream(&self, command: Command, then: AfterCall) {
         let address = self.resources.upstream.borrow().address.clone();
-        self.call_member(address, command, UPSTREAM_TIMEOUT_MILLIS, then);
+        self.call_member_or_controller(address, command, UPSTREAM_TIMEOUT_MILLIS, then);
     }
 
     /// Queues a message for the task that forwards messages to other masters (Java: `EscapeBridge`). `write_queues` is

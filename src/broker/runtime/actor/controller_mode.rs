@@ -29,7 +29,7 @@ impl ActorHost {
     }
 
     pub(super) fn follow_master(&self, term: Term, master: Upstream) {
-        let leader = LeaderEndpoint { term: Some(term), ..master.leader() };
+        let leader = LeaderEndpoint { term: Some(term), ..master.replication_endpoint() };
         self.resources.leader.send_if_modified(|current| std::mem::replace(current, leader.clone()) != leader);
         self.set_upstream(master);
     }
@@ -37,13 +37,15 @@ impl ActorHost {
     /// Publishes the replica's status to the container. If this broker was asked to hand over its master role before a
     /// shutdown, also signals when that has finished.
     pub(super) fn publish_replica_status(&mut self, core: &Core) {
-        if let Some(done) = self.handover_waiter.take_if(|_| core.ha.replica().is_none_or(Replica::is_ready_to_stop)) {
+        if let Some(done) =
+            self.handover_waiter.take_if(|_| core.ha.controller_replica().is_none_or(Replica::is_ready_to_stop))
+        {
             let _waiter_gone = done.send(());
         }
-        let Some(status) = core.ha.replica().map(Replica::status) else { return };
-        if self.resources.replica_status.borrow().as_ref() != Some(&status) {
+        let Some(status) = core.ha.controller_replica().map(Replica::status) else { return };
+        if self.resources.controller_mode_status.borrow().as_ref() != Some(&status) {
             tracing::info!(broker = %self.resources.owner, "{status}");
-            self.resources.replica_status.send_replace(Some(status));
+            self.resources.controller_mode_status.send_replace(Some(status));
         }
     }
 }

@@ -78,8 +78,7 @@ impl ActorHost {
         if self.write_stalls.stalls.is_empty() || !is_send(request.command.code) {
             return None;
         }
-        // `entered()` is the time at which the request was received and admitted.
-        let waited = self.write_stalls.prune_and_sum_since(request.reply.entered()?);
+        let waited = self.write_stalls.prune_and_sum_since(request.reply.admitted_at()?);
         if waited.is_zero() || waited < send_wait_limit {
             return None;
         }

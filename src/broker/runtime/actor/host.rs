@@ -82,7 +82,7 @@ impl Host for ActorHost {
                 }
             }
             Action::Compute(event) => self.resources.readers.compute_event(event),
-            Action::Free(table) => self.free(table),
+            Action::Free(table) => self.drop_on_compute_pool(table),
             Action::QueryAssignment { to, assignment } => self.query_assignment(to, assignment),
             Action::ReadRecord { at, then } => self.resources.readers.read_record(at, then),
             Action::ReadDelayed { level, from } => self.resources.readers.read_delayed(level, from),
@@ -90,9 +90,9 @@ impl Host for ActorHost {
             Action::FindOffsets { search } => self.resources.readers.find_offsets(search),
             Action::NotifyClient { to, command } => self.notify_client(to, command),
             Action::CheckTransaction { producers, index, command } => self.check_transaction(producers, index, command),
-            Action::CallClient { to, command, then } => self.call_client(to, command, then),
+            Action::CallClient { to, command, reply_to } => self.call_client(to, command, reply_to),
             Action::PushReply { to, command, reply } => self.push_reply(to, command, reply),
-            Action::CallClients { clients, command, then } => self.call_clients(clients, &command, then),
+            Action::CallClients { clients, command, reply_to } => self.call_clients(clients, &command, reply_to),
             Action::SaveEpochs { content } => self.save_epochs(content),
             Action::SaveSlaves { content } => self.save_slaves(content),
             Action::RegisterTopics => drop(self.resources.registration.send_replace(core.registration_info())),
@@ -106,7 +106,7 @@ impl Host for ActorHost {
             Action::SaveRaftState { hard_state } => self.save_raft_state(hard_state),
             Action::SendRaftMessage { to, message } => self.send_raft_message(core, to, message),
             Action::CallMember { address, command, timeout_millis, then } => {
-                self.call_member(Some(address), command, timeout_millis, then);
+                self.call_member_or_controller(Some(address), command, timeout_millis, then);
             }
             Action::CallUpstream { command, then } => self.call_upstream(command, then),
             Action::Escape { message, queues, then } => self.escape(*message, queues, then),

@@ -44,7 +44,7 @@ impl ActorHost {
 
     /// Drops a large table on the compute pool, so that freeing its memory does not delay the actor. `table` is the
     /// computation that owns it.
-    pub(super) fn free(&self, table: Computation<()>) {
+    pub(super) fn drop_on_compute_pool(&self, table: Computation<()>) {
         let tasks = &self.resources.env.tasks;
         let pool = tasks.compute_pool().clone();
         drop(tasks.spawn(TaskKind::Compute, &self.resources.owner, async move { pool.run(table).await }));

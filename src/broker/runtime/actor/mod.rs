@@ -165,7 +165,7 @@ pub(crate) struct ActorResources {
     pub(crate) leader: watch::Sender<LeaderEndpoint>,
     pub(crate) raft_status: watch::Sender<Option<RaftStatus>>,
     /// Publishes the broker's status in Controller mode.
-    pub(super) replica_status: watch::Sender<Option<ReplicaStatus>>,
+    pub(super) controller_mode_status: watch::Sender<Option<ReplicaStatus>>,
     /// Publishes how far this replica has caught up.
     pub(crate) replication_status: watch::Sender<Option<CatchUpStatus>>,
     pub(super) raft_state_file: PathBuf,
@@ -349,7 +349,7 @@ impl Actor {
                 bytes = 0;
             }
             bytes += mailbox_request.request.reply.request_bytes();
-            if let Some(received_at) = mailbox_request.request.reply.entered() {
+            if let Some(received_at) = mailbox_request.request.reply.admitted_at() {
                 self.host.resources.stage_metrics.queue.record_duration(dequeued_at.saturating_sub(received_at));
             }
             self.host.accept_request(mailbox_request, send_wait, &mut self.inputs);

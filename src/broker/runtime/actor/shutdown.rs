@@ -47,7 +47,7 @@ impl Actor {
         let now = self.host.now();
         let files = self.machine.core.files_for_shutdown();
         // The final job fsyncs everything, saves the checkpoint and releases the store's lock.
-        let final_job = self.machine.store.stopping(now);
+        let final_job = self.machine.store.create_final_job(now);
         let mut errors = Vec::new();
         let compute_pool = self.host.resources.env.tasks.compute_pool().clone();
         for (file, content) in files {
@@ -65,7 +65,7 @@ impl Actor {
         };
         // After an earlier write failure the final job does nothing. Report that failure, so that the shutdown does not
         // appear successful.
-        errors.extend(self.machine.store.poisoned().map(str::to_owned));
+        errors.extend(self.machine.store.write_failure().map(str::to_owned));
         let now = self.host.now();
         for event in done.map(|done| self.machine.store.complete(done, now.wall)).unwrap_or_default() {
             match event {

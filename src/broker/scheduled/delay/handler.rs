@@ -27,7 +27,7 @@ use crate::broker::engine::internal_messages::schedule_as_timer;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
 use crate::broker::filter::retry::RetryFilter;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::retry::handler::send_back;
@@ -119,7 +119,7 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Returns whether another broker may have messages that this one lacks: the master of an acting slave, or the
     /// DLedger member that is to take over as leader.
     pub(crate) fn others_may_have_more(&self, turn: &Turn) -> bool {
@@ -139,8 +139,8 @@ fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<
 
 /// Records that a message is missing locally, if another broker may still have it. The saved delay offset then does not
 /// pass the message, so that the other broker can deliver it later.
-fn record_missing(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn, level: usize, offset: QueueOffset) {
-    if leadership.others_may_have_more(turn) {
+fn record_missing(schedule: &mut Schedule, ha: &HaState, turn: &Turn, level: usize, offset: QueueOffset) {
+    if ha.others_may_have_more(turn) {
         schedule.delays.mark_missing(level, offset);
     }
 }

@@ -42,7 +42,7 @@ pub struct TimerDelivery {
     /// Deliveries that left no progress record in this commit log, and that the timer wheel has not been told about.
     pending_progress: Vec<ExternalProgress>,
     /// Whether progress has been passed from `pending_progress` to the timer wheel but is not in its checkpoint yet.
-    pub is_wheel_behind: bool,
+    pub has_unsaved_wheel_progress: bool,
     next_master_query: Option<Moment>,
     /// Recent recalls (cancellations) of timers. They are cleared when `mode` changes, because a role change may
     /// truncate their records from the commit log.
@@ -120,7 +120,7 @@ impl TimerDelivery {
     /// Returns whether no message is being forwarded and the timer wheel knows about all completed batches.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.escapes_in_flight == 0 && self.pending_progress.is_empty() && !self.is_wheel_behind
+        self.escapes_in_flight == 0 && self.pending_progress.is_empty() && !self.has_unsaved_wheel_progress
     }
 
     /// Queues another broker's delivery progress for the timer wheel.

@@ -74,6 +74,6 @@ pub(crate) fn record_stats(
     let ends = appended.physical.iter().skip(1).chain([&appended.end]);
     for (topic, (start, end)) in stored_topics.iter().zip(appended.physical.iter().zip(ends)) {
         let kind = if **topic == *sent_to { MessageKind::Normal } else { MessageKind::Delay };
-        stats.put(turn.time.steady, topic, Some(kind), 1, (*end - *start).unsigned_abs());
+        stats.record_put(turn.time.steady, topic, Some(kind), 1, (*end - *start).unsigned_abs());
     }
 }

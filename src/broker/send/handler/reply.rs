@@ -22,7 +22,7 @@ use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::responses::waiters::Durability;
 use crate::broker::responses::{GatedResponse, ResponseGate};
@@ -135,7 +135,7 @@ impl Core {
 
 /// Handles the requester's response to a pushed reply, or the failure of the push.
 pub(in crate::broker) fn on_reply_pushed(
-    leadership: &Leadership,
+    ha: &HaState,
     stats: &mut Stats,
     turn: &Turn,
     reply: Box<PendingReply>,
@@ -143,11 +143,11 @@ pub(in crate::broker) fn on_reply_pushed(
     actions: &mut Vec<Action>,
 ) {
     let result = push_result(&reply.message.properties, response);
-    store_reply(leadership, stats, turn, reply, result, actions);
+    store_reply(ha, stats, turn, reply, result, actions);
 }
 
 fn store_reply(
-    leadership: &Leadership,
+    ha: &HaState,
     stats: &mut Stats,
     turn: &Turn,
     reply: Box<PendingReply>,
@@ -162,7 +162,7 @@ fn store_reply(
         let response = response_to_replier(turn, push_result, reply.queue, None);
         return actions.push(Action::Reply { to: reply.to, response });
     }
-    match leadership.required_durability(turn, reply.waits_for_store) {
+    match ha.required_durability(turn, reply.waits_for_store) {
         Ok(durability) => {
             let messages = Append { messages: smallvec![reply.message.clone()] };
             actions

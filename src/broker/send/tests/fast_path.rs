@@ -67,7 +67,7 @@ fn send() -> impl Strategy<Value = Command> {
 /// Returns the commit log, the consume queue entries, and the results of index lookups for each record's keys.
 fn store_contents(broker: &TestBroker) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
     let view = broker.machine.store.view();
-    let log = view.log_bytes(PhysicalOffset(0), 1 << 20, ReadMode::Blocking).unwrap().unwrap_or_default();
+    let log = view.read_log_bytes(PhysicalOffset(0), 1 << 20, ReadMode::Blocking).unwrap().unwrap_or_default();
     let (mut units, mut found) = (Vec::new(), Vec::new());
     for (topic, queues) in view.topics_with_queues() {
         for queue in queues {

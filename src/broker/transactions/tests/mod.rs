@@ -17,7 +17,7 @@ use crate::broker::engine::event::Event;
 use crate::broker::ha::member_group::Members;
 use crate::broker::testing::messages::{bodies, broker_with_topic, messages};
 use crate::broker::testing::{TestBroker, command, send_fields};
-use crate::broker::transactions::GROUP;
+use crate::broker::transactions::CHECKPOINT_GROUP;
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, PhysicalOffset, QueueId};
@@ -112,7 +112,7 @@ pub(crate) fn ids(halves: &[HalfReceipt]) -> String {
 
 /// Returns the transaction checkpoint: the queue offset of the half message at which a replay would begin.
 fn checkpoint_offset(broker: &TestBroker) -> Option<i64> {
-    broker.machine.core.consumption.offsets.get(HALF_TOPIC, GROUP, QueueId(0)).map(|offset| offset.0)
+    broker.machine.core.consumption.offsets.get(HALF_TOPIC, CHECKPOINT_GROUP, QueueId(0)).map(|offset| offset.0)
 }
 
 /// Appends `added` to the commit log and then replaces the broker's `Core` with a new one, as a restart does. The saved
@@ -129,7 +129,7 @@ fn restart(broker: &mut TestBroker, added: Vec<NewMessage>, from: i64) {
     let config = Arc::clone(&broker.machine.core.turn.config);
     broker.machine.core =
         Core::new(config, broker.machine.store.view(), &LoadedMetadata::default(), broker.now, 8).unwrap();
-    broker.commit_offset(HALF_TOPIC, GROUP, from);
+    broker.commit_offset(HALF_TOPIC, CHECKPOINT_GROUP, from);
 }
 
 fn with_property(message: &NewMessage, name: &str, value: &str) -> NewMessage {

@@ -21,14 +21,14 @@ const REUSE_PER_ENTRY: Duration = Duration::from_millis(2);
 
 /// The cost of collecting a value once, which determines how long the value is reused.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Work {
+pub(super) struct CollectionCost {
     /// Number of brokers that were queried.
     pub(super) brokers: usize,
     /// Number of topics, consumer lags and clients that were read.
     pub(super) entries: usize,
 }
 
-impl Work {
+impl CollectionCost {
     /// Returns how long the result is reused. The time grows with the work, so that polling takes about the same small
     /// share of a core in a container of any size.
     fn reuse_time(self) -> Duration {
@@ -56,7 +56,7 @@ impl<T> Cache<T> {
     }
 
     /// Returns the cached value, and first awaits `collect` if it has expired. Concurrent callers share one collection.
-    pub(super) async fn get(&self, env: &Env, collect: impl Future<Output = (T, Work)>) -> Arc<Collected<T>> {
+    pub(super) async fn get(&self, env: &Env, collect: impl Future<Output = (T, CollectionCost)>) -> Arc<Collected<T>> {
         let mut latest = self.latest.lock().await;
         if let Some(fresh) = latest.as_ref().filter(|latest| env.clock.monotonic() < latest.expires_at) {
             return Arc::clone(fresh);
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn reuse_time_grows_with_the_work_within_its_bounds() {
-        let reuse_time = |brokers, entries| Work { brokers, entries }.reuse_time();
+        let reuse_time = |brokers, entries| CollectionCost { brokers, entries }.reuse_time();
         assert_eq!(reuse_time(2, 50), REUSE_MIN);
         assert_eq!(reuse_time(200, 10_000), Duration::from_secs(40));
         assert_eq!(reuse_time(usize::MAX, usize::MAX), REUSE_MAX);

@@ -1,14 +1,14 @@
 //! `/api/v1/clients`: the producers and consumers that send heartbeats to the container's brokers.
 //!
-//! A `Member` is one client in one producer or consumer group, as one broker knows it. `Work` counts the brokers and
-//! entries that were read. Those counts determine how long the result is cached.
+//! A `Member` is one client in one producer or consumer group, as one broker knows it. The `CollectionCost` determines
+//! how long the result is cached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::Serialize;
 
-use super::cache::Work;
+use super::cache::CollectionCost;
 use super::list::{Row, Rows, SortOrder};
 use super::{Components, truncate_name};
 use crate::broker::clients::registry::Member;
@@ -75,11 +75,11 @@ impl ClientRow {
     }
 }
 
-pub(super) async fn collect(components: &Components) -> (Rows<ClientRow>, Work) {
+pub(super) async fn collect(components: &Components) -> (Rows<ClientRow>, CollectionCost) {
     // Clients on different hosts may have the same id. That breaks rebalancing, so the key includes the host to let an
     // operator see both clients.
     let mut clients: BTreeMap<(String, IpAddr), ClientRow> = BTreeMap::new();
-    let (mut is_complete, mut work) = (true, Work::default());
+    let (mut is_complete, mut work) = (true, CollectionCost::default());
     for broker in components.supervisor.brokers() {
         let State::Serving(serving) = &broker.state else { continue };
         work.brokers += 1;

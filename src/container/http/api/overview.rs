@@ -71,7 +71,7 @@ pub(super) fn build(components: &Components, collected: &Collected<Sample>, upti
             problems.push(Problem { health, kind: "broker", subject: broker.display_name(), description });
         }
         totals.brokers += 1;
-        totals.brokers_serving += usize::from(broker.state.is_ready() && !broker.state.hangs(now));
+        totals.brokers_serving += usize::from(broker.state.is_ready() && !broker.state.is_stalled(now));
         let Some(snapshot) = snapshot else { continue };
         totals.in_per_second = round_rate(totals.in_per_second + snapshot.rates.stored);
         totals.out_per_second = round_rate(totals.out_per_second + snapshot.rates.delivered);

@@ -1,8 +1,8 @@
 //! `/api/v1/replication`: the master or leader of each broker group, as far as this container's brokers and Controller
 //! know. The JSON calls both the "leader", and its `term` is the Raft term or the master epoch.
 //!
-//! In a `BrokerStatus`, `group`, `member` and `standing` are the DLedger group, member id and Raft status, and
-//! `replica()` is the status in Controller mode. A `Sample` holds the cached metrics snapshots of all brokers.
+//! In a `BrokerStatus`, `group`, `member` and `standing` are the DLedger group, member id and Raft status. A `Sample`
+//! holds the cached metrics snapshots of all brokers.
 
 use std::collections::BTreeMap;
 
@@ -109,7 +109,7 @@ fn from_broker(broker: &BrokerStatus, is_controller_mode: bool, snapshot: Option
         own_id = broker.member.map_or(own_id, |member| member.0.to_string());
     } else if is_controller_mode {
         row.mode = "controller";
-        if let Some(replica) = broker.replica() {
+        if let Some(replica) = broker.controller_mode_status() {
             row.term = Some(replica.epoch.0.into());
             row.leader_is_local = replica.master.as_ref().is_some_and(|(id, _)| Some(*id) == replica.id);
             (row.leader, row.leader_address) =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Components;
-use super::cache::Work;
+use super::cache::CollectionCost;
 use super::groups::{self, GroupRow};
 use super::list::Rows;
 use crate::broker::Snapshot;
@@ -26,14 +26,13 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// Takes a snapshot of every broker. `Work` counts the brokers and entries that were read, which determines how
-    /// long the sample is cached.
-    pub(super) async fn collect(components: &Components) -> (Sample, Work) {
-        let (mut snapshots, mut is_complete, mut work) = (BTreeMap::new(), true, Work::default());
+    /// Takes a snapshot of every broker. The `CollectionCost` determines how long the sample is cached.
+    pub(super) async fn collect(components: &Components) -> (Sample, CollectionCost) {
+        let (mut snapshots, mut is_complete, mut work) = (BTreeMap::new(), true, CollectionCost::default());
         for (broker, snapshot) in collect_snapshots(&components.supervisor, &components.env).await {
             work.brokers += 1;
             // Skip a hung broker. Only its snapshot from before the hang is available, with outdated rates and lags.
-            let Some(snapshot) = snapshot.filter(|_| !broker.state.hangs(components.env.clock.monotonic())) else {
+            let Some(snapshot) = snapshot.filter(|_| !broker.state.is_stalled(components.env.clock.monotonic())) else {
                 is_complete &= !matches!(broker.state, State::Serving(_));
                 continue;
             };
@@ -49,7 +48,7 @@ impl Sample {
 
     /// Returns a broker's snapshot, unless the broker has stopped or hung since it was taken.
     pub(super) fn snapshot_of(&self, broker: &BrokerStatus, now: Duration) -> Option<&Snapshot> {
-        let is_responsive = matches!(broker.state, State::Serving(_)) && !broker.state.hangs(now);
+        let is_responsive = matches!(broker.state, State::Serving(_)) && !broker.state.is_stalled(now);
         self.snapshots.get(&broker.identity).filter(|_| is_responsive).map(|snapshot| &**snapshot)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::cache::Work;
+use super::cache::CollectionCost;
 use super::list::{Row, Rows, SortOrder};
 use super::{Components, round_rate};
 use crate::broker::runtime::inventory::TopicEntry;
@@ -63,8 +63,8 @@ impl TopicRow {
 
 /// Lists the topics of every broker group. Also returns the number of brokers and entries that were read. This cost
 /// determines how long the result is cached.
-pub(super) async fn collect(components: &Components) -> (Rows<TopicRow>, Work) {
-    let (mut topics, mut is_complete, mut work) = (BTreeMap::new(), true, Work::default());
+pub(super) async fn collect(components: &Components) -> (Rows<TopicRow>, CollectionCost) {
+    let (mut topics, mut is_complete, mut work) = (BTreeMap::new(), true, CollectionCost::default());
     for broker in one_replica_per_group(components.supervisor.brokers()) {
         let State::Serving(serving) = &broker.state else { continue };
         work.brokers += 1;

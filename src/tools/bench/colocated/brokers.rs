@@ -35,18 +35,19 @@ const FILE_SIZE_CONF: &str = "mappedFileSizeCommitLog=268435456\n";
 #[serde(rename_all = "snake_case")]
 pub(super) enum DeploymentKind {
     OneProcess,
-    ProcessEach,
+    #[serde(rename = "process_each")]
+    ProcessPerBroker,
     JavaContainer,
 }
 
 impl DeploymentKind {
     pub(super) const ALL: [DeploymentKind; 3] =
-        [DeploymentKind::OneProcess, DeploymentKind::ProcessEach, DeploymentKind::JavaContainer];
+        [DeploymentKind::OneProcess, DeploymentKind::ProcessPerBroker, DeploymentKind::JavaContainer];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             DeploymentKind::OneProcess => "one process",
-            DeploymentKind::ProcessEach => "a process each",
+            DeploymentKind::ProcessPerBroker => "a process each",
             DeploymentKind::JavaContainer => "Java's container",
         }
     }
@@ -132,7 +133,7 @@ impl Brokers {
             confs.push(write_file(env, &path, &format!("{name}.conf"), &broker.conf())?);
             addresses.push(format!("127.0.0.1:{port}"));
         }
-        let brokers_per_process = if plan.kind == DeploymentKind::ProcessEach { 1 } else { plan.brokers };
+        let brokers_per_process = if plan.kind == DeploymentKind::ProcessPerBroker { 1 } else { plan.brokers };
         // Wait for the NameServer first, so that its startup is not part of `startup_time`.
         let mut brokers = Brokers {
             env: env.clone(),

@@ -1,11 +1,7 @@
 //! Chart of CPU, p99 latency and memory over increasing loads and broker counts, with one line per deployment (a way of
 //! distributing brokers over processes).
 //!
-//! A `Step` is one measured scenario:
-//! - `Rate` is a fixed total rate, and `Full` is the maximum load.
-//! - `Alone` and `Beside` are a light load on one broker while its neighbour is idle or saturated.
-//! - `Death` is a killed and restarted process.
-//! - `Hosts` is a light load on each of a given number of brokers.
+//! A `Step` is one measured scenario.
 
 use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, Report, Step};
@@ -14,15 +10,15 @@ use crate::tools::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel
 /// Renders the chart, with loads in the first row and broker counts in the second.
 pub(super) fn svg(report: &Report) -> String {
     let kinds = report.deployment_kinds();
-    let is_load_step = |step| matches!(step, Step::Rate(_) | Step::Full);
-    let is_broker_count_step = |step| matches!(step, Step::Hosts(_));
+    let is_load_step = |step| matches!(step, Step::Rate(_) | Step::Saturated);
+    let is_broker_count_step = |step| matches!(step, Step::BrokerCount(_));
     let panels = vec![
         line_panel(report, &kinds, is_load_step, (BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "us")),
         line_panel(report, &kinds, is_load_step, (BenchMetric::P99Ms, "p99 by messages/s", "ms")),
         line_panel(
             report,
             &kinds,
-            |step| matches!(step, Step::Alone | Step::Beside),
+            |step| matches!(step, Step::IdleNeighbour | Step::NoisyNeighbour),
             (BenchMetric::P99Ms, "p99 beside a saturated broker", "ms"),
         ),
         line_panel(report, &kinds, is_broker_count_step, (BenchMetric::Cores, "CPU by number of brokers", "cores")),
@@ -38,7 +34,7 @@ pub(super) fn svg(report: &Report) -> String {
         name: kind.name().to_owned(),
         colour: match kind {
             DeploymentKind::OneProcess => BLUE,
-            DeploymentKind::ProcessEach => LIGHT_BLUE,
+            DeploymentKind::ProcessPerBroker => LIGHT_BLUE,
             DeploymentKind::JavaContainer => ORANGE,
         },
     };
@@ -66,11 +62,11 @@ fn line_panel(
     let steps = report.steps(is_wanted);
     let point = |kind, step| report.spread(kind, step, metric).map(|spread| (spread.median, spread.min, spread.max));
     let x_label = |step: &Step| match step {
-        Step::Rate(number) | Step::Hosts(number) => number.to_string(),
-        Step::Full => "full".to_owned(),
-        Step::Alone => "alone".to_owned(),
-        Step::Beside => "beside".to_owned(),
-        Step::Death => "dies".to_owned(),
+        Step::Rate(number) | Step::BrokerCount(number) => number.to_string(),
+        Step::Saturated => "full".to_owned(),
+        Step::IdleNeighbour => "alone".to_owned(),
+        Step::NoisyNeighbour => "beside".to_owned(),
+        Step::ProcessKill => "dies".to_owned(),
     };
     LinePanel {
         title: title.to_owned(),
@@ -87,11 +83,11 @@ mod tests {
 
     #[test]
     fn each_deployment_has_its_curve() {
-        let rates = [(Step::Rate(500), [1.0, 2.0, 3.0]), (Step::Full, [4.0, 5.0, 6.0])];
+        let rates = [(Step::Rate(500), [1.0, 2.0, 3.0]), (Step::Saturated, [4.0, 5.0, 6.0])];
         let samples_of =
             |kind| rates.iter().flat_map(move |(step, values)| samples(kind, *step, BenchMetric::P99Ms, values));
         let svg = svg(&report(
-            samples_of(DeploymentKind::OneProcess).chain(samples_of(DeploymentKind::ProcessEach)).collect(),
+            samples_of(DeploymentKind::OneProcess).chain(samples_of(DeploymentKind::ProcessPerBroker)).collect(),
         ));
         assert_eq!(svg.matches("<circle ").count(), 4, "{svg}");
         assert_eq!(svg.matches(">500</text>").count(), 2, "the label appears in both load panels");

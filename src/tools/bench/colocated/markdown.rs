@@ -1,14 +1,8 @@
 //! Markdown report: the conclusions, followed by every metric with its range.
 //!
 //! The report compares deployments (ways of distributing brokers over processes). A round measures each deployment once
-//! in every scenario, or `Step`:
-//! - `Rate` sends at a fixed total rate, and `Full` sends at the maximum load.
-//! - `Alone` puts a light load on one broker while its neighbour is idle. `Beside` does the same while the neighbour is
-//!   saturated.
-//! - `Death` kills and restarts a process. The metric `BrokersAway` counts the brokers that were then unavailable, and
-//!   `AwayS` is their downtime in seconds.
-//! - `Hosts` tests whether a deployment can run ("host") a given number of brokers. It can if each sustains
-//!   `HOSTED_RATE` messages per second with a p99 latency of at most `HOSTED_P99_MS`.
+//! in every scenario, or `Step`. `BrokerCount` tests whether a deployment can run ("host") a given number of brokers.
+//! It can if each sustains `HOSTED_RATE` messages per second with a p99 latency of at most `HOSTED_P99_MS`.
 
 use std::fmt::Write as _;
 
@@ -64,7 +58,7 @@ pub(super) fn render(report: &Report) -> String {
 
 /// Describes the loads at which one process is better, by CPU and by p99 latency.
 fn load_summary(report: &Report) -> String {
-    let steps = report.steps(|step| matches!(step, Step::Rate(_) | Step::Full));
+    let steps = report.steps(|step| matches!(step, Step::Rate(_) | Step::Saturated));
     let describe_metric = |metric| {
         let comparisons = steps.iter().filter_map(|step| Some((*step, report.compare_deployments(*step, metric)?)));
         describe_break_even(&comparisons.collect::<Vec<_>>())
@@ -104,19 +98,19 @@ fn describe_break_even(comparisons: &[(Step, Comparison)]) -> String {
 fn step_label(step: Step) -> String {
     match step {
         Step::Rate(rate) => format!("{rate} messages/s"),
-        Step::Full => "full load".to_owned(),
-        Step::Alone => "a broker alone".to_owned(),
-        Step::Beside => "beside a saturated one".to_owned(),
-        Step::Death => "a process dies".to_owned(),
-        Step::Hosts(brokers) => format!("{brokers} brokers"),
+        Step::Saturated => "full load".to_owned(),
+        Step::IdleNeighbour => "a broker alone".to_owned(),
+        Step::NoisyNeighbour => "beside a saturated one".to_owned(),
+        Step::ProcessKill => "a process dies".to_owned(),
+        Step::BrokerCount(brokers) => format!("{brokers} brokers"),
     }
 }
 
 fn capacity_summary(report: &Report) -> String {
-    let mqcontainer_kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessEach]
+    let mqcontainer_kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessPerBroker]
         .into_iter()
         .filter(|kind| report.deployment_kinds().contains(kind));
-    let tried = report.steps(|step| matches!(step, Step::Hosts(_)));
+    let tried = report.steps(|step| matches!(step, Step::BrokerCount(_)));
     let smallest = tried.first().map_or_else(String::new, |step| step_label(*step));
     let describe = |kind: DeploymentKind| {
         let (brokers, has_larger_count_failed) = report.max_hosted_brokers(kind);
@@ -124,7 +118,7 @@ fn capacity_summary(report: &Report) -> String {
             return format!("{}: fewer than the {smallest} that were tried", kind.name());
         };
         let limit = if has_larger_count_failed { "" } else { " or more" };
-        let metric = |metric| report.spread(kind, Step::Hosts(brokers), metric);
+        let metric = |metric| report.spread(kind, Step::BrokerCount(brokers), metric);
         let (memory, cores) = (metric(BenchMetric::MemoryMib), metric(BenchMetric::Cores));
         let usage = memory.zip(cores).map_or_else(String::new, |(memory, cores)| {
             format!(" ({} MiB, {} cores)", format_number(memory.median), format_number(cores.median))
@@ -140,24 +134,27 @@ fn capacity_summary(report: &Report) -> String {
 fn neighbour_summary(report: &Report) -> String {
     let describe = |kind: DeploymentKind| {
         let p99 = |step| report.spread(kind, step, BenchMetric::P99Ms);
-        let (alone, beside) = p99(Step::Alone).zip(p99(Step::Beside))?;
+        let (alone, beside) = p99(Step::IdleNeighbour).zip(p99(Step::NoisyNeighbour))?;
         Some(format!("{}: {} ms instead of {}", kind.name(), format_number(beside.median), format_number(alone.median)))
     };
     let costs: Vec<String> = report.deployment_kinds().into_iter().filter_map(describe).collect();
     let comparison =
-        report.compare_deployments(Step::Beside, BenchMetric::P99Ms).map_or("", |comparison| match comparison {
-            Comparison::NoDifference => " Whether they share a process makes no difference.",
-            Comparison::Less => " One process is better.",
-            Comparison::More => " A process each is better.",
-            Comparison::Unknown => "",
-        });
+        report.compare_deployments(Step::NoisyNeighbour, BenchMetric::P99Ms).map_or(
+            "",
+            |comparison| match comparison {
+                Comparison::NoDifference => " Whether they share a process makes no difference.",
+                Comparison::Less => " One process is better.",
+                Comparison::More => " A process each is better.",
+                Comparison::Unknown => "",
+            },
+        );
     format!("The p99 of a broker with a light load beside a saturated one, {}.{comparison}", costs.join("; "))
 }
 
 fn crash_summary(report: &Report) -> String {
     let describe = |kind: DeploymentKind| {
-        let metric = |metric| Some(report.spread(kind, Step::Death, metric)?.median);
-        let (brokers, seconds) = (metric(BenchMetric::BrokersAway)?, metric(BenchMetric::AwayS)?);
+        let metric = |metric| Some(report.spread(kind, Step::ProcessKill, metric)?.median);
+        let (brokers, seconds) = (metric(BenchMetric::BrokersDown)?, metric(BenchMetric::DowntimeS)?);
         Some(format!("{}: {brokers:.0} of {} for {} s", kind.name(), report.brokers, format_number(seconds)))
     };
     let outages: Vec<String> = report.deployment_kinds().into_iter().filter_map(describe).collect();
@@ -203,10 +200,14 @@ fn metrics_for_step(step: Step) -> &'static [(BenchMetric, &'static str, &'stati
     const MEMORY: (BenchMetric, &str, &str) = (BenchMetric::MemoryMib, "memory", ", MiB");
     match step {
         Step::Rate(_) => &[CPU, P99],
-        Step::Full => &[(BenchMetric::MessagesPerS, "messages/s", ""), CPU, P99, MEMORY],
-        Step::Alone | Step::Beside => &[P99],
-        Step::Death => &[(BenchMetric::BrokersAway, "brokers unavailable", ""), (BenchMetric::AwayS, "for", ", s")],
-        Step::Hosts(_) => &[(BenchMetric::Cores, "CPU", ", cores"), P99, MEMORY, (BenchMetric::ReadyS, "ready", ", s")],
+        Step::Saturated => &[(BenchMetric::MessagesPerS, "messages/s", ""), CPU, P99, MEMORY],
+        Step::IdleNeighbour | Step::NoisyNeighbour => &[P99],
+        Step::ProcessKill => {
+            &[(BenchMetric::BrokersDown, "brokers unavailable", ""), (BenchMetric::DowntimeS, "for", ", s")]
+        }
+        Step::BrokerCount(_) => {
+            &[(BenchMetric::Cores, "CPU", ", cores"), P99, MEMORY, (BenchMetric::ReadyS, "ready", ", s")]
+        }
     }
 }
 
@@ -219,7 +220,7 @@ mod tests {
     fn the_summary_names_the_break_even_load() {
         use Comparison::{Less, More, NoDifference, Unknown};
         let check = |comparisons: [Comparison; 3], expected: &str| {
-            let steps = [Step::Rate(500), Step::Rate(2000), Step::Full];
+            let steps = [Step::Rate(500), Step::Rate(2000), Step::Saturated];
             assert_eq!(describe_break_even(&steps.into_iter().zip(comparisons).collect::<Vec<_>>()), expected);
         };
         check([Less, Less, Less], "at every load that was tried");
@@ -236,7 +237,7 @@ mod tests {
         let samples_for_both = |step, metric, one_process: [f64; 3], process_each: [f64; 3]| {
             [
                 samples(DeploymentKind::OneProcess, step, metric, &one_process),
-                samples(DeploymentKind::ProcessEach, step, metric, &process_each),
+                samples(DeploymentKind::ProcessPerBroker, step, metric, &process_each),
             ]
             .concat()
         };
@@ -244,20 +245,23 @@ mod tests {
             [
                 samples_for_both(Step::Rate(500), BenchMetric::CpuUsPerMessage, [10.0, 11.0, 12.0], [20.0, 21.0, 22.0]),
                 samples_for_both(Step::Rate(500), BenchMetric::P99Ms, [1.0, 2.0, 3.0], [2.0, 3.0, 4.0]),
-                samples_for_both(Step::Full, BenchMetric::Failed, [0.0, 5.0, 0.0], [0.0; 3]),
-                samples_for_both(Step::Alone, BenchMetric::P99Ms, [0.5; 3], [0.5; 3]),
-                samples_for_both(Step::Beside, BenchMetric::P99Ms, [5.0; 3], [4.0; 3]),
-                samples_for_both(Step::Death, BenchMetric::BrokersAway, [4.0; 3], [1.0; 3]),
-                samples_for_both(Step::Death, BenchMetric::AwayS, [0.3; 3], [0.2; 3]),
+                samples_for_both(Step::Saturated, BenchMetric::Failed, [0.0, 5.0, 0.0], [0.0; 3]),
+                samples_for_both(Step::IdleNeighbour, BenchMetric::P99Ms, [0.5; 3], [0.5; 3]),
+                samples_for_both(Step::NoisyNeighbour, BenchMetric::P99Ms, [5.0; 3], [4.0; 3]),
+                samples_for_both(Step::ProcessKill, BenchMetric::BrokersDown, [4.0; 3], [1.0; 3]),
+                samples_for_both(Step::ProcessKill, BenchMetric::DowntimeS, [0.3; 3], [0.2; 3]),
             ]
             .concat(),
         );
-        // Replace the samples of `Step::Death` with samples that hold both of its metrics, as those of a real run do.
-        report.samples.retain(|sample| sample.step != Step::Death);
-        for (kind, away, seconds) in [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessEach, 1.0, 0.2)] {
-            let mut samples = samples(kind, Step::Death, BenchMetric::BrokersAway, &[away; 3]);
+        // Replace the samples of `Step::ProcessKill` with samples that hold both of its metrics, as those of a real run
+        // do.
+        report.samples.retain(|sample| sample.step != Step::ProcessKill);
+        for (kind, away, seconds) in
+            [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessPerBroker, 1.0, 0.2)]
+        {
+            let mut samples = samples(kind, Step::ProcessKill, BenchMetric::BrokersDown, &[away; 3]);
             for sample in &mut samples {
-                sample.figures.insert(BenchMetric::AwayS, seconds);
+                sample.metrics.insert(BenchMetric::DowntimeS, seconds);
             }
             report.samples.extend(samples);
         }

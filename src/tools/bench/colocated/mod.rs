@@ -37,7 +37,7 @@ use crate::env::{Env, raise_file_limit};
 use crate::tools::progress::Progress;
 use brokers::{DeploymentKind, Ports, java_class_path};
 use results::{Report, Sample};
-use trial::Trial;
+use trial::TrialRunner;
 
 /// Required free disk space, because a run that fills the disk gives no useful result. Saturated brokers write most of
 /// the data.
@@ -99,7 +99,8 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     raise_file_limit();
     let class_path = class_path.as_deref();
     let progress = Progress::items("measurements", Some(0));
-    let trial = Trial { env, arguments: &arguments, program: &program, class_path, ports: Ports::default(), progress };
+    let trial =
+        TrialRunner { env, arguments: &arguments, program: &program, class_path, ports: Ports::default(), progress };
     trial.progress.set_total(trial.planned_samples());
     let (mut samples, mut failures) = (Vec::new(), Vec::new());
     tokio::select! {
@@ -132,9 +133,9 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
 
 /// Runs all rounds. The two mqcontainer deployments alternate, so that background activity on the machine affects both.
 /// The Java brokers are warmed up only once, so their rounds run consecutively.
-async fn measure(trial: &Trial<'_>, samples: &mut Vec<Sample>, failures: &mut Vec<String>) {
+async fn measure(trial: &TrialRunner<'_>, samples: &mut Vec<Sample>, failures: &mut Vec<String>) {
     for round in 0..trial.arguments.rounds {
-        let mut kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessEach];
+        let mut kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessPerBroker];
         if round % 2 == 1 {
             kinds.reverse();
         }

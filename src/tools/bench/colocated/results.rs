@@ -22,31 +22,36 @@ pub(super) const HOSTED_P99_MS: f64 = 20.0;
 /// Brokers count as hosted only if they sustain at least this share of the offered load.
 const HOSTED_THROUGHPUT_SHARE: f64 = 0.98;
 
-/// One scenario of a round. The variant names appear in the JSON output.
+/// One scenario of a round. The serialized names appear in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Step {
     /// A fixed total of messages per second over all brokers.
     Rate(u32),
     /// As many messages as the brokers accept.
-    Full,
+    #[serde(rename = "full")]
+    Saturated,
     /// A light load on one broker while the others are idle.
-    Alone,
+    #[serde(rename = "alone")]
+    IdleNeighbour,
     /// A light load on one broker while another broker is saturated.
-    Beside,
+    #[serde(rename = "beside")]
+    NoisyNeighbour,
     /// A process is killed and started again.
-    Death,
+    #[serde(rename = "death")]
+    ProcessKill,
     /// This number of brokers, each loaded with [`HOSTED_RATE`] messages per second.
-    Hosts(u32),
+    #[serde(rename = "hosts")]
+    BrokerCount(u32),
 }
 
-/// A measured quantity. The variant names appear in the JSON output, and end in the unit where there is one.
+/// A measured quantity. The serialized names appear in the JSON output, and end in the unit where there is one.
 ///
 /// - `Cores`: the servers' CPU time divided by the elapsed time.
 /// - `Failed`: the number of failed requests.
 /// - `ReadyS`: seconds from the start until all brokers have registered.
-/// - `AwayS`: seconds for which brokers were unavailable after a process was killed.
-/// - `BrokersAway`: the number of brokers that were unavailable then.
+/// - `DowntimeS`: seconds for which brokers were unavailable after a process was killed.
+/// - `BrokersDown`: the number of brokers that were unavailable then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum BenchMetric {
@@ -59,17 +64,20 @@ pub(super) enum BenchMetric {
     MemoryMib,
     Failed,
     ReadyS,
-    AwayS,
-    BrokersAway,
+    #[serde(rename = "away_s")]
+    DowntimeS,
+    #[serde(rename = "brokers_away")]
+    BrokersDown,
 }
 
-/// The result of one step of one deployment in one round. `figures` holds the value of each metric.
+/// The result of one step of one deployment in one round.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Sample {
     pub(super) kind: DeploymentKind,
     pub(super) round: u32,
     pub(super) step: Step,
-    pub(super) figures: BTreeMap<BenchMetric, f64>,
+    #[serde(rename = "figures")]
+    pub(super) metrics: BTreeMap<BenchMetric, f64>,
 }
 
 /// The complete results of a run.
@@ -148,7 +156,7 @@ impl Report {
 
     fn values(&self, kind: DeploymentKind, step: Step, metric: BenchMetric) -> Vec<f64> {
         let samples = self.samples.iter().filter(|sample| (sample.kind, sample.step) == (kind, step));
-        samples.filter_map(|sample| sample.figures.get(&metric).copied()).collect()
+        samples.filter_map(|sample| sample.metrics.get(&metric).copied()).collect()
     }
 
     pub(super) fn spread(&self, kind: DeploymentKind, step: Step, metric: BenchMetric) -> Option<Spread> {
@@ -158,32 +166,32 @@ impl Report {
     /// Compares the single-process deployment with the process-per-broker deployment.
     pub(super) fn compare_deployments(&self, step: Step, metric: BenchMetric) -> Option<Comparison> {
         let one_process = self.spread(DeploymentKind::OneProcess, step, metric)?;
-        Some(one_process.compare(&self.spread(DeploymentKind::ProcessEach, step, metric)?))
+        Some(one_process.compare(&self.spread(DeploymentKind::ProcessPerBroker, step, metric)?))
     }
 
     /// Returns the total of failed requests over all rounds. A median would hide a single round with failures.
     pub(super) fn failed_requests(&self, kind: DeploymentKind) -> f64 {
         let samples = self.samples.iter().filter(|sample| sample.kind == kind);
-        samples.filter_map(|sample| sample.figures.get(&BenchMetric::Failed)).sum()
+        samples.filter_map(|sample| sample.metrics.get(&BenchMetric::Failed)).sum()
     }
 
     /// Returns the largest number of brokers that was hosted in every round, and whether a larger number was tried and
     /// failed.
     pub(super) fn max_hosted_brokers(&self, kind: DeploymentKind) -> (Option<u32>, bool) {
         let samples_of = |step| self.samples.iter().filter(move |sample| (sample.kind, sample.step) == (kind, step));
-        let tried = self.steps(|step| matches!(step, Step::Hosts(_)) && samples_of(step).next().is_some());
-        let is_always_hosted = |step: &&Step| samples_of(**step).all(|sample| is_hosted(**step, &sample.figures));
+        let tried = self.steps(|step| matches!(step, Step::BrokerCount(_)) && samples_of(step).next().is_some());
+        let is_always_hosted = |step: &&Step| samples_of(**step).all(|sample| is_hosted(**step, &sample.metrics));
         let largest_hosted = tried.iter().take_while(is_always_hosted).last();
         (
-            largest_hosted.map(|step| if let Step::Hosts(brokers) = step { *brokers } else { 0 }),
+            largest_hosted.map(|step| if let Step::BrokerCount(brokers) = step { *brokers } else { 0 }),
             largest_hosted != tried.last(),
         )
     }
 }
 
-/// Returns whether the brokers of a `Hosts` step met the latency and throughput limits without failures.
+/// Returns whether the brokers of a `BrokerCount` step met the latency and throughput limits without failures.
 pub(super) fn is_hosted(step: Step, metrics: &BTreeMap<BenchMetric, f64>) -> bool {
-    let Step::Hosts(brokers) = step else { return false };
+    let Step::BrokerCount(brokers) = step else { return false };
     let metric = |metric| metrics.get(&metric).copied().unwrap_or(f64::NAN);
     metric(BenchMetric::Failed) == 0.0
         && metric(BenchMetric::P99Ms) <= HOSTED_P99_MS
@@ -205,7 +213,7 @@ pub(super) mod tests {
             kind,
             round: u32::try_from(round).unwrap(),
             step,
-            figures: [(metric, *value)].into(),
+            metrics: [(metric, *value)].into(),
         };
         values.iter().enumerate().map(sample).collect()
     }
@@ -245,7 +253,8 @@ pub(super) mod tests {
 
     #[test]
     fn failed_requests_are_reported_even_if_only_one_round_has_them() {
-        let report = report(samples(DeploymentKind::OneProcess, Step::Full, BenchMetric::Failed, &[0.0, 7.0, 0.0]));
+        let report =
+            report(samples(DeploymentKind::OneProcess, Step::Saturated, BenchMetric::Failed, &[0.0, 7.0, 0.0]));
         assert!((report.failed_requests(DeploymentKind::OneProcess) - 7.0).abs() < 1e-9);
     }
 
@@ -254,8 +263,8 @@ pub(super) mod tests {
         let sample = |brokers, p99_ms: f64| Sample {
             kind: DeploymentKind::OneProcess,
             round: 0,
-            step: Step::Hosts(brokers),
-            figures: [
+            step: Step::BrokerCount(brokers),
+            metrics: [
                 (BenchMetric::Failed, 0.0),
                 (BenchMetric::P99Ms, p99_ms),
                 (BenchMetric::MessagesPerS, f64::from(brokers * HOSTED_RATE)),

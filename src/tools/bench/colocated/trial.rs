@@ -1,14 +1,8 @@
 //! The rounds of the benchmark. A round measures one deployment (a way of distributing brokers over processes): it
-//! applies loads and crashes to the brokers and records one `Sample` per step. A sample's `figures` are its metric
-//! values.
+//! applies loads and crashes to the brokers and records one `Sample` per step.
 //!
-//! A `Step` is one measured scenario:
-//! - `Rate` is a fixed total rate, and `Full` is the maximum load.
-//! - `Alone` and `Beside` are a light load on one broker while its neighbour is idle or saturated.
-//! - `Death` is a killed and restarted process. `BrokersAway` counts the brokers that were then unavailable, and
-//!   `AwayS` is the number of seconds until they accepted messages again.
-//! - `Hosts` tests whether a deployment can run ("host") a given number of brokers within the rate and latency limits
-//!   (`is_hosted`).
+//! A `Step` is one measured scenario. `BrokerCount` tests whether a deployment can run ("host") a given number of
+//! brokers within the rate and latency limits (`is_hosted`).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -45,7 +39,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
 const JAVA_CRASHES_MAX: u32 = 3;
 
 /// Runs the rounds, and holds the settings and resources that they share.
-pub(super) struct Trial<'a> {
+pub(super) struct TrialRunner<'a> {
     pub(super) env: &'a Env,
     pub(super) arguments: &'a Arguments,
     /// Path of the mqcontainer executable.
@@ -71,11 +65,11 @@ struct Load<'a> {
     duration: Duration,
 }
 
-impl Trial<'_> {
+impl TrialRunner<'_> {
     /// Returns the number of samples of a run in which no step fails.
     pub(super) fn planned_samples(&self) -> u64 {
         let Arguments { rounds, rates, hosts, .. } = self.arguments;
-        let load_steps = (rates.len() + [Step::Alone, Step::Full, Step::Beside].len()) as u64;
+        let load_steps = (rates.len() + [Step::IdleNeighbour, Step::Saturated, Step::NoisyNeighbour].len()) as u64;
         // In each round, both mqcontainer deployments run the load steps, one crash and the broker counts.
         let mqcontainer_samples = 2 * u64::from(*rounds) * (load_steps + 1 + hosts.len() as u64);
         mqcontainer_samples
@@ -98,10 +92,10 @@ impl Trial<'_> {
         round: u32,
         samples: &mut Vec<Sample>,
     ) -> Result<(), Error> {
-        let mut record = |step, metrics| self.record(samples, Sample { kind, round, step, figures: metrics });
+        let mut record = |step, metrics| self.record(samples, Sample { kind, round, step, metrics });
         let mut brokers = self.start(kind, self.arguments.brokers).await?;
         self.measure_loads(&brokers, &mut record).await?;
-        record(Step::Death, self.measure_crash_recovery(&mut brokers).await?);
+        record(Step::ProcessKill, self.measure_crash_recovery(&mut brokers).await?);
         brokers.stop().await;
         self.measure_capacity(kind, &mut record).await
     }
@@ -113,7 +107,7 @@ impl Trial<'_> {
         record: &mut impl FnMut(Step, MetricValues),
     ) -> Result<(), Error> {
         for brokers in &self.arguments.hosts {
-            let (step, metrics) = (Step::Hosts(*brokers), self.measure_broker_count(kind, *brokers).await);
+            let (step, metrics) = (Step::BrokerCount(*brokers), self.measure_broker_count(kind, *brokers).await);
             // If the brokers fail to start, record the step without metrics, which counts as not hosted.
             record(step, metrics.as_ref().ok().cloned().unwrap_or_default());
             if !is_hosted(step, &metrics?) {
@@ -144,19 +138,19 @@ impl Trial<'_> {
         }
         for round in 0..self.arguments.rounds {
             self.announce_round(kind, round);
-            let mut record = |step, metrics| self.record(samples, Sample { kind, round, step, figures: metrics });
+            let mut record = |step, metrics| self.record(samples, Sample { kind, round, step, metrics });
             self.measure_loads(&brokers, &mut record).await?;
         }
         for round in 0..self.arguments.rounds.min(JAVA_CRASHES_MAX) {
             let metrics = self.measure_crash_recovery(&mut brokers).await?;
-            self.record(samples, Sample { kind, round, step: Step::Death, figures: metrics });
+            self.record(samples, Sample { kind, round, step: Step::ProcessKill, metrics });
         }
         brokers.stop().await;
         Ok(())
     }
 
     async fn start(&self, kind: DeploymentKind, brokers: u32) -> Result<Brokers, Error> {
-        let Trial { program, class_path, ref ports, .. } = *self;
+        let TrialRunner { program, class_path, ref ports, .. } = *self;
         Brokers::start(self.env, &DeploymentPlan { kind, brokers: brokers as usize, program, class_path, ports }).await
     }
 
@@ -169,8 +163,8 @@ impl Trial<'_> {
             record(Step::Rate(*rate), metrics_from_report(&self.run_send_load(brokers, load).await?));
         }
         let light_load = Load { broker: Some("broker-0"), rate: Some(LIGHT_RATE), ..self.full_load() };
-        record(Step::Alone, metrics_from_report(&self.run_send_load(brokers, light_load).await?));
-        record(Step::Full, metrics_from_report(&self.run_send_load(brokers, self.full_load()).await?));
+        record(Step::IdleNeighbour, metrics_from_report(&self.run_send_load(brokers, light_load).await?));
+        record(Step::Saturated, metrics_from_report(&self.run_send_load(brokers, self.full_load()).await?));
         let heavy_load = Load {
             broker: Some("broker-1"),
             duration: light_load.duration + self.pick_duration(NEIGHBOUR_OVERRUN),
@@ -178,7 +172,10 @@ impl Trial<'_> {
         };
         let (beside, saturated) =
             tokio::join!(self.run_send_load(brokers, light_load), self.run_send_load(brokers, heavy_load));
-        record(Step::Beside, with_failures_of(metrics_from_report(&beside?), &metrics_from_report(&saturated?)));
+        record(
+            Step::NoisyNeighbour,
+            with_failures_of(metrics_from_report(&beside?), &metrics_from_report(&saturated?)),
+        );
         Ok(())
     }
 
@@ -193,7 +190,7 @@ impl Trial<'_> {
     }
 
     async fn run_send_load(&self, brokers: &Brokers, load: Load<'_>) -> Result<Report, Error> {
-        let shared = CommonArguments {
+        let common = CommonArguments {
             namesrv: Some(brokers.namesrv.clone()),
             topic: TOPIC.to_owned(),
             queues: 4,
@@ -204,10 +201,10 @@ impl Trial<'_> {
             broker: load.broker.map(str::to_owned),
             server_pid: vec![Pids::new(brokers.pids())],
             access: Default::default(),
-            resolved: None,
+            resolved_access: None,
         };
         let send = SendArguments {
-            shared,
+            common,
             size: BODY_SIZE,
             inflight: Some(load.inflight),
             topics: 1,
@@ -247,14 +244,14 @@ impl Trial<'_> {
         let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
         #[expect(clippy::cast_precision_loss, reason = "the broker count is small")]
         let crashed_count = crashed_count as f64;
-        Ok([(BenchMetric::AwayS, elapsed.as_secs_f64()), (BenchMetric::BrokersAway, crashed_count)].into())
+        Ok([(BenchMetric::DowntimeS, elapsed.as_secs_f64()), (BenchMetric::BrokersDown, crashed_count)].into())
     }
 
     async fn accepts_sends(&self, target: &TargetQueue) -> bool {
         let shape =
             RequestShape { queue_count: 4, messages_per_request: 1, sizes: BODY_SIZE, has_send_time_property: false };
         let mut builder = RequestBuilder::new("bench-producer", shape, self.env.entropy.next_u64());
-        let now = SendTimes { born: Millis(self.env.clock.now_millis()), due_us: 0 };
+        let now = SendTimes { born: Millis(self.env.clock.now_millis()), latency_start_us: 0 };
         let command = builder.request(0, target, now).0.clone();
         call_once(self.env, &target.address, command).await.is_some_and(|response| response.code == response::SUCCESS)
     }
@@ -315,10 +312,10 @@ mod tests {
         };
         let program = Path::new("/bin/false");
         let (ports, progress) = (Ports::default(), Progress::hidden());
-        let trial = Trial { env: &env, arguments: &arguments, program, class_path: None, ports, progress };
+        let trial = TrialRunner { env: &env, arguments: &arguments, program, class_path: None, ports, progress };
         let mut samples = Vec::new();
         let kind = DeploymentKind::OneProcess;
-        let mut record = |step, metrics| samples.push(Sample { kind, round: 0, step, figures: metrics });
+        let mut record = |step, metrics| samples.push(Sample { kind, round: 0, step, metrics });
         let error = trial.measure_capacity(kind, &mut record).await.unwrap_err().to_string();
         assert!(error.contains("a server has exited"), "{error}");
         assert_eq!(report(samples).max_hosted_brokers(kind), (None, true));

@@ -8,7 +8,7 @@ use futures_util::stream::{self, StreamExt};
 
 use super::Check;
 use crate::admin::{self, AdminClient, Broker, BrokerHealth, Group, Health, RuntimeInfo};
-use crate::env::{Disk, Inodes, OpenFiles, SystemDisk};
+use crate::env::{Disk, FdUsage, Inodes, SystemDisk};
 use crate::protocol::codes::request;
 use crate::protocol::command::Command;
 use crate::protocol::topic_name;
@@ -46,7 +46,7 @@ pub(in crate::tools::commands) struct BrokerFacts {
     pub(super) accepts_unsigned: bool,
     /// The open files of the broker's process and the inodes of its store's file system, if the broker runs on this
     /// machine.
-    pub(super) local: Option<(OpenFiles, Option<Inodes>)>,
+    pub(super) machine_resources: Option<(FdUsage, Option<Inodes>)>,
 }
 
 /// Queries the cluster, and warns about groups whose state is incomplete. Queries that only the `skipped` checks need
@@ -102,11 +102,11 @@ async fn broker_facts(admin: &AdminClient, anonymous: Option<&AdminClient>, heal
     let (error, config) = (config.as_ref().err().cloned(), config.unwrap_or_default());
     let store = config.get("storePathRootDir").map(Path::new).filter(|_| is_on_this_machine(&broker.address));
     // The broker's process is the one that has the store's lock file open.
-    let local = store.and_then(|store| {
-        Some((OpenFiles::for_process_holding(&store.join("lock"))?, SystemDisk.inodes(store).ok().flatten()))
+    let machine_resources = store.and_then(|store| {
+        Some((FdUsage::for_process_holding(&store.join("lock"))?, SystemDisk.inodes(store).ok().flatten()))
     });
     let runtime = runtime.unwrap_or_default();
-    BrokerFacts { broker: broker.clone(), runtime, config, error, queried_between, accepts_unsigned, local }
+    BrokerFacts { broker: broker.clone(), runtime, config, error, queried_between, accepts_unsigned, machine_resources }
 }
 
 /// Returns whether the host of `address` is an address of this machine, which is the case if a socket can bind to it.

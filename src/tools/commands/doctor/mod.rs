@@ -62,7 +62,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     }
     if !report.findings.is_empty() {
         // This makes the command exit with a non-zero code.
-        out.set_unhealthy();
+        out.set_failure_exit_code();
     }
     out.show(&report, |out| {
         for (label, list) in [("PROBLEM", &report.findings), ("NOT CHECKED", &report.not_checked)] {

@@ -90,8 +90,8 @@ fn check_address(facts: &BrokerFacts, is_local_cluster: bool, report: &mut Repor
 }
 
 /// Checks the open file limit and the inodes, which are known only for a broker on this machine.
-fn check_machine(BrokerFacts { broker, local, .. }: &BrokerFacts, report: &mut Report) {
-    let Some((files, inodes)) = local else {
+fn check_machine(BrokerFacts { broker, machine_resources, .. }: &BrokerFacts, report: &mut Report) {
+    let Some((files, inodes)) = machine_resources else {
         let next_step = "Run doctor on the broker's machine or in its container, as the broker's user.";
         report.add_not_checked(
             Check::FileLimit,
@@ -218,7 +218,7 @@ fn check_retention(group: &Group, brokers: &[BrokerFacts], report: &mut Report) 
 mod tests {
     use super::*;
     use crate::admin::{Broker, RuntimeInfo};
-    use crate::env::{Inodes, OpenFiles};
+    use crate::env::{FdUsage, Inodes};
 
     /// Returns a broker with these runtime statistics, queried between 100 s and 103 s on this machine's clock.
     fn broker(runtime: &[(&str, &str)]) -> BrokerFacts {
@@ -229,7 +229,7 @@ mod tests {
             error: None,
             queried_between: (100_000, 103_000),
             accepts_unsigned: false,
-            local: None,
+            machine_resources: None,
         }
     }
 
@@ -253,9 +253,9 @@ mod tests {
     #[test]
     fn scarce_descriptors_inodes_and_space_are_found() {
         let machine = |open_files, file_limit, free_inodes| {
-            let files = OpenFiles { count: open_files, limit: file_limit };
-            let local = Some((files, Some(Inodes { total: 100, available: free_inodes })));
-            problems(check_machine, &BrokerFacts { local, ..broker(&[]) })
+            let files = FdUsage { count: open_files, limit: file_limit };
+            let machine_resources = Some((files, Some(Inodes { total: 100, available: free_inodes })));
+            problems(check_machine, &BrokerFacts { machine_resources, ..broker(&[]) })
         };
         assert_eq!(machine(79_999, 100_000, 21), "");
         assert!(machine(10, 1_024, 21).contains("only 1024 files"));

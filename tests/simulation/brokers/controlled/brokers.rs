@@ -53,7 +53,7 @@ pub struct RunningBroker {
 impl RunningBroker {
     /// Returns the broker's Controller-mode state.
     pub fn replica(&self) -> &Replica {
-        self.machine.core.ha.replica().unwrap()
+        self.machine.core.ha.controller_replica().unwrap()
     }
 }
 

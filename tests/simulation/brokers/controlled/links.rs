@@ -226,7 +226,12 @@ impl World {
                 SenderStep::Send { epoch, at, max } => (
                     epoch,
                     at,
-                    running.machine.store.view().log_bytes(at, max.min(FRAME_BYTES), ReadMode::Blocking).ok()??,
+                    running
+                        .machine
+                        .store
+                        .view()
+                        .read_log_bytes(at, max.min(FRAME_BYTES), ReadMode::Blocking)
+                        .ok()??,
                 ),
                 SenderStep::Heartbeat { epoch, at } => (epoch, at, Bytes::new()),
                 SenderStep::Wait { until } => {

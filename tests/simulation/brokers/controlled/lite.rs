@@ -15,7 +15,7 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Millis, QueueOffset};
 use mqcontainer::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
-use mqcontainer::store::{LITE_DELETIONS, LITE_QUEUE};
+use mqcontainer::store::{LITE_DELETIONS, LMQ_QUEUE_ID};
 
 use super::{RECOVERY_DEADLINE, World};
 use crate::brokers::lite::clients::{Clients, LiteBug};
@@ -37,7 +37,7 @@ fn keep_stale_offsets(offsets: &mut ConsumerOffsets, highest: &HighestOffsets) {
         *highest_offset = queues.values().copied().fold(*highest_offset, Ord::max);
     }
     for (topic_and_group, offset) in highest.iter() {
-        offsets.commit(Millis(0), &topic_and_group.topic, &topic_and_group.group, LITE_QUEUE, *offset);
+        offsets.commit(Millis(0), &topic_and_group.topic, &topic_and_group.group, LMQ_QUEUE_ID, *offset);
     }
     offsets.commit(Millis(0), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, QueueOffset(i64::MAX));
 }

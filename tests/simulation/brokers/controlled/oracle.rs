@@ -60,7 +60,7 @@ impl AcknowledgedMessage {
     fn is_stored_in(&self, view: &View) -> bool {
         // 400 bytes are enough for the parts of the record other than its body.
         let bytes = view
-            .log_bytes(self.physical_offset, self.body.len() + 400, ReadMode::Blocking)
+            .read_log_bytes(self.physical_offset, self.body.len() + 400, ReadMode::Blocking)
             .unwrap()
             .unwrap_or_default();
         RecordView::parse(&bytes, BodyCrc::Trust).is_ok_and(|record| record.body == self.body)
@@ -287,7 +287,7 @@ impl World {
 fn whole_log(view: &View) -> Vec<u8> {
     let (mut log, (mut at, end)) = (Vec::new(), view.log_range());
     while at < end {
-        let bytes = view.log_bytes(at, 1 << 20, ReadMode::Blocking).unwrap().unwrap();
+        let bytes = view.read_log_bytes(at, 1 << 20, ReadMode::Blocking).unwrap().unwrap();
         at = at + i64::try_from(bytes.len()).unwrap();
         log.extend_from_slice(&bytes);
     }

@@ -236,7 +236,7 @@ impl World {
             loop {
                 match sender.step(now, &log) {
                     Ok(SenderStep::Send { epoch, at, max }) => {
-                        let body = view.log_bytes(at, max.min(FRAME_BYTES), ReadMode::Blocking);
+                        let body = view.read_log_bytes(at, max.min(FRAME_BYTES), ReadMode::Blocking);
                         let Some(body) = body.map_err(|error| format!("{error:?}"))? else { break };
                         sender.on_sent(now, body.len());
                         outgoing

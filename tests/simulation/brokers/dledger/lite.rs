@@ -49,7 +49,7 @@ impl World {
         let mut ends_by_dispatched_offset = std::collections::BTreeMap::new();
         for view in views {
             let queues = view.lite_queues(None).into_iter();
-            let ends = queues.map(|queue| (view.queue_range(&queue, mqcontainer::store::LITE_QUEUE).max.0, queue));
+            let ends = queues.map(|queue| (view.queue_range(&queue, mqcontainer::store::LMQ_QUEUE_ID).max.0, queue));
             let ends: Vec<_> = ends.filter(|(end, _)| *end > 0).collect();
             let other = ends_by_dispatched_offset.entry(view.dispatched()).or_insert_with(|| ends.clone());
             if *other != ends {

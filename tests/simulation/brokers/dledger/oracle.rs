@@ -77,7 +77,7 @@ impl World {
         let has_grown = at < committed;
         while at < committed {
             let length = usize::try_from(committed - at).unwrap();
-            let bytes = view.log_bytes(at, length, ReadMode::Blocking).map_err(|error| format!("{error:?}"))?;
+            let bytes = view.read_log_bytes(at, length, ReadMode::Blocking).map_err(|error| format!("{error:?}"))?;
             let bytes = bytes.ok_or(format!("n{member} cannot read {at} below {committed}"))?;
             let from = usize::try_from(at.0).unwrap();
             let bytes = self.corruption.mask_corruption(&mut self.committed_log, from, bytes);
@@ -120,8 +120,14 @@ impl World {
         let from = PhysicalOffset(end.0 - length);
         let at = usize::try_from(from.0).unwrap();
         let length = usize::try_from(length).unwrap();
-        let bytes =
-            running.machine.store.view().log_bytes(from, length, ReadMode::Blocking).ok().flatten().unwrap_or_default();
+        let bytes = running
+            .machine
+            .store
+            .view()
+            .read_log_bytes(from, length, ReadMode::Blocking)
+            .ok()
+            .flatten()
+            .unwrap_or_default();
         if self.corruption.overlaps(&(at..at + length)) {
             return node.durable_end.0;
         }

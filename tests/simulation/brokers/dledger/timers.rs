@@ -180,8 +180,8 @@ impl World {
             }
             (Some(Bug::DeliverAtOnce), true) => {
                 let store = &mut running.machine.store;
-                store.deliver_timers(Some(Delivery::Append));
-                for job in store.jobs(now) {
+                store.set_timer_delivery(Some(Delivery::Append));
+                for job in store.take_due_jobs(now) {
                     let is_timer_wheel_job = job.name() == "turn timer wheel";
                     let job_result = job.run(&node.disk);
                     if !is_timer_wheel_job {

@@ -8,7 +8,7 @@
 //!
 //! `SIM_SEEDS=n cargo test --test simulation transaction_seeds` runs `n` seeds. `SIM_SEED=n` traces seed `n`.
 
-use mqcontainer::broker::transactions::GROUP;
+use mqcontainer::broker::transactions::CHECKPOINT_GROUP;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::send::SendResponse;
@@ -200,7 +200,7 @@ impl World {
     fn move_half_offset(&mut self, member: usize, to: QueueOffset) {
         let mut command = Command { code: request::UPDATE_CONSUMER_OFFSET, ..Command::default() };
         for (name, value) in [
-            ("consumerGroup", GROUP),
+            ("consumerGroup", CHECKPOINT_GROUP),
             ("topic", topic_name::TRANSACTION_HALF),
             ("queueId", "0"),
             ("commitOffset", &to.to_string()),

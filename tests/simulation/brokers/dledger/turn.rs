@@ -196,7 +196,7 @@ impl TurnEffects {
         while at < end {
             // Each read returns data only up to the end of one commit log file.
             let length = usize::try_from(end - at).unwrap();
-            let bytes = self.view.log_bytes(at, length, ReadMode::Blocking).unwrap().unwrap();
+            let bytes = self.view.read_log_bytes(at, length, ReadMode::Blocking).unwrap().unwrap();
             records(&bytes, BodyCrc::Trust).map_while(Result::ok).for_each(|record| self.track_record(&record));
             at = at + i64::try_from(bytes.len()).unwrap();
         }

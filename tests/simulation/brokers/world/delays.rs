@@ -101,7 +101,7 @@ impl World {
         let (view, mut at, mut delivered) = (running.machine.store.view(), from, Vec::new());
         while at < to {
             let length = usize::try_from(to - at).unwrap();
-            let part = view.log_bytes(at, length, ReadMode::Blocking).ok().flatten().unwrap_or_default();
+            let part = view.read_log_bytes(at, length, ReadMode::Blocking).ok().flatten().unwrap_or_default();
             let mut rest = &part[..];
             // Parsing stops at the end-of-file marker, which is not a record.
             while let Ok(record) = RecordView::parse(rest, BodyCrc::Trust) {

@@ -43,7 +43,7 @@ impl World {
                 }
             };
             let view = running.machine.store.view();
-            let body = if max == 0 { None } else { view.log_bytes(at, max, ReadMode::Blocking).ok().flatten() };
+            let body = if max == 0 { None } else { view.read_log_bytes(at, max, ReadMode::Blocking).ok().flatten() };
             let body = body.unwrap_or_default();
             sender.on_sent(now, body.len());
             let header = TransferHeader { epoch, at, length: body.len() };
@@ -391,7 +391,7 @@ impl World {
         };
         let len = usize::try_from(end - at).unwrap();
         let read =
-            |store: &mqcontainer::store::Store| store.view().log_bytes(at, len, ReadMode::Blocking).ok().flatten();
+            |store: &mqcontainer::store::Store| store.view().read_log_bytes(at, len, ReadMode::Blocking).ok().flatten();
         match (read(&leader.machine.store), read(&follower.machine.store)) {
             (Some(leader_bytes), Some(follower_bytes)) => prefix::check(
                 at.0,

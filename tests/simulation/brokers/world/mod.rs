@@ -612,7 +612,7 @@ impl World {
         let Some(message) = self.load.on_response(self.now, request, response)? else { return Ok(()) };
         let Some(running) = &self.members[LEADER].running else { return Ok(()) };
         // Read the commit log directly, because the message may not be dispatched to its consume queue yet.
-        let record = running.machine.store.view().log_bytes(
+        let record = running.machine.store.view().read_log_bytes(
             PhysicalOffset(message.physical_offset),
             HEADER_BYTES,
             ReadMode::Blocking,

@@ -6,9 +6,8 @@
 //! operator has created the file `give-way`, which makes it discard its log and replicate that of a slave. A broker's
 //! "presence" says whether it is pre-online, online or diverged.
 //!
-//! `Core` is the state of the whole broker, and `Leadership` is its HA state, on masters and slaves alike. `replica()`
-//! is set only in Controller mode, and `log.member` only in DLedger mode. A `Turn` is the context of the current batch
-//! of events: time, configuration and a view of the store.
+//! `Core` is the state of the whole broker. `log.member` is set only in DLedger mode. A `Turn` is the context of the
+//! current batch of events: time, configuration and a view of the store.
 
 pub(crate) mod step_down;
 
@@ -17,7 +16,7 @@ use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::member_group::{Members, Presence};
 use crate::broker::ha::upstream::Upstream;
 use crate::broker::offsets::ConsumerOffsets;
@@ -90,11 +89,11 @@ impl Core {
     ) -> Result<Option<PhysicalOffset>, String> {
         match query {
             PreOnlineQuery::Log => return self.ha.fetch_if_longer_log(&self.turn, response, actions),
-            PreOnlineQuery::Exchange if self.turn.is_slave() => {
+            PreOnlineQuery::ExchangeHaInfo if self.turn.is_slave() => {
                 let info = ExchangeHaInfo::decode(&response.ext).map_err(|error| error.to_string())?;
                 follow_master(&info, actions);
             }
-            PreOnlineQuery::Exchange => {}
+            PreOnlineQuery::ExchangeHaInfo => {}
             PreOnlineQuery::Topics => {
                 let table: TopicConfigAndMapping =
                     json::from_java(&oversized::body_of(response)?).map_err(|error| error.to_string())?;
@@ -134,12 +133,12 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Returns whether this broker is waiting for its store to be promoted, that is, switched from replicating another
     /// broker's log to accepting appends.
     #[must_use]
     pub fn is_awaiting_promotion(&self) -> bool {
-        if let Some(replica) = self.replica() {
+        if let Some(replica) = self.controller_replica() {
             return replica.is_ready_for_promotion();
         }
         if let Some(member) = &self.log.member {
@@ -150,7 +149,7 @@ impl Leadership {
 
     /// Starts a new epoch at `end`, now that the store has been promoted and accepts messages.
     pub fn on_started_leading(&mut self, turn: &Turn, end: PhysicalOffset) {
-        if self.replica().is_some() {
+        if self.controller_replica().is_some() {
             return self.open_epoch(turn, end);
         }
         if self.log.member.is_some() {
@@ -172,7 +171,7 @@ impl Leadership {
 
     /// Returns whether followers may replicate this broker's log.
     pub(in crate::broker) fn accepts_followers(&self, turn: &Turn) -> bool {
-        if let Some(replica) = self.replica() {
+        if let Some(replica) = self.controller_replica() {
             return replica.is_leading();
         }
         if let Some(member) = &self.log.member {
@@ -225,7 +224,7 @@ impl Leadership {
     fn build_pre_online_request(&self, turn: &Turn, query: PreOnlineQuery) -> Command {
         let code = match query {
             PreOnlineQuery::Log => request::GET_BROKER_EPOCH_CACHE,
-            PreOnlineQuery::Exchange => request::EXCHANGE_BROKER_HA_INFO,
+            PreOnlineQuery::ExchangeHaInfo => request::EXCHANGE_BROKER_HA_INFO,
             PreOnlineQuery::Topics => request::GET_ALL_TOPIC_CONFIG,
             PreOnlineQuery::Groups => request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
             PreOnlineQuery::StepDown => own::STEP_DOWN,
@@ -234,7 +233,7 @@ impl Leadership {
             PreOnlineQuery::ConsumerOffsets => request::GET_ALL_CONSUMER_OFFSET,
         };
         let mut command = Command { code, ..Command::default() };
-        if query == PreOnlineQuery::Exchange && !turn.is_slave() {
+        if query == PreOnlineQuery::ExchangeHaInfo && !turn.is_slave() {
             self.encode_ha_info(turn, &mut command);
         }
         if query.fetches_table() {
@@ -327,69 +326,68 @@ pub fn may_truncate(turn: &Turn) -> bool {
 /// Runs the next step of the pre-online phase. Once the broker is online, only reports changes of divergence.
 pub(in crate::broker) fn advance_pre_online(
     schedule: &mut Schedule,
-    leadership: &mut Leadership,
+    ha: &mut HaState,
     turn: &Turn,
     actions: &mut Vec<Action>,
 ) {
-    let Some(pre_online) = &mut leadership.group.pre_online else { return leadership.report_divergence(actions) };
-    if pre_online.is_about_to_lead() && leadership.group.has_own_epoch && leadership.log.epoch_log.is_saved() {
+    let Some(pre_online) = &mut ha.group.pre_online else { return ha.report_divergence(actions) };
+    if pre_online.is_about_to_lead() && ha.group.has_own_epoch && ha.log.epoch_log.is_saved() {
         pre_online.on_started_leading();
     }
     let end = turn.view.log_range().1;
     pre_online.has_timers = turn.view.queue_range(WHEEL_TIMER, QueueId(0)).max.0 > 0;
     // A diverged slave counts as connected: it has compared its log with the master's, and serves the messages that it
     // has.
-    let is_connected = leadership.links.leader_address.is_some() || leadership.links.divergence_reason.is_some();
+    let is_connected = ha.links.leader_address.is_some() || ha.links.divergence_reason.is_some();
     let is_slave = turn.identity.id != BrokerId::MASTER;
-    let progress = &leadership.log.progress;
+    let progress = &ha.log.progress;
     let linked = |member: BrokerId, address: &str| match is_slave {
         true => is_connected,
         false => progress.sessions().any(|(_, session)| is_link_of(session.replica, member, address)),
     };
-    let presence = match pre_online.step(turn.time.steady, leadership.group.members.as_ref(), end, linked) {
+    let presence = match pre_online.step(turn.time.steady, ha.group.members.as_ref(), end, linked) {
         Step::Query { member, address, query } => {
-            leadership.group.next_step_at = None;
-            leadership.group.queried_address.clone_from(&address);
+            ha.group.next_step_at = None;
+            ha.group.queried_address.clone_from(&address);
             let waits_for = format!("a response from broker {member} at {address}");
-            let (command, then) =
-                (leadership.build_pre_online_request(turn, query), AfterCall::PreOnline { request: query });
+            let (command, then) = (ha.build_pre_online_request(turn, query), AfterCall::PreOnline { request: query });
             let timeout_millis =
                 if query.fetches_table() { oversized::TABLE_TIMEOUT_MILLIS } else { RESPONSE_TIMEOUT_MILLIS };
             actions.push(Action::CallMember { address, command, timeout_millis, then });
             Presence::PreOnline { waits_for }
         }
         Step::Wait { until, waits_for } => {
-            leadership.group.next_step_at = until;
+            ha.group.next_step_at = until;
             Presence::PreOnline { waits_for }
         }
         Step::Lead => {
-            leadership.group.next_step_at = None;
+            ha.group.next_step_at = None;
             actions.push(Action::SetUpstream(Upstream::default()));
             Presence::PreOnline { waits_for: "its epoch to be saved to disk".to_owned() }
         }
         Step::Online => {
-            leadership.group.pre_online = None;
-            leadership.group.next_step_at = None;
+            ha.group.pre_online = None;
+            ha.group.next_step_at = None;
             tracing::info!(broker = %turn.identity, "the pre-online phase is complete; the broker is online");
             if !turn.is_slave() {
-                resume_delays(schedule, leadership, turn);
+                resume_delays(schedule, ha, turn);
             }
-            update_acting_master(schedule, leadership, turn);
+            update_acting_master(schedule, ha, turn);
             Presence::Online
         }
     };
-    leadership.record_resync_source();
-    actions.extend(leadership.group.update_presence(presence).map(Action::SetPresence));
+    ha.record_resync_source();
+    actions.extend(ha.group.update_presence(presence).map(Action::SetPresence));
 }
 
 /// Limits consumer offsets to the max offsets of their queues after a master's power failure. Offsets are saved
 /// separately from the commit log, so they may point past its recovered end. Returns whether any offset was lowered.
 pub(in crate::broker) fn clamp_offsets_after_power_loss(
     consumption: &mut Consumption,
-    leadership: &mut Leadership,
+    ha: &mut HaState,
     turn: &Turn,
 ) -> bool {
-    if let Some(pre_online) = &mut leadership.group.pre_online {
+    if let Some(pre_online) = &mut ha.group.pre_online {
         pre_online.has_lost_power = true;
     }
     let view = &turn.view;
@@ -405,7 +403,7 @@ pub(in crate::broker) fn follow_master(info: &ExchangeHaInfo<'_>, actions: &mut 
     actions.push(Action::SetUpstream(upstream));
 }
 
-impl Leadership {
+impl HaState {
     /// Returns the addresses of the other members, as reported by the NameServers.
     pub(crate) fn other_members(&self, turn: &Turn) -> Vec<String> {
         let others = self.group.members.iter().flat_map(|Members(members)| members);
@@ -415,7 +413,7 @@ impl Leadership {
     /// Returns whether this broker is pre-online, online or diverged.
     #[must_use]
     pub fn presence(&self) -> Presence {
-        if let Some(waits_for) = self.replica().and_then(|replica| replica.startup_blocker()) {
+        if let Some(waits_for) = self.controller_replica().and_then(|replica| replica.startup_blocker()) {
             return Presence::PreOnline { waits_for };
         }
         match (&self.group.pre_online, &self.group.presence) {
@@ -431,7 +429,7 @@ impl Leadership {
     /// Returns whether this broker performs a master's duties, such as delivering due delayed messages and handling
     /// open transactions. A master or acting master does, unless it is pre-online or fenced (not allowed to write in
     /// Controller mode).
-    pub(crate) fn is_delivering(&self, turn: &Turn) -> bool {
+    pub(crate) fn performs_master_duties(&self, turn: &Turn) -> bool {
         !self.group.is_pre_online() && (!turn.is_slave() || self.group.is_acting()) && !self.is_fenced(turn)
     }
 
@@ -446,7 +444,7 @@ impl Leadership {
 
     /// Returns the number of live members, including this broker, or `totalReplicas` if no NameServer has reported them
     /// yet.
-    pub(crate) fn alive_members(&self, turn: &Turn) -> usize {
+    pub(crate) fn alive_member_count(&self, turn: &Turn) -> usize {
         self.group.alive_member_count(turn.identity.id).unwrap_or(turn.config.replication.total as usize)
     }
 }
@@ -455,40 +453,40 @@ impl Leadership {
 pub(crate) fn on_live_members_reported(
     consumption: &mut Consumption,
     schedule: &mut Schedule,
-    leadership: &mut Leadership,
+    ha: &mut HaState,
     turn: &Turn,
     members: Members,
     actions: &mut Vec<Action>,
 ) {
-    leadership.update_awaited_replicas(turn, &members, actions);
+    ha.update_awaited_replicas(turn, &members, actions);
     if !turn.config.group.acting_master {
         return;
     }
-    let had_master = leadership.group.has_master();
-    leadership.group.members = Some(members);
-    update_acting_master(schedule, leadership, turn);
-    if turn.is_slave() && !had_master && leadership.group.has_master() {
-        leadership.group.stepped_down = None;
+    let had_master = ha.group.has_master();
+    ha.group.members = Some(members);
+    update_acting_master(schedule, ha, turn);
+    if turn.is_slave() && !had_master && ha.group.has_master() {
+        ha.group.stepped_down = None;
         on_master_online(consumption, actions);
     }
 }
 
 /// Makes this slave the acting master, or ends that role, depending on which members are alive.
-fn update_acting_master(schedule: &mut Schedule, leadership: &mut Leadership, turn: &Turn) {
+fn update_acting_master(schedule: &mut Schedule, ha: &mut HaState, turn: &Turn) {
     let own_id = turn.identity.id;
     let has_smaller_id = |Members(members): &Members| members.keys().any(|id| *id < own_id);
     let should_act = turn.config.group.acting_master
         && turn.is_slave()
-        && !leadership.group.is_pre_online()
-        && leadership.group.members.as_ref().is_some_and(|members| !has_smaller_id(members));
-    if should_act == leadership.group.acting {
+        && !ha.group.is_pre_online()
+        && ha.group.members.as_ref().is_some_and(|members| !has_smaller_id(members));
+    if should_act == ha.group.acting {
         return;
     }
-    leadership.group.acting = should_act;
+    ha.group.acting = should_act;
     let broker = &turn.identity;
     if should_act {
         tracing::warn!(%broker, "the master is no longer registered with the NameServers; this slave is now the acting master");
-        resume_delays(schedule, leadership, turn);
+        resume_delays(schedule, ha, turn);
     } else {
         tracing::info!(%broker, "no longer the acting master, because a broker with a smaller id is online");
     }
@@ -496,8 +494,8 @@ fn update_acting_master(schedule: &mut Schedule, leadership: &mut Leadership, tu
 
 /// Resumes the delivery of delayed messages. The delay offsets may come from another broker with longer queues, so they
 /// are checked against the local queue ranges.
-pub(crate) fn resume_delays(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) {
-    let (view, others_may_have_more) = (&turn.view, leadership.others_may_have_more(turn));
+pub(crate) fn resume_delays(schedule: &mut Schedule, ha: &HaState, turn: &Turn) {
+    let (view, others_may_have_more) = (&turn.view, ha.others_may_have_more(turn));
     schedule.delays.resume(turn.time, others_may_have_more, |queue| {
         let range = view.queue_range(crate::protocol::topic_name::SCHEDULE, queue);
         (range.min, range.max)

@@ -13,7 +13,7 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::ok;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::acting_master::SteppedDown;
 use crate::protocol::command::Command;
 
@@ -29,7 +29,7 @@ impl Core {
     /// start acting before its master has registered. The request has no effect in DLedger or Controller mode, where
     /// roles come from elections.
     pub(in crate::broker) fn handle_step_down_request(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
-        if !self.turn.is_slave() || !self.turn.config.group.acting_master || self.turn.config.is_elected() {
+        if !self.turn.is_slave() || !self.turn.config.group.acting_master || self.turn.config.uses_elections() {
             return Ok(ok());
         }
         let (now, stepped_down) = (self.turn.time.steady, &mut self.ha.group.stepped_down);
@@ -47,7 +47,7 @@ impl Core {
     pub(in crate::broker) fn pause_while_stepped_down(&mut self, actions: &mut Vec<Action>) {
         let now = self.turn.time.steady;
         self.ha.group.stepped_down.take_if(|stepped_down| stepped_down.until <= now);
-        if self.ha.group.stepped_down.is_some() && self.ha.is_delivering(&self.turn) {
+        if self.ha.group.stepped_down.is_some() && self.ha.performs_master_duties(&self.turn) {
             self.schedule.timers.pause(now);
             self.transactions.cancel_round(&self.turn);
             self.pop.cancel_polls(&self.turn, actions);
@@ -55,10 +55,10 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Returns whether this broker may start to deliver further due messages: it is the master or acting master that is
     /// responsible for them, and it has not stepped down.
     pub(in crate::broker) fn may_start_deliveries(&self, turn: &Turn) -> bool {
-        self.is_delivering(turn) && self.group.stepped_down.is_none()
+        self.performs_master_duties(turn) && self.group.stepped_down.is_none()
     }
 }

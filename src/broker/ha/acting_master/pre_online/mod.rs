@@ -57,7 +57,7 @@ pub struct AwaitedSlaves {
     pub slaves: SlavesFile,
     /// Whether the NameServers do not report the group's members, so that the master only learns of slaves that connect
     /// to it.
-    pub without_member_group: bool,
+    pub lacks_namesrv_member_list: bool,
 }
 
 /// A request that a pre-online broker sends to another member.
@@ -66,7 +66,7 @@ pub enum PreOnlineQuery {
     /// GET_BROKER_EPOCH_CACHE (1007): a master fetches the epochs and the end of a slave's log.
     Log,
     /// EXCHANGE_BROKER_HA_INFO (906): a master sends its HA address to a slave, or a slave requests it from its master.
-    Exchange,
+    ExchangeHaInfo,
     /// GET_ALL_TOPIC_CONFIG (21).
     Topics,
     /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201).
@@ -219,7 +219,7 @@ impl PreOnline {
         end: PhysicalOffset,
         linked: impl Fn(BrokerId, &str) -> bool,
     ) -> Step {
-        if members.is_none() && !self.awaited.without_member_group {
+        if members.is_none() && !self.awaited.lacks_namesrv_member_list {
             return self.wait_step(None, "a NameServer to report the members of the group");
         }
         let until = *self.slave_wait_deadline.get_or_insert(now.plus(SLAVE_WAIT_MILLIS));
@@ -238,7 +238,7 @@ impl PreOnline {
         if now < self.retry_at {
             return self.wait_step(Some(self.retry_at), &member_name);
         }
-        let first_stage = match (self.is_comparing_logs(), self.awaited.without_member_group) {
+        let first_stage = match (self.is_comparing_logs(), self.awaited.lacks_namesrv_member_list) {
             (true, _) => Stage::CompareLog,
             (false, false) => Stage::ExchangeHaInfo,
             // A slave that connected by itself already knows the HA address.
@@ -304,7 +304,7 @@ impl PreOnline {
             Stage::DelayOffsets => PreOnlineQuery::DelayOffsets,
             Stage::Timers => PreOnlineQuery::Timers,
             Stage::ConsumerOffsets => PreOnlineQuery::ConsumerOffsets,
-            Stage::ExchangeHaInfo | Stage::AwaitLink { .. } => PreOnlineQuery::Exchange,
+            Stage::ExchangeHaInfo | Stage::AwaitLink { .. } => PreOnlineQuery::ExchangeHaInfo,
         };
         Step::Query { member, address: address.to_owned(), query }
     }
@@ -411,7 +411,7 @@ impl PreOnline {
             (Ok(_), Stage::Topics) => self.current_exchange = Some((member, Stage::Groups)),
             // If the NameServers do not report the members, no slave is an acting master, so none has to step down.
             (Ok(_), Stage::Groups)
-                if !self.awaited.without_member_group
+                if !self.awaited.lacks_namesrv_member_list
                     && self.step_down_counts.get(&member) != Some(&STEP_DOWNS_MAX) =>
             {
                 *self.step_down_counts.entry(member).or_default() += 1;

@@ -31,7 +31,7 @@ use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, Members as Known, Res
 
 /// Runs the pre-online phase of the broker `own_id`. After each event, compares the next step with the expected text:
 /// - `Log 1 h1`: the `PreOnlineQuery` of that name is sent to broker 1 at the address `h1`. `Log` fetches the epochs
-///   and the end of a log, and `Exchange` is EXCHANGE_BROKER_HA_INFO.
+///   and the end of a log.
 /// - `10000 text`: the broker waits for `text` until 10000 ms. -1 means that there is no deadline.
 /// - `lead` and `online`: the steps of those names.
 fn check(own_id: i64, events: &[(Event, &str)]) {
@@ -69,7 +69,7 @@ fn a_master_takes_over_the_state_of_each_slave() {
             (Response, "Log 2 h2"),
             (Response, "lead"),
             (At(0), "-1 its epoch to be saved to disk"),
-            (Leads, "Exchange 1 h1"),
+            (Leads, "ExchangeHaInfo 1 h1"),
             (At(1), "-1 a response from broker 1 at h1"),
             (Response, "10001 a replication link between this broker and broker 1 at h1"),
             (Linked(&[1]), "Topics 1 h1"),
@@ -77,9 +77,9 @@ fn a_master_takes_over_the_state_of_each_slave() {
             (Response, "StepDown 1 h1"),
             (Response, "DelayOffsets 1 h1"),
             (Response, "ConsumerOffsets 1 h1"),
-            (Response, "Exchange 2 h2"),
+            (Response, "ExchangeHaInfo 2 h2"),
             (Failure, "1001 broker 2 at h2 (refused)"),
-            (At(1_001), "Exchange 2 h2"),
+            (At(1_001), "ExchangeHaInfo 2 h2"),
             // Broker 2 has died in the meantime.
             (Known(&[1]), "online"),
         ],
@@ -111,10 +111,10 @@ fn a_slave_waits_only_for_its_master() {
     check(
         2,
         &[
-            (Known(&[0, 1]), "Exchange 0 h0"),
+            (Known(&[0, 1]), "ExchangeHaInfo 0 h0"),
             (Response, "10000 a replication link between this broker and broker 0 at h0"),
             (At(10_000), "11000 broker 0 at h0 (no replication link after 10 s)"),
-            (At(11_000), "Exchange 0 h0"),
+            (At(11_000), "ExchangeHaInfo 0 h0"),
             (
                 Response,
                 "21000 a replication link between this broker and broker 0 at h0 (no replication link after 10 s)",
@@ -129,7 +129,7 @@ fn a_slave_waits_only_for_its_master() {
 /// slave id per line, `*` for a pending resync, and `*2` if the resync has begun from slave 2.
 fn master_with_slaves_file(file: &str) -> PreOnline {
     let slaves = SlavesFile::from_file(file.as_bytes());
-    PreOnline::new(BrokerId::MASTER, AwaitedSlaves { slaves, without_member_group: true })
+    PreOnline::new(BrokerId::MASTER, AwaitedSlaves { slaves, lacks_namesrv_member_list: true })
 }
 
 /// Describes the master's step at the time `now`, when its log ends at `end`. `Log 1` is the query `Log` to broker 1,
@@ -278,7 +278,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
             ),
             (LogEnd(300), "Log 2 h2"),
             (Response, "lead"),
-            (Leads, "Exchange 1 h1"),
+            (Leads, "ExchangeHaInfo 1 h1"),
         ],
     );
 }

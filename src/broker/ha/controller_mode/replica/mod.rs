@@ -141,7 +141,7 @@ impl Replica {
             // Under a Java Controller, a master whose disk is stalled begins the handover itself, provided that the
             // SyncStateSet has a slave. An mqcontainer Controller instead requests the handover, because it knows
             // whether another replica is healthier.
-            if is_disk_stalled && self.session.is_java() && !master.sync_state.agreed().is_empty() {
+            if is_disk_stalled && self.session.is_java() && !master.sync_state.agreed_slaves().is_empty() {
                 master.begin_handover(now);
             }
             master.tick(now, broker_state, &self.session, effects);

@@ -101,8 +101,8 @@ impl Replica {
         waits_for_store: bool,
     ) -> Result<usize, NotEnoughReplicas> {
         let Some(master) = self.as_master().filter(|_| waits_for_store) else { return Ok(0) };
-        // `agreed` lists the slaves in the SyncStateSet that the Controller has accepted. Add one for the master.
-        let in_sync = master.sync_state.agreed().len() + 1;
+        // Add one for the master.
+        let in_sync = master.sync_state.agreed_slaves().len() + 1;
         if in_sync < self.min_in_sync {
             return Err(NotEnoughReplicas { in_sync, needed: self.min_in_sync });
         }
@@ -134,7 +134,7 @@ impl Replica {
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
         let mut sync_state_set: ReplicaIds = match self.as_master() {
-            Some(master) => master.sync_state.agreed().iter().copied().chain(self.id()).collect(),
+            Some(master) => master.sync_state.agreed_slaves().iter().copied().chain(self.id()).collect(),
             None => self
                 .assignment
                 .iter()

@@ -9,16 +9,15 @@
 //! for that dispatch. Otherwise, a reset to the end of the queue would land before the message, and the group would
 //! still receive it.
 //!
-//! A message is dispatched once it has been added to its consume queue. `Core` is the state of the whole broker, and
-//! `Leadership` is its HA state in any role: `replica()` is set only in Controller mode, and `log.member` only in
-//! DLedger mode. `turn` holds the time, the configuration and a view of the store.
+//! A message is dispatched once it has been added to its consume queue. `Core` is the state of the whole broker.
+//! `log.member` is set only in DLedger mode. `turn` holds the time, the configuration and a view of the store.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::deferred_queries::{DeferredQueries, DeferredQuery, commit_unknown_error};
 use crate::broker::lite;
 use crate::broker::offsets::reset_plan::OffsetSearch;
@@ -29,7 +28,7 @@ use crate::protocol::requests::Requirement;
 
 fn reject_reset(search: &OffsetSearch) -> Action {
     let reason = "this broker's queues are behind its log, or it no longer leads; try again".to_owned();
-    Action::Reply { to: search.to, response: Error::Busy { reason }.to_response() }
+    Action::Reply { to: search.request_id, response: Error::Busy { reason }.to_response() }
 }
 
 impl Core {
@@ -66,7 +65,7 @@ impl Core {
             return;
         }
         if self.ha.knows_max_offsets(&self.turn) {
-            for DeferredQuery { request_id: to, client, command, .. } in self.deferred_queries.take_all() {
+            for DeferredQuery { request_id: to, client, command, .. } in self.deferred_queries.take_queries() {
                 self.handle_request(now, to, &client, command, actions);
             }
         }
@@ -77,12 +76,12 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Returns the offset up to which an elected master may have acknowledged sends. In DLedger mode, that is the
     /// committed offset. In Controller mode, it is the end of the log, because a send need not wait for the whole
     /// SyncStateSet. Returns `None` in the other modes.
     fn acknowledged_end(&self, turn: &Turn) -> Option<PhysicalOffset> {
-        match self.replica() {
+        match self.controller_replica() {
             Some(_) => Some(turn.view.log_range().1),
             None => self.log.member.as_ref().map(|member| member.raft().committed()),
         }
@@ -92,7 +91,7 @@ impl Leadership {
     /// dispatched the first record of the current term, and with it everything committed earlier. A master in
     /// Controller mode must have dispatched all earlier epochs. Any other broker may always answer.
     fn knows_max_offsets(&self, turn: &Turn) -> bool {
-        if let Some(replica) = self.replica() {
+        if let Some(replica) = self.controller_replica() {
             return !replica.is_leading() || replica.has_dispatched_earlier_epochs(turn.view.dispatched());
         }
         let Some(member) = &self.log.member else { return true };
@@ -109,12 +108,12 @@ impl Leadership {
 /// the group has no committed offset.
 pub(crate) fn must_defer_query(
     consumption: &Consumption,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     requirement: Requirement,
     command: &Command,
 ) -> bool {
-    if !turn.config.is_elected() {
+    if !turn.config.uses_elections() {
         return false;
     }
     let needs_max_offset = match requirement {
@@ -124,17 +123,17 @@ pub(crate) fn must_defer_query(
         }),
         _ => false,
     };
-    needs_max_offset && !leadership.knows_max_offsets(turn)
+    needs_max_offset && !ha.knows_max_offsets(turn)
 }
 
 /// Returns when [`Core::process_deferred_queries`] must next run.
 pub(in crate::broker) fn deferred_queries_deadline(
-    leadership: &Leadership,
+    ha: &HaState,
     deferred_queries: &DeferredQueries,
     turn: &Turn,
 ) -> Option<Moment> {
     let queries = deferred_queries
-        .next_deadline()
-        .map(|deadline| if leadership.knows_max_offsets(turn) { Moment(0) } else { deadline });
+        .next_query_deadline()
+        .map(|deadline| if ha.knows_max_offsets(turn) { Moment(0) } else { deadline });
     queries.into_iter().chain(deferred_queries.next_reset_deadline(turn)).min()
 }

@@ -31,9 +31,9 @@
 //! - A member that does not lead has no pending changes.
 //! - The files contain only committed changes.
 //!
-//! `Core` is the state of the whole broker, `Catalogue` holds its topic and group tables, `Leadership` is its HA state
-//! in any role, and `turn` holds the configuration and a view of the store. A record is dispatched when it is committed
-//! and added to its consume queue. This module does not interpret requests.
+//! `Core` is the state of the whole broker, `Catalogue` holds its topic and group tables, and `turn` holds the
+//! configuration and a view of the store. A record is dispatched when it is committed and added to its consume queue.
+//! This module does not interpret requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,8 +47,10 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
-use crate::broker::ha::dledger::handler::offsets::{advance_offsets_position, apply_offsets, init_offsets_position};
+use crate::broker::ha::HaState;
+use crate::broker::ha::dledger::handler::offsets::{
+    advance_offsets_position, apply_if_offsets_record, init_offsets_position,
+};
 use crate::broker::ha::dledger::metadata_record::{MetadataChange, RECORD_BYTES_MAX};
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::handler::tombstone;
@@ -120,7 +122,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         for (start, bytes) in records {
-            if apply_offsets(&mut self.consumption, &self.ha, &self.turn, *start, bytes) {
+            if apply_if_offsets_record(&mut self.consumption, &self.ha, &self.turn, *start, bytes) {
                 continue;
             }
             let is_pending =
@@ -154,7 +156,7 @@ impl Core {
     ) {
         let dispatched = self.turn.view.dispatched();
         for (start, bytes) in records {
-            if apply_offsets(&mut self.consumption, &self.ha, &self.turn, *start, bytes) {
+            if apply_if_offsets_record(&mut self.consumption, &self.ha, &self.turn, *start, bytes) {
                 continue;
             }
             let Some((_, change)) = parse_change(&self.turn, *start, bytes) else { continue };
@@ -200,9 +202,9 @@ impl Core {
     #[must_use]
     pub fn may_start_log_at_later_offset(&self) -> bool {
         let has_leader_copy_on_disk = |file: ConfigFile, is_dirty: bool| {
-            self.metadata.uncommitted.copied.contains(&file)
+            self.metadata.uncommitted.copied_from_leader.contains(&file)
                 && !is_dirty
-                && !self.responses.metadata_writes.is_writing(file)
+                && !self.responses.metadata_writes.has_unfinished_write(file)
         };
         self.ha.log.member.is_none()
             || has_leader_copy_on_disk(ConfigFile::Topics, self.metadata.topics.is_dirty())
@@ -210,7 +212,7 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Returns whether a fetched table, which contains all changes up to `position`, may replace the local one, which
     /// contains all changes up to `own_position`. Outside DLedger mode it always may.
     pub(in crate::broker) fn may_adopt_table(&self, position: i64, own_position: PhysicalOffset) -> bool {
@@ -223,13 +225,13 @@ impl Leadership {
 /// `insert_at`, so that they precede the event's other actions.
 pub(in crate::broker) fn append_metadata_changes(
     catalogue: &mut Catalogue,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     now: Millis,
     insert_at: usize,
     actions: &mut Vec<Action>,
 ) {
-    if leadership.log.member.is_none() {
+    if ha.log.member.is_none() {
         return;
     }
     let (topics, groups) = (catalogue.topics.take_unwritten(), catalogue.groups.take_unwritten());
@@ -411,7 +413,7 @@ pub(in crate::broker) fn is_recreating_topics(catalogue: &Catalogue) -> bool {
 pub(in crate::broker) fn replay_metadata(
     catalogue: &mut Catalogue,
     consumption: &mut Consumption,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     now: Millis,
 ) -> Result<(), ReadError> {
@@ -425,7 +427,7 @@ pub(in crate::broker) fn replay_metadata(
     records.sort();
     for start in records {
         let Some(record) = turn.view.record_at(start, ReadMode::Blocking)? else { continue };
-        if apply_offsets(consumption, leadership, turn, start, &record) {
+        if apply_if_offsets_record(consumption, ha, turn, start, &record) {
             continue;
         }
         let Some((end, change)) = parse_change(turn, start, &record) else { continue };

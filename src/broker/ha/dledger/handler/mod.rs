@@ -4,9 +4,8 @@
 //! An elected member is first promoted: its store switches from replicating to accepting appends. It then appends a
 //! marker, the first record of its term. The leader's lease is the period in which no other member can be leader.
 //!
-//! `Core` is the state of the whole broker, `Leadership` is its HA state in any role, and `Turn` is the context of the
-//! current batch of events. Controller mode reuses the role changes in this file, and `ha.replica` is set only in that
-//! mode.
+//! `Core` is the state of the whole broker, and `Turn` is the context of the current batch of events. Controller mode
+//! reuses the role changes in this file.
 
 pub(crate) mod deferred_offset_queries;
 pub(crate) mod metadata;
@@ -21,7 +20,7 @@ use crate::broker::engine::context::{Turn, initial_role};
 use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::acting_master::handler::resume_delays;
 use crate::broker::ha::dledger::handler::metadata::{discard_pending_changes, recreate_topics_from_queues};
 use crate::broker::ha::dledger::handler::offsets::{append_changed_offsets, offsets_deadline};
@@ -48,7 +47,7 @@ impl Core {
     pub(in crate::broker) fn set_time(&mut self, now: Now) -> Millis {
         self.turn.time = now;
         self.ha.log.set_time(now.steady);
-        if let Some(replica) = &mut self.ha.replica {
+        if let Some(replica) = &mut self.ha.controller_replica {
             replica.set_time(now.steady);
         }
         now.wall
@@ -92,20 +91,20 @@ impl Core {
                 Effect::Save { hard_state } => actions.push(Action::SaveRaftState { hard_state }),
                 Effect::Send { to, message } => actions.push(Action::SendRaftMessage { to, message }),
                 Effect::Commit { end } => self.on_committed(end, actions),
-                Effect::StepsDown { term, has_led } => self.step_down_as_leader(now, (term, has_led), false, actions),
+                Effect::StepDown { term, has_led } => self.step_down_as_leader(now, (term, has_led), false, actions),
                 Effect::Elected { term } => {
                     tracing::info!(broker = %self.turn.identity, %term, "elected as leader");
                     actions.push(Action::FollowMember { term, leader: None, request_address: None });
                 }
-                Effect::Follows { term, leader } => {
+                Effect::Follow { term, leader } => {
                     let leader_name = leader.map(|leader| leader.to_string());
                     tracing::info!(broker = %self.turn.identity, %term, leader = ?leader_name, "now a follower");
                     self.ha.links.leader_address = None;
                     actions.push(Action::FollowMember { term, leader, request_address: None });
                 }
-                Effect::Mark { term, text } => actions.push(append_marker_action(&self.turn, term, text)),
-                Effect::Leads { term } => self.become_master(now, term, actions),
-                Effect::Members { membership } => {
+                Effect::AppendMarker { term, text } => actions.push(append_marker_action(&self.turn, term, text)),
+                Effect::BecameLeader { term } => self.become_master(now, term, actions),
+                Effect::MembershipChanged { membership } => {
                     tracing::info!(broker = %self.turn.identity, ?membership, "the members of the group have changed");
                 }
                 Effect::Fail { reason } => actions.push(Action::Fail { reason }),
@@ -143,7 +142,7 @@ impl Core {
         self.clients.locks.clear();
         self.schedule.delays.rewind_to_durable();
         let (role, id) = initial_role(&self.turn.config);
-        self.turn.set_role(role, self.ha.replica().and_then(|replica| replica.id()).unwrap_or(id));
+        self.turn.set_role(role, self.ha.controller_replica().and_then(|replica| replica.id()).unwrap_or(id));
         actions.push(Action::RegisterTopics);
     }
 
@@ -197,7 +196,7 @@ impl Core {
         end: PhysicalOffset,
         actions: &mut Vec<Action>,
     ) {
-        if let Some(replica) = &mut self.ha.replica {
+        if let Some(replica) = &mut self.ha.controller_replica {
             replica.on_log_compared(term, end);
         }
         self.handle_raft_event(now, Event::Following { term, end }, actions);
@@ -252,7 +251,7 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Makes this broker a member of a DLedger group.
     pub fn join_group(&mut self, member: Member) {
         self.log.member = Some(member);
@@ -274,7 +273,7 @@ impl Leadership {
     /// DLedger and Controller mode, the link must belong to the current term. In the other modes, links have no term.
     #[must_use]
     pub fn is_following_in(&self, link_term: Option<Term>) -> bool {
-        if let Some(replica) = self.replica() {
+        if let Some(replica) = self.controller_replica() {
             return link_term.is_some_and(|term| replica.is_following_in(term));
         }
         match (&self.log.member, link_term) {
@@ -293,14 +292,16 @@ impl Leadership {
     ) -> Result<Appended, Error> {
         match &self.log.member {
             Some(member) if !member.is_leader() => Err(self.not_leader_error(turn)),
-            None if self.replica().is_some_and(|replica| !replica.is_leading()) => Err(self.not_leader_error(turn)),
+            None if self.controller_replica().is_some_and(|replica| !replica.is_leading()) => {
+                Err(self.not_leader_error(turn))
+            }
             _ => result.map_err(Error::Append),
         }
     }
 
     /// Returns the error for a request that needs the leader. It names the current leader, if known.
     pub(in crate::broker) fn not_leader_error(&self, turn: &Turn) -> Error {
-        if let Some(replica) = self.replica() {
+        if let Some(replica) = self.controller_replica() {
             return Error::NotMaster { broker: turn.identity.name.clone(), status: replica.status().to_string() };
         }
         let raft_status = self.raft_status();
@@ -332,7 +333,7 @@ fn log_extent(turn: &Turn) -> LogExtent {
 /// backpressure if too many appends are uncommitted.
 pub(in crate::broker) fn check_leadership(
     catalogue: &Catalogue,
-    leadership: &Leadership,
+    ha: &HaState,
     responses: &PendingResponses,
     turn: &Turn,
     requirement: Requirement,
@@ -340,12 +341,12 @@ pub(in crate::broker) fn check_leadership(
     if !matches!(requirement, Requirement::Write | Requirement::GiveBack | Requirement::Tables | Requirement::Lock) {
         return Ok(());
     }
-    if leadership.is_fenced(turn) {
-        return Err(leadership.not_leader_error(turn));
+    if ha.is_fenced(turn) {
+        return Err(ha.not_leader_error(turn));
     }
-    let Some(member) = &leadership.log.member else { return Ok(()) };
+    let Some(member) = &ha.log.member else { return Ok(()) };
     if !(member.has_leader_lease()) {
-        return Err(leadership.not_leader_error(turn));
+        return Err(ha.not_leader_error(turn));
     }
     let is_full = responses.waiters.len() >= PENDING_MAX || catalogue.uncommitted.is_full();
     if is_full && requirement != Requirement::Lock {

@@ -16,7 +16,7 @@
 //! -1 means that the group's offset for that queue was removed. Releases that do not know the topic store the record
 //! and ignore it.
 //!
-//! `Leadership` is the broker's HA state in any role. Its `log.member` is set only in DLedger mode.
+//! `log.member` is set only in DLedger mode.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::consumption::Consumption;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::internal_messages::system_message;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::Member;
 use crate::broker::offsets::{OffsetTable, table_from_file, table_to_file};
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
@@ -45,28 +45,26 @@ const RECORD_BYTES_TARGET: usize = 32 << 10;
 /// Appends a record with the changed consumer offsets, if this member leads and a record is due.
 pub(super) fn append_changed_offsets(
     consumption: &mut Consumption,
-    leadership: &mut Leadership,
+    ha: &mut HaState,
     turn: &Turn,
     now: Millis,
     actions: &mut Vec<Action>,
 ) {
-    if leadership.log.member.is_none() {
+    if ha.log.member.is_none() {
         return;
     }
     advance_offsets_position(consumption, turn);
     let host = turn.store_host();
-    let Some(member) = &leadership.log.member else { return };
-    if !member.has_leader_lease()
-        || turn.time.steady < leadership.next_offsets_record_at
-        || !consumption.offsets.has_unlogged()
+    let Some(member) = &ha.log.member else { return };
+    if !member.has_leader_lease() || turn.time.steady < ha.next_offsets_record_at || !consumption.offsets.has_unlogged()
     {
         return;
     }
     let table = consumption.offsets.take_unlogged(RECORD_BYTES_TARGET);
     // The next record follows at once if offsets are left over, or if the member is shutting down and cannot wait.
-    let is_urgent = consumption.offsets.has_unlogged() || leadership.pending_shutdown.is_some();
+    let is_urgent = consumption.offsets.has_unlogged() || ha.pending_shutdown.is_some();
     let pause = if is_urgent { 0 } else { RECORD_INTERVAL_MILLIS };
-    leadership.next_offsets_record_at = turn.time.steady.plus(pause);
+    ha.next_offsets_record_at = turn.time.steady.plus(pause);
     let body = json::to_java(&table_to_file(&table));
     let message = system_message(topic_name::DLEDGER_OFFSETS, now, host, String::new(), body.into());
     let messages = Append { messages: smallvec![message] };
@@ -82,26 +80,25 @@ pub(super) fn advance_offsets_position(consumption: &mut Consumption, turn: &Tur
 /// Queues the offsets in `table` again after the append of their record failed.
 pub(in crate::broker) fn retry_offsets_append(
     consumption: &mut Consumption,
-    leadership: &mut Leadership,
+    ha: &mut HaState,
     turn: &Turn,
     table: &OffsetTable,
 ) {
     consumption.offsets.requeue_unlogged(table);
-    leadership.next_offsets_record_at = turn.time.steady.plus(RECORD_INTERVAL_MILLIS);
+    ha.next_offsets_record_at = turn.time.steady.plus(RECORD_INTERVAL_MILLIS);
 }
 
 /// Returns when the next offset record is due.
-pub(super) fn offsets_deadline(consumption: &Consumption, leadership: &Leadership) -> Moment {
-    let due =
-        leadership.log.member.as_ref().filter(|member| member.has_leader_lease() && consumption.offsets.has_unlogged());
-    due.map_or(Moment(i64::MAX), |_| leadership.next_offsets_record_at)
+pub(super) fn offsets_deadline(consumption: &Consumption, ha: &HaState) -> Moment {
+    let due = ha.log.member.as_ref().filter(|member| member.has_leader_lease() && consumption.offsets.has_unlogged());
+    due.map_or(Moment(i64::MAX), |_| ha.next_offsets_record_at)
 }
 
 /// Applies an offset record that was committed or found in the local log. Returns `false` if `bytes` is not an offset
 /// record.
-pub(super) fn apply_offsets(
+pub(super) fn apply_if_offsets_record(
     consumption: &mut Consumption,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     start: PhysicalOffset,
     bytes: &Bytes,
@@ -110,7 +107,7 @@ pub(super) fn apply_offsets(
     if record.topic != topic_name::DLEDGER_OFFSETS {
         return false;
     }
-    if consumption.offsets.has_applied(start) || leadership.log.member.as_ref().is_some_and(Member::is_leader) {
+    if consumption.offsets.has_applied(start) || ha.log.member.as_ref().is_some_and(Member::is_leader) {
         return true;
     }
     match json::from_java::<BTreeMap<String, BTreeMap<String, i64>>>(record.body) {

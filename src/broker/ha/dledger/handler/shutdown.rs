@@ -6,12 +6,12 @@
 //!   same time, and need this follower's acknowledgement to commit its last writes.
 //! - A master waits until its slaves have its log, because one of them may be the next master.
 //!
-//! `Core` is the state of the whole broker, and `Leadership` is its HA state in any role. `log.member` is set only in
-//! DLedger mode. "Unlogged" consumer offsets are those that the leader has not appended to its log yet.
+//! `Core` is the state of the whole broker. `log.member` is set only in DLedger mode. "Unlogged" consumer offsets are
+//! those that the leader has not appended to its log yet.
 
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::PendingShutdown;
 use crate::protocol::ids::{Now, PhysicalOffset};
 
@@ -53,7 +53,7 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     fn is_done_waiting_for_slaves(&self, turn: &Turn) -> bool {
         let (end, gap_max) = (turn.view.log_range().1, turn.config.replication.max_gap_not_in_sync);
         let is_catching_up = |acked: PhysicalOffset| acked < end && end - acked < gap_max;

@@ -1,14 +1,13 @@
 //! Handlers of the HA admin requests EXCHANGE_BROKER_HA_INFO (906), GET_BROKER_HA_STATUS (907),
 //! RESET_MASTER_FLUSH_OFFSET (908) and GET_BROKER_EPOCH_CACHE (1007) (Java: `AdminBrokerProcessor`).
 //!
-//! `Leadership` is the broker's HA state, on masters and slaves alike. `Turn` is the context of the current batch of
-//! events: time, configuration, role and a view of the store.
+//! `Turn` is the context of the current batch of events: time, configuration, role and a view of the store.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::{ok, ok_json};
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::acting_master::handler::follow_master;
 use crate::broker::ha::controller_mode::handler::handle_replica_greeting;
 use crate::broker::responses::PendingResponses;
@@ -21,7 +20,7 @@ use crate::protocol::headers::HeaderError;
 use crate::protocol::headers::broker_admin::{EpochCacheResponse, ExchangeHaInfo, ResetMasterFlushOffsetRequest};
 use crate::protocol::ids::PhysicalOffset;
 
-impl Leadership {
+impl HaState {
     /// Adds this master's HA address and request address to `command`. As `masterFlushOffset`, it adds the offset at
     /// which the commit log ended at startup.
     pub(in crate::broker) fn encode_ha_info(&self, turn: &Turn, command: &mut Command) {
@@ -127,17 +126,17 @@ impl Leadership {
 /// master. In Controller mode, the request may also carry a "greeting": extra fields that only mqcontainer replicas
 /// exchange. `handle_replica_greeting` handles those.
 pub(crate) fn exchange_ha_info(
-    leadership: &mut Leadership,
+    ha: &mut HaState,
     responses: &mut PendingResponses,
     turn: &Turn,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<Command, Error> {
     let mut response = ok();
-    handle_replica_greeting(leadership, responses, turn, command, &mut response);
+    handle_replica_greeting(ha, responses, turn, command, &mut response);
     if turn.role != Role::Slave {
-        leadership.encode_ha_info(turn, &mut response);
-    } else if !turn.config.is_elected() {
+        ha.encode_ha_info(turn, &mut response);
+    } else if !turn.config.uses_elections() {
         follow_master(&ExchangeHaInfo::decode(&command.ext)?, actions);
     }
     Ok(response)

@@ -4,11 +4,10 @@
 //! This file serves all HA modes, so "leader" means a master or a DLedger leader, and "follower" means any broker that
 //! replicates from it. `Dialect::Ours` is mqcontainer's replication protocol, which carries epochs, unlike Java's.
 //!
-//! `Core` is the state of the whole broker, `Leadership` is its HA state in any role, and `Turn` is the context of the
-//! current batch of events. `replica()` is set only in Controller mode, and `log.member` only in DLedger mode. "Queue
-//! ends" are the max offsets of queues whose messages expired before a follower could receive them. An epoch is the
-//! part of the log that one leader wrote. A broker is pre-online while it catches up with its group at startup, and
-//! fenced while Controller mode forbids it to write.
+//! `Core` is the state of the whole broker, and `Turn` is the context of the current batch of events. `log.member` is
+//! set only in DLedger mode. "Queue ends" are the max offsets of queues whose messages expired before a follower could
+//! receive them. An epoch is the part of the log that one leader wrote. A broker is pre-online while it catches up with
+//! its group at startup, and fenced while Controller mode forbids it to write.
 
 pub(crate) mod admin;
 pub mod slave;
@@ -31,7 +30,7 @@ use crate::broker::engine::action::{Action, AfterCall};
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::acting_master::GroupState;
 use crate::broker::ha::dledger::Member;
 use crate::broker::ha::dledger::handler::dledger_member_id;
@@ -101,7 +100,7 @@ impl Core {
                 self.on_log_verified(now, term, actions);
             }
             LinkEvent::Confirmed { term, end } => self.ha.on_master_confirm_offset(term, end, actions),
-            LinkEvent::LogGap { leader_start, .. } if self.ha.replica().is_some() => {
+            LinkEvent::LogGap { leader_start, .. } if self.ha.controller_replica().is_some() => {
                 self.ha.on_log_expired(&self.turn, leader_start)
             }
             LinkEvent::LogGap { term, leader_start } => {
@@ -143,13 +142,16 @@ impl Core {
     pub(crate) fn is_up(&self) -> bool {
         let follows = match &self.ha.log.member {
             Some(member) => !member.is_leader() && member.raft().leader().is_some_and(|leader| leader != member.me()),
-            None => self.ha.replica().map_or(self.turn.is_slave(), |replica| replica.is_following_in(replica.term())),
+            None => self
+                .ha
+                .controller_replica()
+                .map_or(self.turn.is_slave(), |replica| replica.is_following_in(replica.term())),
         };
         follows && self.store_failure.is_none() || self.accepts_messages()
     }
 }
 
-impl Leadership {
+impl HaState {
     fn on_following(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
         tracing::info!(broker = %turn.identity, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
         self.links.leader_address = Some(leader);
@@ -270,8 +272,13 @@ impl Leadership {
                 .filter(|_| self.links.logs_match)
                 .map(|_| self.links.contact_count),
             accepts_followers: self.accepts_followers(turn),
-            term: self.log.member.as_ref().map(Member::term).or(self.replica().map(|replica| replica.term())),
-            controller_mode: self.replica().map(|replica| replica.replication_state()),
+            term: self
+                .log
+                .member
+                .as_ref()
+                .map(Member::term)
+                .or(self.controller_replica().map(|replica| replica.term())),
+            controller_mode: self.controller_replica().map(|replica| replica.replication_state()),
         }
     }
 
@@ -286,12 +293,12 @@ impl Leadership {
         }
         let options = &turn.config.replication;
         let replica_counts = turn.config.group.acting_master.then(|| ReplicaCounts {
-            alive: self.alive_members(turn),
+            alive: self.alive_member_count(turn),
             in_sync: self.log.progress.in_sync_count(turn.view.log_range().1, options.max_gap_not_in_sync),
         });
-        let replicas = match self.replica() {
+        let replicas = match self.controller_replica() {
             Some(replica) => replica.required_slave_acks(options.in_sync as usize, wait_store_ok)?,
-            None => ack::needed(turn.role, options, replica_counts, wait_store_ok)?,
+            None => ack::required_slave_acks(turn.role, options, replica_counts, wait_store_ok)?,
         };
         Ok(Durability { flush: wait_store_ok && turn.waits_for_flush(), replicas, commit: false })
     }
@@ -305,7 +312,7 @@ impl Leadership {
 
     /// Records the handshake of a slave that has connected to the HA port and is not replicating yet.
     pub(in crate::broker) fn record_handshake(&mut self, turn: &Turn, slave: BrokerId, end: PhysicalOffset) {
-        if turn.is_slave() || self.group.is_pre_online() || self.replica().is_some() {
+        if turn.is_slave() || self.group.is_pre_online() || self.controller_replica().is_some() {
             return;
         }
         self.divergence.on_handshake(slave, end, turn.view.log_range().1);
@@ -314,7 +321,7 @@ impl Leadership {
 
     /// Records that a slave has started to replicate from this master.
     pub(in crate::broker) fn on_follower_connected(&mut self, turn: &Turn, replica: Replica) {
-        if !turn.is_slave() && !turn.config.is_elected() {
+        if !turn.is_slave() && !turn.config.uses_elections() {
             if let Replica::Broker(slave) = replica {
                 self.group.slaves.add(slave);
             }

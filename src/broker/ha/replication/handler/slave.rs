@@ -18,8 +18,8 @@
 //! wrong directory. A diverged slave therefore serves the data that it has, accepts neither log data nor metadata from
 //! that leader, and waits for an operator to decide which data to keep.
 //!
-//! `Core` is the state of the whole broker, and `Leadership` is its HA state in any role. `log.member` is set only in
-//! DLedger mode, and `replica()` only in Controller mode. An epoch is the part of the log that one leader wrote.
+//! `Core` is the state of the whole broker. `log.member` is set only in DLedger mode. An epoch is the part of the log
+//! that one leader wrote.
 
 use bytes::Bytes;
 
@@ -32,7 +32,7 @@ use crate::broker::engine::action::Action;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::ha::acting_master::handler::may_truncate;
 use crate::broker::ha::replication::catch_up::{CatchUpStatus, UpstreamStatus};
 
@@ -115,7 +115,7 @@ impl Core {
             ReplicationRequest::Append { at, .. }
                 if at.0 > 0
                     && local.end.0 == 0
-                    && !self.ha.queue_ends.has_ends_for(&self.turn, at, local.queue_ends_position, in_dledger) =>
+                    && !self.ha.queue_ends.may_start_log_at(&self.turn, at, local.queue_ends_position, in_dledger) =>
             {
                 ReplicationDecision::Refuse("replication starts once the max offsets of the leader's queues are known")
             }
@@ -127,10 +127,10 @@ impl Core {
             // In Controller mode, the elected master's log wins. This applies only if the local log has no epoch later
             // than the master's. Otherwise the Controller did not consider this log when it elected the master.
             ReplicationRequest::Truncate { to }
-                if self.ha.replica().is_some_and(|replica| replica.term() >= self.ha.newest_epoch()) =>
+                if self.ha.controller_replica().is_some_and(|replica| replica.term() >= self.ha.newest_epoch()) =>
             {
                 let master_is_java =
-                    self.ha.replica().is_some_and(|replica| replica.replication_state().master_is_java);
+                    self.ha.controller_replica().is_some_and(|replica| replica.replication_state().master_is_java);
                 match local.truncated_time_range {
                     // The truncation would remove the whole log, and more than a power failure can explain. This
                     // happens if an empty replica was elected while this one, which has the group's history, was down.
@@ -152,7 +152,7 @@ impl Core {
     }
 }
 
-impl Leadership {
+impl HaState {
     /// Returns why replication has stopped, if the logs of master and slave have diverged.
     #[must_use]
     pub fn divergence_reason(&self) -> Option<&str> {
@@ -169,7 +169,7 @@ impl Leadership {
 
     fn describe_divergence(&self, turn: &Turn, to: PhysicalOffset, local: &LocalLog) -> String {
         let marker_path = turn.config.store.resync_marker();
-        let remedy = match self.replica() {
+        let remedy = match self.controller_replica() {
             Some(_) => {
                 "stop all brokers of this name, run mqadmin cleanBrokerMetadata for it, and start this one first"
             }
@@ -277,7 +277,7 @@ fn strip_overlap(store: &Store, at: PhysicalOffset, bytes: &Bytes) -> Option<(Ph
     if overlap == 0 || at >= store.written() || store.received() == at {
         return Some((at, bytes.clone()));
     }
-    let local_bytes = store.view().log_bytes(at, overlap, ReadMode::Blocking).ok().flatten()?;
+    let local_bytes = store.view().read_log_bytes(at, overlap, ReadMode::Blocking).ok().flatten()?;
     let is_same = local_bytes.len() == overlap && local_bytes == bytes.slice(..overlap);
     is_same.then(|| (at + i64::try_from(overlap).unwrap_or(0), bytes.slice(overlap..)))
 }
@@ -292,7 +292,7 @@ fn truncate(
 ) -> Result<(), ReplicationError> {
     let (first, end) = store.view().log_range();
     let truncated_times =
-        if term.is_none() || core.ha.replica().is_some() { store.store_time_range_from(to) } else { None };
+        if term.is_none() || core.ha.controller_replica().is_some() { store.store_time_range_from(to) } else { None };
     let local = LocalLog {
         first,
         end,

@@ -1,12 +1,11 @@
 //! The slave side of metadata sync: adopts the tables fetched from the master.
 //!
-//! `Core` is the state of the whole broker, and `Leadership` is its HA state in any role. A table's `state_version` is
-//! a commit log offset in DLedger mode (`log.member` is set), and the master epoch in Controller mode (`replica()` is
-//! set).
+//! `Core` is the state of the whole broker. A table's `state_version` is a commit log offset in DLedger mode
+//! (`log.member` is set), and the master epoch in Controller mode.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::snapshot::Differences;
 use crate::broker::metadata::table::Table as _;
@@ -80,7 +79,7 @@ impl Core {
         let removed = self.metadata.topics.adopt_from_master(table, differences);
         // In DLedger mode, a deleted topic's queues are removed when its tombstone is dispatched, not here.
         if self.ha.log.member.is_some() {
-            return self.metadata.uncommitted.copied(ConfigFile::Topics);
+            return self.metadata.uncommitted.record_copied_from_leader(ConfigFile::Topics);
         }
         for topic in removed {
             // In Controller mode, the master may lack a topic because it was elected before it learned of that topic.
@@ -100,7 +99,7 @@ impl Core {
         if !self.ha.may_adopt_table(table.data_version.state_version, self.metadata.groups.committed_position()) {
             return;
         }
-        self.metadata.uncommitted.copied(ConfigFile::Groups);
+        self.metadata.uncommitted.record_copied_from_leader(ConfigFile::Groups);
         for group in self.metadata.groups.adopt_from_master(table, differences) {
             tracing::info!(broker = %self.turn.identity, %group, "group deleted, as on the master");
             self.clients.consumers.remove_offline_group(&group);
@@ -120,7 +119,7 @@ fn free(table: Computation<()>, actions: &mut Vec<Action>) {
 /// Returns whether, in Controller mode, the master of `epoch` may lack a topic because it never learned of it, rather
 /// than because it was deleted. A deletion is certain only if the master is an mqcontainer broker and the local table,
 /// which has the topic, came from that master in the same epoch.
-fn master_may_have_missed_topics(catalogue: &Catalogue, leadership: &Leadership, epoch: i64) -> bool {
+fn master_may_have_missed_topics(catalogue: &Catalogue, ha: &HaState, epoch: i64) -> bool {
     let is_new_epoch = epoch != catalogue.topics.version().state_version;
-    leadership.replica().is_some_and(|replica| is_new_epoch || replica.replication_state().master_is_java)
+    ha.controller_replica().is_some_and(|replica| is_new_epoch || replica.replication_state().master_is_java)
 }

@@ -15,7 +15,7 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::internal_messages::system_message;
 use crate::broker::error::Error;
-use crate::broker::ha::Leadership;
+use crate::broker::ha::HaState;
 use crate::broker::metadata::Catalogue;
 use crate::broker::metrics::stats::{MessageKind, Stats};
 use crate::broker::scheduled::Schedule;
@@ -91,9 +91,9 @@ impl Core {
 
 /// Updates the timer delivery mode for the broker's current role. Returns that mode, or `None` if the broker cannot
 /// start a batch now.
-pub(crate) fn update_delivery_mode(schedule: &mut Schedule, leadership: &Leadership, turn: &Turn) -> Option<Delivery> {
+pub(crate) fn update_delivery_mode(schedule: &mut Schedule, ha: &HaState, turn: &Turn) -> Option<Delivery> {
     let mode =
-        leadership.is_delivering(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
+        ha.performs_master_duties(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
     schedule.timers.set_mode_and_check_ready(turn, mode)
 }
 
@@ -102,17 +102,16 @@ pub(crate) fn update_delivery_mode(schedule: &mut Schedule, leadership: &Leaders
 pub(crate) fn maintain_timers(
     catalogue: &Catalogue,
     schedule: &mut Schedule,
-    leadership: &Leadership,
+    ha: &HaState,
     turn: &Turn,
     actions: &mut Vec<Action>,
 ) {
-    // In Controller mode (`replica()` is set) and in a DLedger group, the master's checkpoint may count deliveries that
-    // a failover then removes from the log. These slaves therefore rely on the progress records, unless the master is a
-    // Java broker.
-    let needs_checkpoint = leadership
-        .replica()
-        .map_or(leadership.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
-    let is_following = turn.is_slave() && needs_checkpoint && leadership.links.leader_address.is_some();
+    // In Controller mode and in a DLedger group, the master's checkpoint may count deliveries that a failover then
+    // removes from the log. These slaves therefore rely on the progress records, unless the master is a Java broker.
+    let needs_checkpoint = ha
+        .controller_replica()
+        .map_or(ha.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
+    let is_following = turn.is_slave() && needs_checkpoint && ha.links.leader_address.is_some();
     if schedule.timers.poll_master_query(turn, is_following) {
         let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
         actions.push(Action::CallUpstream { command, then: AfterCall::TimerProgress });

@@ -98,11 +98,10 @@ pub(in crate::broker) fn on_lookup_done(
     status: TimerStatus,
     actions: &mut Vec<Action>,
 ) {
-    let Core { metadata: catalogue, ha: leadership, responses, schedule, turn, .. } = core;
+    let Core { metadata: catalogue, ha, responses, schedule, turn, .. } = core;
     let (to, key, recent_recalls) = (recall.request_id, recall.index_key(), &mut schedule.timers.recalls);
-    let durability =
-        check_requirements(catalogue, leadership, responses, turn, request::RECALL_MESSAGE, Requirement::Write)
-            .and_then(|()| leadership.required_durability(turn, true));
+    let durability = check_requirements(catalogue, ha, responses, turn, request::RECALL_MESSAGE, Requirement::Write)
+        .and_then(|()| ha.required_durability(turn, true));
     let rejection = match (durability, recent_recalls.get(&key)) {
         (Err(error), _) => error,
         // An earlier recall of this timer is being appended, and that may still fail. Repeat the lookup until the

@@ -137,7 +137,7 @@ fn promoted_slave_delivers_skipped_timers_without_duplicates() {
         replicate_timer(&mut slave, topic, delay, &[]);
     }
     assert_eq!(act_as_master(&mut slave), 3);
-    assert!(slave.machine.store.lead());
+    assert!(slave.machine.store.try_promote());
     slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId::MASTER);
     (0..5).for_each(|_| slave.advance_millis(1_000));
     let view = slave.machine.store.view();
@@ -156,7 +156,7 @@ fn timer_rolled_by_java_has_one_pending_timer_log_unit() {
         replicate_timer(&mut slave, "t", DAY_MILLIS, &extra_properties);
     }
     slave.advance_millis(1_000);
-    drop(slave.machine.store.stopping(slave.now).run(&SystemDisk));
+    drop(slave.machine.store.create_final_job(slave.now).run(&SystemDisk));
     let units = std::fs::read(slave.machine.core.turn.config.store.root.join("timerlog/00000000000000000000")).unwrap();
     // A unit has 52 bytes. Byte 15 is the low byte of its `magic` field, where 1 marks a timer that Java will deliver.
     // Only "b" and the last rolled copy of "a" must be pending.

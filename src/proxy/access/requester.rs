@@ -1,5 +1,5 @@
-//! Grants, which record on whose behalf the Proxy sends a request to a broker, and which rights (actions on resources)
-//! the request needs.
+//! Records on whose behalf the Proxy sends a request to a broker, and which rights (actions on resources) the request
+//! needs.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::auth::{Right, Secret};
 /// The party on whose behalf a request goes to a broker. It holds no access decision: each use is checked against the
 /// current users and policies.
 #[derive(Clone, Default)]
-pub(in crate::proxy) enum Grant {
+pub(in crate::proxy) enum Requester {
     /// A client's request that arrived while neither the Proxy nor a broker in this process required credentials, or
     /// that has not been checked yet.
     #[default]
@@ -19,46 +19,47 @@ pub(in crate::proxy) enum Grant {
     /// not be delivered.
     Proxy,
     /// A client's request.
-    Client(Arc<ClientGrant>),
+    Client(Arc<ClientRequester>),
 }
 
 /// The sender of a request, and the rights that the request needs.
-pub(in crate::proxy) struct ClientGrant {
+pub(in crate::proxy) struct ClientRequester {
     pub(super) identity: Identity,
-    /// The user's accounts on brokers in other processes. They stay cached while a grant refers to them.
+    /// The user's accounts on brokers in other processes. They stay cached while a requester refers to them.
     pub(super) remote: Option<Arc<RemoteUser>>,
     pub(super) request: RequestName,
     pub(super) rights: Vec<Right<'static>>,
 }
 
-impl Grant {
-    /// Returns a grant for the same sender and request, with `rights` as the required rights.
-    pub fn with_rights<'a>(&self, rights: impl IntoIterator<Item = Right<'a>>) -> Grant {
+impl Requester {
+    /// Returns a copy for the same sender and request, with `rights` as the required rights.
+    pub fn with_rights<'a>(&self, rights: impl IntoIterator<Item = Right<'a>>) -> Requester {
         self.derive(None, rights)
     }
 
-    /// Returns a grant for another request of the same sender.
-    pub fn for_request<'a>(&self, request: RequestName, rights: impl IntoIterator<Item = Right<'a>>) -> Grant {
+    /// Returns a copy for another request of the same sender.
+    pub fn for_request<'a>(&self, request: RequestName, rights: impl IntoIterator<Item = Right<'a>>) -> Requester {
         self.derive(Some(request), rights)
     }
 
     /// Returns the name and secret of the sender, if its signature was verified.
     pub fn user(&self) -> Option<(&str, &Secret)> {
-        let Grant::Client(client) = self else { return None };
+        let Requester::Client(client) = self else { return None };
         client.identity.name.as_deref().zip(client.identity.secret.as_ref().ok())
     }
 
     /// Returns the user name to which per-user quotas apply. There is none for an unverified sender, or for the
     /// credentials with which mqcontainer processes sign their own requests.
     pub(super) fn quota_user(&self) -> Option<&str> {
-        let is_container = matches!(self, Grant::Client(client) if client.identity.is_container);
+        let is_container = matches!(self, Requester::Client(client) if client.identity.is_container);
         self.user().filter(|_| !is_container).map(|(name, _)| name)
     }
 
-    /// Copies a client's grant with new rights and, if given, a new request name. Other grants are returned unchanged.
-    fn derive<'a>(&self, request: Option<RequestName>, rights: impl IntoIterator<Item = Right<'a>>) -> Grant {
-        let Grant::Client(client) = self else { return self.clone() };
-        Grant::Client(Arc::new(ClientGrant {
+    /// Copies a client requester with new rights and, if given, a new request name. Other requesters are returned
+    /// unchanged.
+    fn derive<'a>(&self, request: Option<RequestName>, rights: impl IntoIterator<Item = Right<'a>>) -> Requester {
+        let Requester::Client(client) = self else { return self.clone() };
+        Requester::Client(Arc::new(ClientRequester {
             identity: client.identity.clone(),
             remote: client.remote.clone(),
             request: request.unwrap_or(client.request),
