@@ -15,11 +15,12 @@ pub fn run(suite: &Suite) -> Result {
     let messages = suite.scaled(BACKLOG_MESSAGES);
     suite.with_all_servers(|servers| {
         let fill = |server: &&dyn Server| {
-            // The first drain warms up the JVMs.
-            let filled = server.while_running(&mut || server.fill(messages).and_then(|()| server.drain().map(drop)));
+            let filled = server.while_running(&mut || server.fill(messages));
             suite.attempt(server.name(), filled).is_some()
         };
         suite.alternate(servers.iter().copied().filter(fill), |server, column| {
+            // This drain warms up the JVMs, and reloads pages that the kernel evicted while the server was suspended.
+            server.drain()?;
             column.record_load(CACHED, &[CPU, THROUGHPUT], &drain_repeatedly(server, suite.options.seconds)?);
             drain_from_disk(server, messages, column)?;
             column.record(COLD, "the disk's sequential rate, MiB/s", files::sequential_read_rate(suite.scaled(512))?);
