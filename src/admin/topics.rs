@@ -257,6 +257,7 @@ impl AdminClient {
     /// The request fails.
     pub async fn topic_configs(&self, broker: &Broker) -> Result<BTreeMap<String, TopicConfig>, Error> {
         let mut query = command(request::GET_ALL_TOPIC_CONFIG, |_| ());
+        // Allow a compressed response, because the table may be too large for one frame.
         oversized::accept_compression(&mut query);
         let table: TopicConfigTable = self.call_json(broker, query).await?;
         Ok(table.topic_config_table)

@@ -58,6 +58,7 @@ pub fn required_rights<'a>(port: Port, command: &'a Command, cluster: &'a str) -
         Permission::Route if command.code == GET_ROUTEINFO_BY_TOPIC => {
             return Ok(smallvec![Right::route(topic_admin::TopicRequest::decode(&command.ext)?.topic)]);
         }
+        // `Any` admits any authenticated user.
         Permission::Route | Permission::Any => return Ok(Rights::new()),
         Permission::ClusterGet => return Ok(smallvec![Right::new(Resource::cluster(cluster), Action::Get)]),
         Permission::ClusterUpdate => return Ok(smallvec![Right::new(Resource::cluster(cluster), Action::Update)]),

@@ -47,8 +47,8 @@ pub(super) struct Group {
 pub(super) struct Replica {
     pub(super) id: i64,
     pub(super) address: String,
-    /// The check code (`registerCheckCode`) that the replica sent when it applied for its id. It distinguishes a
-    /// repeated application from that of another broker for the same id.
+    /// The check code (`registerCheckCode`) that the replica sent when it applied for its id. It distinguishes a retry
+    /// by the same broker from another broker's application for that id.
     pub(super) check_code: String,
 }
 

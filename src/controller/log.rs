@@ -184,6 +184,8 @@ impl Log {
     }
 
     pub(super) fn on_peer_message(&mut self, message: PeerMessage) -> Result<(), Error> {
+        // `saved` is the newest entry on the sender's disk. `leaderless_millis` is the time since the sender last had
+        // contact with a leader.
         let PeerMessage { from, saved, leaderless_millis, payload } = message;
         self.peers_last_leader_contact = self.peers_last_leader_contact.max(self.now.plus(-leaderless_millis));
         match payload {

@@ -51,14 +51,14 @@ impl LeaderHandler<'_> {
             request::CONTROLLER_ALTER_SYNC_STATE_SET => {
                 let header = AlterSyncStateSetRequest::decode(ext)?;
                 let set = from_request(&command.body.to_bytes())?;
-                // A native master always sets this flag, and a Java master never does.
+                // A native master always sets the `fences` header field, and a Java master never does.
                 let is_native = FencingFlag::decode(ext)?.fences;
                 self.alter_sync_state_set(&header, set, is_native)
             }
             request::CONTROLLER_GET_NEXT_BROKER_ID => Ok(self.next_broker_id_response(&GroupName::decode(ext)?)),
             request::CONTROLLER_APPLY_BROKER_ID => {
                 let header = ApplyBrokerIdRequest::decode(ext)?;
-                // In this request, a native broker sets the flag if it applies for the id that it already has.
+                // In this request, a native broker sets `fences` to say that it applies for the id that it already has.
                 let is_reapplying = FencingFlag::decode(ext)?.fences;
                 self.apply_broker_id(&header, is_reapplying)
             }

@@ -56,7 +56,7 @@ impl Stream {
     pub(super) fn new(socket: TcpStream, remote: SocketAddr) -> Stream {
         // Without TCP_NODELAY, small frames wait for the previous frame's ACK. If setting it fails, the socket is about
         // to fail anyway.
-        let _nodelay = socket.set_nodelay(true);
+        let _set_result = socket.set_nodelay(true);
         Stream { inner: Inner::Tcp(socket), remote: canonical_address(remote), lookahead: Vec::new() }
     }
 

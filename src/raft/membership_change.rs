@@ -1,7 +1,6 @@
 //! Membership changes, made one at a time and without records in the log.
 //!
-//! `hard_state.membership` is the newest membership, and `saved.membership` is the one on disk, which is in effect. The
-//! marker is the first record of a leader's term.
+//! `hard_state.membership` is the newest membership, and `saved.membership` is the one on disk, which is in effect.
 
 use super::core::State;
 use super::{MEMBERS_MAX, MemberChange, MemberId, Membership, Raft};
@@ -82,6 +81,7 @@ impl Raft {
         if leader_state.transfer.is_some() {
             return Err(ChangeRefused::Transferring);
         }
+        // The marker is the first record of the leader's term.
         let has_committed = leader_state.term_start.is_some_and(|term_start| self.committed >= term_start.marker_end);
         let is_replicated = self.replicated_end(leader_state) >= self.committed;
         let is_saved = self.hard_state.membership == self.saved.membership;

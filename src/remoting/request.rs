@@ -94,6 +94,7 @@ pub struct ReplySlot {
     is_poll: bool,
     /// Whether the slot holds a read permit; see `acquire_read_permit`.
     holds_read_permit: bool,
+    /// The length of the request's frame.
     bytes: usize,
     /// `None` once the response has been delivered.
     target: Option<Target>,
@@ -184,7 +185,7 @@ impl ReplySlot {
     }
 
     /// Marks the request as held (a long poll), so that its latency is recorded separately (Java:
-    /// `RemotingCommand.setSuspended`). Also releases the permission to read from the store, if the slot holds it.
+    /// `RemotingCommand.setSuspended`). Also releases the read permit, if the slot holds it.
     pub fn suspend(&mut self) {
         self.suspended = true;
         self.release_read_permit();
@@ -201,7 +202,7 @@ impl ReplySlot {
         }
     }
 
-    /// Gives up the permission to read from the store, if the slot holds it.
+    /// Releases the read permit, if the slot holds it.
     pub(crate) fn release_read_permit(&mut self) {
         if std::mem::take(&mut self.holds_read_permit)
             && let Some(Target::Connection(connection)) = &self.target
@@ -210,9 +211,9 @@ impl ReplySlot {
         }
     }
 
-    /// Acquires permission to read a large response from the store, waiting until the peer has received most of its
-    /// earlier responses. The slot keeps the permission until it responds. Waiters proceed in order of arrival. Returns
-    /// `false` if the peer has disconnected.
+    /// Acquires a read permit, which allows the caller to read a large response from the store. Waits until the peer
+    /// has received most of its earlier responses. The slot keeps the permit until it responds. Waiters proceed in
+    /// order of arrival. Returns `false` if the peer has disconnected.
     pub async fn acquire_read_permit(&mut self) -> bool {
         if self.holds_read_permit {
             return true;

@@ -148,9 +148,9 @@ impl Progress {
     /// messages in a failover.
     #[must_use]
     pub fn in_sync_count_without_learners(&self, end: PhysicalOffset, gap_max: i64) -> usize {
-        let mut others = self.clone();
-        others.sessions.retain(|_, session| !matches!(session.replica, Replica::Learner(_)));
-        others.in_sync_count(end, gap_max)
+        let mut non_learners = self.clone();
+        non_learners.sessions.retain(|_, session| !matches!(session.replica, Replica::Learner(_)));
+        non_learners.in_sync_count(end, gap_max)
     }
 
     /// Returns the number of followers that are less than `gap_max` bytes behind `end` (Java: `inSyncSlaveNums`).

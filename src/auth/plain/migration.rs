@@ -114,6 +114,7 @@ fn policies(name: &str, account: &Account, notes: &mut Vec<MigrationNote>) -> Ve
 /// Default policy. For each listed name, the Default policy therefore gets a Deny entry with the actions that are
 /// allowed by default but not for that name.
 fn add_entries(kind: ResourceKind, grants: &Grants, is_admin: bool, entries: &mut Vec<PolicyEntry>) {
+    // `sources` restricts an entry to certain client addresses. The empty list means no restriction.
     let mut add = |policy, resource, actions: Actions, effect| {
         if actions != Actions::default() {
             let actions = actions.iter().collect();

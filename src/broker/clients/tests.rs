@@ -129,7 +129,8 @@ fn a_batch_of_heartbeats_is_spread_over_turns() {
     let mut broker = TestBroker::new();
     // Each heartbeat has about 42 KiB and a turn's budget is 64 KiB of JSON, so the actor yields after every second
     // one.
-    broker.send_together(&vec![heartbeat_with_topics(2_000); 10], true);
+    let use_fast_path = true;
+    broker.send_together(&vec![heartbeat_with_topics(2_000); 10], use_fast_path);
     assert_eq!((broker.replies.len(), broker.yields), (10, 5));
 }
 

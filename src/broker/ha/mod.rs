@@ -50,7 +50,7 @@ pub struct HaState {
     pub(super) catch_up: CatchUp,
     /// Detects other brokers of this name that may have messages that this master lacks.
     pub(super) divergence: DivergenceDetector,
-    /// Fetches the max offsets of queues whose messages expired before this replica could receive them.
+    /// Fetches the max offsets ("ends") of queues whose messages expired before this replica could receive them.
     pub(super) queue_ends: QueueEndsFetcher,
     /// When the leader of a DLedger group may append the next consumer offset record.
     pub(super) next_offsets_record_at: Moment,

@@ -224,10 +224,10 @@ impl Scan for AdminQueryScan {
 /// Adds lag totals and top-k lists to `body`. Each lag is (store time of the oldest unconsumed message, message count,
 /// lite topic name).
 fn add_lags(body: &mut Value, mut lags: Vec<(i64, i64, &str)>, top_k: usize) {
-    let entry = |(since, count, name): &(i64, i64, &str)| json!({ "liteTopic": name, "lagCount": count, "earliestUnconsumedTimestamp": since });
+    let entry = |(stored_at, count, name): &(i64, i64, &str)| json!({ "liteTopic": name, "lagCount": count, "earliestUnconsumedTimestamp": stored_at });
     body["totalLagCount"] = lags.iter().map(|(_, count, _)| count).sum::<i64>().into();
     lags.sort();
-    body["earliestUnconsumedTimestamp"] = lags.first().map_or(-1, |(since, ..)| *since).into();
+    body["earliestUnconsumedTimestamp"] = lags.first().map_or(-1, |(stored_at, ..)| *stored_at).into();
     body["lagTimestampTopK"] = lags.iter().take(top_k).map(entry).collect();
     lags.sort_by_key(|(_, count, _)| -count);
     body["lagCountTopK"] = lags.iter().take(top_k).map(entry).collect();

@@ -2,8 +2,8 @@
 //! `PopLiteMessageProcessor`).
 //!
 //! The broker first *leases* messages to the poll: it records them as in flight and blocks their queue for the group.
-//! It then reads them from the store. A *turn* is one batch of events processed by the broker's actor. Nothing is
-//! delivered until the *journal* of lite topic deletions (`journal.rs`) has been replayed.
+//! It then reads them from the store. Nothing is delivered until the *journal* of lite topic deletions (`journal.rs`)
+//! has been replayed.
 //!
 //! Each lite topic is stored as one queue, and a `pair` is a queue name with a consumer group. A queue is *ready* if it
 //! may have messages for a client, and a consumer is *woken* if it has a new poll or a new ready queue. A *wildcard*
@@ -110,17 +110,17 @@ impl SuspendedPolls {
     /// Sends an empty response to each poll whose deadline is at or before `time`.
     pub(super) fn expire_until(&mut self, context: &mut LiteContext<'_>, time: Moment) {
         while self.next_deadline().is_some_and(|deadline| deadline <= time)
-            && let Some(((_, to), consumer)) = self.by_deadline.pop_first()
+            && let Some(((_, id), consumer)) = self.by_deadline.pop_first()
         {
-            self.remove(consumer, to).iter().for_each(|poll| respond_empty(context, poll));
+            self.remove(consumer, id).iter().for_each(|poll| respond_empty(context, poll));
         }
     }
 
     /// Sends an empty response to each poll of a connection.
     pub(super) fn release_connection(&mut self, context: &mut LiteContext<'_>, connection: ConnectionId) {
         let polls = self.by_connection.range((connection, RequestId(0))..=(connection, RequestId(u64::MAX)));
-        for (consumer, to) in polls.map(|((_, to), consumer)| (consumer.clone(), *to)).collect::<Vec<_>>() {
-            self.remove(consumer, to).iter().for_each(|poll| respond_empty(context, poll));
+        for (consumer, id) in polls.map(|((_, id), consumer)| (consumer.clone(), *id)).collect::<Vec<_>>() {
+            self.remove(consumer, id).iter().for_each(|poll| respond_empty(context, poll));
         }
     }
 

@@ -16,7 +16,7 @@
 //! Records have Java's format (`records.rs`). The commit log is the source of truth: a new master replays it from the
 //! oldest half message that may be open (`replay.rs`). That position is saved as two consumer offsets of a system
 //! group, called the *checkpoint offsets* (`checkpoint.rs`). A *check round* is the periodic pass over the open half
-//! messages that sends the check-backs. A *turn* is one batch of events processed by the broker's actor.
+//! messages that sends the check-backs.
 //!
 //! Invariants:
 //! - A transaction has only one open half message. To end the transaction, a producer may refer to the original half
@@ -196,7 +196,7 @@ impl Transactions {
 
     /// Registers a half message as open after it was appended.
     pub fn on_prepared(&mut self, turn: &Turn, prepared: PreparedHalf, appended: &Appended) {
-        // A broker that is not yet the leader can skip this. If it becomes leader later in this turn, the replay finds
+        // A broker that is not yet the master can skip this. If it becomes master later in this turn, the replay finds
         // the half message in the commit log.
         if self.role == TransactionRole::Master {
             let half = self.new_half(prepared.topic, appended, turn.time.steady.plus(prepared.check_delay_millis));
@@ -317,7 +317,7 @@ impl Transactions {
         &mut self,
         turn: &Turn,
         result: TransactionReadResult,
-        destination: ResolveDestination<'_>,
+        resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Option<Request> {
         let is_current = result.generation == self.generation;
@@ -326,11 +326,11 @@ impl Transactions {
                 self.park(*request, effects)
             }
             reader::ReadPayload::RequestedHalf(request, half) => {
-                return self.on_requested_half_read(turn, *request, half, destination, effects);
+                return self.on_requested_half_read(turn, *request, half, resolve_queue, effects);
             }
             _ if !is_current => {}
             reader::ReadPayload::ReplayChunk(chunk) => self.on_chunk_read(turn, chunk, effects),
-            reader::ReadPayload::DueHalves(halves) => self.on_due_halves_read(turn, halves, destination, effects),
+            reader::ReadPayload::DueHalves(halves) => self.on_due_halves_read(turn, halves, resolve_queue, effects),
         }
         None
     }

@@ -223,7 +223,7 @@ impl TransportActor {
                 Err(failure) => Event::DialFailed { address, failure },
             };
             // An error means that the process is ending.
-            let _stopped = events.send(event).await;
+            let _send_result = events.send(event).await;
         };
         drop(self.env.tasks.spawn(TaskKind::RaftPeers, &self.task_name, task));
     }

@@ -2,8 +2,7 @@
 //! writes it.
 //!
 //! Each side sends a greeting with its container id, then a roster (the list of group members that it hosts), then
-//! envelopes (Raft messages with their group, sender and recipient). `Frame::Letters` is a frame of envelopes.
-//! `env::Stream` is the underlying socket.
+//! envelopes (Raft messages with their group, sender and recipient). `env::Stream` is the underlying socket.
 
 use std::io;
 use std::sync::Arc;
@@ -117,7 +116,7 @@ impl StreamTask {
             _ => tracing::debug!(%remote, %reason, "closed the stream to another container"),
         }
         // An error means that the process is ending.
-        let _stopped = events.send(Event::Closed { stream: id }).await;
+        let _send_result = events.send(Event::Closed { stream: id }).await;
     }
 }
 
@@ -136,6 +135,7 @@ async fn read(
             if !has_roster {
                 return Err(CloseCause::NoRoster);
             }
+            // `Letters` is a batch of envelopes. An empty batch is only a keepalive.
             if matches!(&frame, Frame::Letters(envelopes) if envelopes.is_empty()) {
                 continue;
             }

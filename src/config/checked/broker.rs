@@ -87,8 +87,8 @@ impl Broker {
         self.values.effective()
     }
 
-    /// Returns whether the broker runs in DLedger or Controller mode, where an election decides its role. This says
-    /// nothing about who won: it is true for slaves and followers too.
+    /// Returns whether the broker runs in DLedger or Controller mode, where an election decides its role. It is true
+    /// for slaves and followers too.
     #[must_use]
     pub fn uses_elections(&self) -> bool {
         self.dledger.is_some() || self.controller_mode.is_some()

@@ -1,8 +1,5 @@
 //! The table of all configuration keys. It is the source of the defaults, of the validation in `mqcontainer check` and
 //! of docs/reference/configuration.md. A test checks `container.toml` against it.
-//!
-//! In this table, an "idle" key is a Java key that is accepted but has no effect, and a "refused" key is one for which
-//! only Java's default value is accepted.
 
 mod access;
 mod broker;
@@ -231,7 +228,8 @@ pub struct Key {
     pub doc: &'static str,
     /// Whether an out-of-range number is clamped to the nearest bound, as in Java.
     pub clamped: bool,
-    /// Set if the key has no effect in mqcontainer although Java uses it. The text gives the reason.
+    /// Set if the key is idle: it is accepted but has no effect in mqcontainer although Java uses it. The text gives
+    /// the reason.
     pub idle: Option<&'static str>,
 }
 
@@ -274,7 +272,7 @@ pub enum Default {
     Required,
 }
 
-/// A key that must have `allowed` as its value, or be absent.
+/// A key for which every value except `allowed` is refused. The key may also be absent.
 #[derive(Debug)]
 pub struct Refused {
     /// Java's spelling.
@@ -325,9 +323,9 @@ pub enum Kind {
     Ip,
     /// An IP address or the name of a host.
     Host,
-    /// `ip:port`.
+    /// A socket address, `ip:port`. Unlike `Address`, it does not accept a host name.
     Endpoint,
-    /// `host:port`, or an empty string.
+    /// `host:port`, where the host is a name or an IP address, or an empty string.
     Address,
     /// Several `host:port` addresses, as a list or as one string separated by `;`.
     Addresses,

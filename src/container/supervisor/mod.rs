@@ -105,7 +105,7 @@ impl Supervisor {
                 lifecycle.wait_online().await;
             }
         };
-        let _timed_out = tokio::time::timeout(PRE_ONLINE_TIMEOUT, all_online).await;
+        let _wait_result = tokio::time::timeout(PRE_ONLINE_TIMEOUT, all_online).await;
     }
 
     /// Adds a broker and returns when it has started, even if it is still pre-online. If it fails to start, all its

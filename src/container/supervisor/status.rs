@@ -1,8 +1,7 @@
 //! Broker status, as shown by `/readyz`, `/brokers`, the metrics and the startup banner.
 //!
 //! The state "joining" is RocketMQ's pre-online phase: the broker has started but waits for the other brokers of its
-//! group. A "turn" is one iteration of a broker's event loop, in which it handles a batch of inputs. In Controller
-//! mode, a "fenced" broker is a master that currently rejects sends, for example because its lease has expired.
+//! group.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -127,6 +126,7 @@ impl BrokerStatus {
     #[must_use]
     pub fn id_for_clients(&self) -> BrokerId {
         if let Some(ReplicaStatus { role, id: Some(id), .. }) = self.controller_mode_status() {
+            // `Fenced` is a master that currently rejects sends, for example because its lease has expired.
             return if matches!(role, ReplicaRole::Master | ReplicaRole::Fenced) { BrokerId::MASTER } else { id };
         }
         let is_leader = self.standing.is_some_and(|raft_status| raft_status.role == raft::Role::Leader);

@@ -121,7 +121,8 @@ proptest! {
             let rewritten = Rewriter::rewrite(text.as_bytes(), InvalidText::Repair).unwrap();
             prop_assert_eq!(serde_json::from_slice::<Value>(&rewritten).unwrap(), value);
         } else {
-            let _never_panics = Rewriter::rewrite(text.as_bytes(), InvalidText::Repair).is_ok();
+            // Either result is fine for invalid JSON, as long as the rewriter does not panic.
+            let _is_ok = Rewriter::rewrite(text.as_bytes(), InvalidText::Repair).is_ok();
         }
     }
 }

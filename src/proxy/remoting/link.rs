@@ -4,8 +4,8 @@
 //! messages arrive, such as a pull or a pop. A read permit is the client connection's permission to fetch messages for
 //! one more response. It is granted when the connection has buffer space, and `ReplySlot::suspend` releases it.
 //!
-//! The Proxy or a broker is *closed* if it requires credentials, and otherwise *open*. `Signing` says whether a
-//! forwarded request keeps the client's signature or is signed again.
+//! The Proxy or a broker is *open* if it requires no credentials. `Signing` says whether a forwarded request keeps the
+//! client's signature or is signed again.
 
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -96,9 +96,10 @@ impl Link {
                 self.relay.forget_link_if(&self.broker, || queued_requests.is_empty());
             }
         }
-        let _all_completed = self.call_permits.acquire_many(CALLS_MAX).await;
-        if let Some(open) = self.broker_connection {
-            open.connection.close("its client has left the Proxy");
+        // Wait for the requests in flight, by acquiring the permits that they hold.
+        let _all_permits = self.call_permits.acquire_many(CALLS_MAX).await;
+        if let Some(current) = self.broker_connection {
+            current.connection.close("its client has left the Proxy");
         }
     }
 
@@ -108,11 +109,11 @@ impl Link {
         let master = self.relay.shared.routes.master(&self.broker).await;
         let master = master.map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
         let address = Arc::clone(&master.address);
-        if let Some(open) = self.broker_connection.take_if(|open| open.address != address) {
-            open.connection.close("the broker has another master");
+        if let Some(current) = self.broker_connection.take_if(|current| current.address != address) {
+            current.connection.close("the broker has another master");
         }
-        let open = match self.broker_connection.take_if(|open| !open.connection.is_closed()) {
-            Some(open) => open,
+        let current = match self.broker_connection.take_if(|current| !current.connection.is_closed()) {
+            Some(current) => current,
             None => {
                 let service: Arc<dyn Service> =
                     Arc::new(BrokerToClient { relay: Arc::clone(&self.relay), master: master.clone() });
@@ -121,16 +122,16 @@ impl Link {
                 BrokerConnection { address, connection, heartbeat: Weak::new() }
             }
         };
-        let open = self.broker_connection.insert(open);
+        let current = self.broker_connection.insert(current);
         if let Some(latest) = self.relay.heartbeat()
-            && !open.heartbeat.ptr_eq(&Arc::downgrade(&latest))
+            && !current.heartbeat.ptr_eq(&Arc::downgrade(&latest))
         {
-            let is_final = replay_heartbeat(&self.relay, &master, &open.connection, &latest).await;
+            let is_final = replay_heartbeat(&self.relay, &master, &current.connection, &latest).await;
             if is_final.map_err(|error| failure_response(&self.relay, &error))? {
-                open.heartbeat = Arc::downgrade(&latest);
+                current.heartbeat = Arc::downgrade(&latest);
             }
         }
-        Ok((master, open.connection.clone()))
+        Ok((master, current.connection.clone()))
     }
 
     /// Forwards one request. Even a one-way request is sent as a call that expects a response, so that it counts as in
@@ -204,9 +205,9 @@ async fn replay_heartbeat(
     let mut command = heartbeat.command.clone();
     if heartbeat.is_edited && !signing.allows_changes(&command) {
         // The Proxy has edited the stored heartbeat, which invalidates the client's signature, so remove the signature.
-        // An open broker needs none. A closed broker would count an invalid one towards the connection's limit of wrong
-        // signatures. It refuses the unsigned heartbeat too, and registers the client only when the client sends its
-        // next heartbeat.
+        // An open broker needs none. A broker that requires credentials would count an invalid one towards the
+        // connection's limit of wrong signatures. It refuses the unsigned heartbeat too, and registers the client only
+        // when the client sends its next heartbeat.
         [ACCESS_KEY_FIELD, SIGNATURE_FIELD].iter().for_each(|name| command.ext.remove(name));
     }
     let response = broker.call(signing.apply(command), RESPONSE_TIMEOUT).await?;
@@ -288,7 +289,7 @@ impl Service for BrokerToClient {
         let client = relay.client.clone();
         if command.is_oneway() {
             // A failure is ignored: a client that does not read would miss the notification without a Proxy too.
-            let _missed = client.push(command);
+            let _push_result = client.push(command);
             return;
         }
         relay.spawn(async move {

@@ -14,7 +14,7 @@ const STEP_BYTES: i64 = 4 << 20;
 /// KiB per second. Prefaulting costs 10% more CPU overall, so it is used only when the broker's task is close to using
 /// a whole core.
 const STEP_MILLIS: i64 = 12;
-/// How far ahead of the log's end pages are prefaulted.
+/// How far beyond the end of the log to prefault.
 const PREFAULT_BYTES: i64 = 3 * STEP_BYTES;
 
 /// Tracks the log's growth rate and the range that is already prefaulted.

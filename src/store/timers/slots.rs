@@ -46,19 +46,19 @@ impl Slot {
         self.tick_end_offsets[usize::from(unit.tick.is_second_half())] = unit.offset + 1;
     }
 
-    /// Returns whether `tick`, one half of this slot, has timers that are not in `done`, the set of delivered or
-    /// otherwise finished timers.
-    pub(super) fn has_pending(&self, tick: Tick, done: &TimerProgress) -> bool {
-        done.done_below(tick) < self.tick_end_offsets[usize::from(tick.is_second_half())]
+    /// Returns whether `tick`, one half of this slot, has unfinished timers. `progress` records which timers have been
+    /// delivered or otherwise finished.
+    pub(super) fn has_pending(&self, tick: Tick, progress: &TimerProgress) -> bool {
+        progress.done_below(tick) < self.tick_end_offsets[usize::from(tick.is_second_half())]
     }
 }
 
 /// Returns the first tick at or after `from` with pending timers.
-pub(super) fn next_pending(slots: &Slots, from: Tick, done: &TimerProgress) -> Option<(Tick, Slot)> {
+pub(super) fn next_pending(slots: &Slots, from: Tick, progress: &TimerProgress) -> Option<(Tick, Slot)> {
     let later = slots.range(from.slot()..);
     let mut ticks =
         later.flat_map(|(time, slot)| [false, true].map(|is_second_half| (Tick::new(*time, is_second_half), *slot)));
-    ticks.find(|(tick, slot)| *tick >= from && slot.has_pending(*tick, done))
+    ticks.find(|(tick, slot)| *tick >= from && slot.has_pending(*tick, progress))
 }
 
 /// Writes the `timerwheel` file. Entries of past slots are left in place, because each entry holds its slot's time,

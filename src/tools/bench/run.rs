@@ -91,7 +91,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
     if report.result.requests == 0 && (report.load == "send" || !report.result.errors.is_empty()) {
         return Err(Error::NothingDone { reasons: report::error_summary(&report.result.errors) });
     }
-    // The run fails if one of the watched server processes exited during it.
+    // The run fails if one of the watched server processes exited during it. `ended` lists their process IDs.
     match report.server.as_ref().and_then(|server| server.ended.first()) {
         Some(pid) => Err(servers::exited_error(*pid)),
         None => Ok(()),

@@ -14,10 +14,10 @@
 //! Every member other than the leader is a SLAVE whose id is its member number plus one.
 //!
 //! Changes of topics and subscription groups are commit log records (`handler/metadata.rs`). A change is acknowledged
-//! when it is committed, and every later leader has it, even before dispatching it. Followers fetch consumer offsets
-//! from the leader as a slave does, up to ten times a second. They learn its address in the replication handshake.
-//! Consumer offsets are also written to the commit log (`handler/offsets.rs`), where they survive the failure of all
-//! members.
+//! when it is committed, and every later leader knows the change, even before it has dispatched the record. Followers
+//! fetch consumer offsets from the leader as a slave does, up to ten times a second. They learn the leader's address in
+//! the replication handshake. Consumer offsets are also written to the commit log (`handler/offsets.rs`), where they
+//! survive the failure of all members.
 //!
 //! Invariants:
 //! - An epoch (the part of the log that one leader writes) has the number of that leader's term.

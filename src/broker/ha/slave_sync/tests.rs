@@ -95,7 +95,7 @@ fn all_tables_are_fetched_at_first_then_changes_every_second() {
 }
 
 #[test]
-fn a_slaves_next_page_is_found_by_name() {
+fn the_master_starts_a_page_after_the_last_name_that_the_slave_received() {
     let mut master = Master::new();
     master.create_topics(0..2_500);
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);

@@ -61,11 +61,11 @@ impl OffsetCommits {
     }
 
     /// Until the next round has finished, defers the cursor's offset commits and keeps retention from deleting the
-    /// commit log at or after offset `physical`. This is needed, for example, after the message at that offset was
-    /// copied to a retry topic or to the internal topic `POP_KEPT`: the original is needed until the copy is durable.
-    pub fn retain_until_next_round(&mut self, cursor: &mut Cursor, physical: PhysicalOffset) {
+    /// commit log at or after `message_offset`. This is needed, for example, after the message at that offset was
+    /// copied to a retry topic: the original is needed until the copy is durable.
+    pub fn retain_until_next_round(&mut self, cursor: &mut Cursor, message_offset: PhysicalOffset) {
         cursor.durable_in_round = self.rounds_started + 1;
-        self.oldest_copied = Some(self.oldest_copied.map_or(physical, |from| from.min(physical)));
+        self.oldest_copied = Some(self.oldest_copied.map_or(message_offset, |from| from.min(message_offset)));
     }
 
     /// Drops the offset noted for a queue, because something other than POP, such as a reset, changed the group's

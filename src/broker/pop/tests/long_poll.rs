@@ -78,8 +78,8 @@ fn a_group_over_its_in_flight_limit_gets_more_after_an_ack() {
 #[test]
 fn response_remark_reports_a_client_clock_that_is_behind() {
     let test_broker = &mut broker("", &[]);
-    let born = test_broker.now.wall.plus(-20_000).to_string();
-    let slow_clock_fields = [("bornTime", &*born), ("pollTime", "15000")];
+    let born_time = test_broker.now.wall.plus(-20_000).to_string();
+    let slow_clock_fields = [("bornTime", &*born_time), ("pollTime", "15000")];
     let reports_clock_skew =
         |response: Command| response.remark.is_some_and(|text| text.contains("5000 ms") && text.contains("clock"));
     assert!(reports_clock_skew(call(test_broker, request::NOTIFICATION, &slow_clock_fields)));

@@ -1,8 +1,4 @@
 //! Tests that the send fast path (`send/handler/fast_path.rs`) and the general path give the same result.
-//!
-//! In the property constants, `=` and `;` stand for RocketMQ's separators `\u{1}` and `\u{2}`, and `open` is a
-//! malformed property. One-letter header fields are those of SEND_MESSAGE_V2: `f` sysFlag, `g` born timestamp, `h`
-//! flag, `j` reconsume times, `m` batch. A turn is one batch of requests, and a `Unit` is a consume queue entry.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -18,6 +14,8 @@ use crate::protocol::properties::key;
 use crate::protocol::record::{self, BodyCrc};
 use crate::store::{KeyQuery, ReadMode, Unit};
 
+/// Here and in `RARE_PROPERTIES`, `=` and `;` stand for RocketMQ's separators `\u{1}` and `\u{2}`. The item `open` is
+/// deliberately malformed: it has neither separator.
 const COMMON_PROPERTIES: [&str; 7] =
     ["UNIQ_KEY=u;", "UNIQ_KEY=ü;", "TAGS=a;", "KEYS=a b  c d;", "WAIT=false;", "x=$\0;", "open"];
 const RARE_PROPERTIES: [&str; 8] = [
@@ -50,6 +48,8 @@ fn send() -> impl Strategy<Value = Command> {
     let batch = prop::option::weighted(0.3, prop::collection::vec((any::<i32>(), body(), properties()), 0..4));
     (topic, queue, properties(), body(), batch, 0..64).prop_map(|(topic, queue, properties, body, batch, number)| {
         let mut send = command(request::SEND_MESSAGE_V2, &send_fields(topic, queue, &properties), body);
+        // In SEND_MESSAGE_V2, `f` is sysFlag, `g` the born timestamp, `h` the flag and `j` the reconsume times. The
+        // field `m` marks a batch.
         ["f", "g", "h", "j"].iter().zip(number..).for_each(|(name, value)| send.ext.set(name, value));
         if let Some(messages) = batch {
             let mut bytes = BytesMut::new();
@@ -64,7 +64,7 @@ fn send() -> impl Strategy<Value = Command> {
     })
 }
 
-/// Returns the commit log, the consume queue entries, and the results of index lookups for each record's keys.
+/// Returns the commit log, the consume queue entries (`Unit`), and the results of index lookups for each record's keys.
 fn store_contents(broker: &TestBroker) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
     let view = broker.machine.store.view();
     let log = view.read_log_bytes(PhysicalOffset(0), 1 << 20, ReadMode::Blocking).unwrap().unwrap_or_default();

@@ -8,9 +8,6 @@
 //! In DLedger and Controller mode, a master may also acknowledge a send before it is dispatched. An offset reset waits
 //! for that dispatch. Otherwise, a reset to the end of the queue would land before the message, and the group would
 //! still receive it.
-//!
-//! A message is dispatched once it has been added to its consume queue. `Core` is the state of the whole broker.
-//! `log.member` is set only in DLedger mode. `turn` holds the time, the configuration and a view of the store.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::consumption::Consumption;
@@ -103,9 +100,7 @@ impl HaState {
 }
 
 /// Returns whether the request must wait, because it depends on a queue's max offset and this broker's max offsets may
-/// still be too low. That can happen only in DLedger or Controller mode. `Requirement::Ends` marks queries for the min
-/// or max offsets of queues. `Requirement::Position` marks consumer offset requests, which need the max offset only if
-/// the group has no committed offset.
+/// still be too low. That can happen only in DLedger or Controller mode.
 pub(crate) fn must_defer_query(
     consumption: &Consumption,
     ha: &HaState,
@@ -117,7 +112,9 @@ pub(crate) fn must_defer_query(
         return false;
     }
     let needs_max_offset = match requirement {
+        // A query for the min or max offsets of queues.
         Requirement::Ends => true,
+        // A consumer offset request. It needs the max offset only if the group has no committed offset.
         Requirement::Position => QueryConsumerOffsetRequest::decode(&command.ext).is_ok_and(|header| {
             consumption.offsets.get(header.topic, header.consumer_group, header.queue_id).is_none()
         }),

@@ -15,8 +15,6 @@
 //! A record is a message of [`topic_name::DLEDGER_OFFSETS`] with the body `{"topic@group":{"queue":offset}}`. The value
 //! -1 means that the group's offset for that queue was removed. Releases that do not know the topic store the record
 //! and ignore it.
-//!
-//! `log.member` is set only in DLedger mode.
 
 use std::collections::BTreeMap;
 
@@ -50,6 +48,7 @@ pub(super) fn append_changed_offsets(
     now: Millis,
     actions: &mut Vec<Action>,
 ) {
+    // Only a broker in DLedger mode has a Raft member.
     if ha.log.member.is_none() {
         return;
     }

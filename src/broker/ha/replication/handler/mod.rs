@@ -2,12 +2,9 @@
 //! slaves, and releases the responses that wait for them.
 //!
 //! This file serves all HA modes, so "leader" means a master or a DLedger leader, and "follower" means any broker that
-//! replicates from it. `Dialect::Ours` is mqcontainer's replication protocol, which carries epochs, unlike Java's.
+//! replicates from it.
 //!
-//! `Core` is the state of the whole broker, and `Turn` is the context of the current batch of events. `log.member` is
-//! set only in DLedger mode. "Queue ends" are the max offsets of queues whose messages expired before a follower could
-//! receive them. An epoch is the part of the log that one leader wrote. A broker is pre-online while it catches up with
-//! its group at startup, and fenced while Controller mode forbids it to write.
+//! `log.member` is the broker's Raft member, which is set only in DLedger mode.
 
 pub(crate) mod admin;
 pub mod slave;
@@ -71,6 +68,7 @@ impl Core {
                 self.ha.on_following(&self.turn, now, leader, dialect);
                 if let (Some(leader_info), Some(member)) = (leader_info, &self.ha.log.member) {
                     let (term, leader) = (leader_info.term, member.raft().leader());
+                    // `requests` is the address at which the leader serves remoting requests.
                     actions.push(Action::FollowMember { term, leader, request_address: Some(leader_info.requests) });
                 }
                 // With `enableSlaveActingMaster`, a connected master may still be pre-online and serve no consumers. It
@@ -95,6 +93,8 @@ impl Core {
             }
             LinkEvent::AdoptEpochs { term, .. } if !self.ha.is_following_in(term) => {}
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
+                // `queue_ends` fetches the max offsets of queues whose messages expired before this follower could
+                // receive them.
                 self.ha.queue_ends.on_epochs_adopted(&self.turn, self.ha.log.epoch_log.epochs(), &epochs, actions);
                 self.ha.log.epoch_log.adopt(epochs);
                 self.on_log_verified(now, term, actions);
@@ -126,7 +126,8 @@ impl Core {
         }
     }
 
-    /// Returns whether this broker currently accepts messages.
+    /// Returns whether this broker currently accepts messages. A broker is fenced while Controller mode forbids it to
+    /// write.
     pub(crate) fn accepts_messages(&self) -> bool {
         let leads = self.ha.log.member.as_ref().map_or(!self.turn.is_slave(), Member::has_leader_lease);
         leads
@@ -153,6 +154,7 @@ impl Core {
 
 impl HaState {
     fn on_following(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
+        // `Dialect::Ours` is mqcontainer's replication protocol. Unlike Java's, it carries epochs.
         tracing::info!(broker = %turn.identity, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
         self.links.leader_address = Some(leader);
         // At this point, a Java master has not sent anything that shows whether the logs match.
@@ -248,8 +250,8 @@ impl HaState {
         self.log.epoch_log.accepts_epoch(number)
     }
 
-    /// Returns the state of the log that replication links need. `rejected_frames` is the number of frames from a
-    /// leader that the store rejected.
+    /// Returns the state of the log that replication links need. `rejected_frames` is the number of appends and
+    /// truncations that a leader requested and the store rejected.
     #[must_use]
     pub fn log_state(&self, turn: &Turn, store: &Store, rejected_frames: u64) -> LogState {
         let end = store.written();

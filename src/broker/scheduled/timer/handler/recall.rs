@@ -9,7 +9,6 @@
 //! 3. Validate again, because the broker's state may have changed during the lookup.
 //! 4. Append the recall unless it is a duplicate, and respond.
 //!
-//! `turn` is the context that all handlers share (time, configuration and role), and `catalogue` holds the topic table.
 //! A *recall handle* is the token that the producer received when it sent the timer message.
 
 use std::net::SocketAddr;
