@@ -338,6 +338,7 @@ impl Producer {
     async fn refresh_addresses(&mut self) {
         let Ok(groups) = self.admin.replica_groups().await else { return };
         for (broker, _) in &mut self.targets {
+            // `primary` is the group's master, or a slave if it has no master.
             match groups.iter().find(|group| group.primary.name == broker.name) {
                 Some(group) => broker.clone_from(&group.primary),
                 None => broker.id = UNREGISTERED_BROKER_ID,
@@ -350,7 +351,7 @@ impl Producer {
     async fn wait_for_new_topic(&mut self) {
         if std::mem::take(&mut self.creates_topic) {
             // The message is stored, so a late route must not make the send look failed.
-            let _timeout_is_ignored =
+            let _ignored_wait_result =
                 self.admin.wait_for_route(&self.topic, |route| !route.queue_datas.is_empty()).await;
         }
     }

@@ -259,8 +259,9 @@ impl<'a> Right<'a> {
     /// `INNER_MULTI_DISPATCH`. If they were not required, a user who may send to any one topic could put messages into
     /// every light message queue.
     pub fn publish_to_light_queues(topic: &str, list: &'a str) -> impl Iterator<Item = Right<'a>> + use<'a> {
-        let is_dispatched = lmq::is_dispatched_from(topic);
-        lmq::elements(list).filter(move |name| is_dispatched && lmq::is_light_queue(name)).map(Right::publish)
+        // For some topics, such as retry topics, the broker ignores the list, so no rights are needed.
+        let may_dispatch = lmq::is_dispatched_from(topic);
+        lmq::elements(list).filter(move |name| may_dispatch && lmq::is_light_queue(name)).map(Right::publish)
     }
 
     /// Returns the right to query a topic's route through a Proxy's remoting port.

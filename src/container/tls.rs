@@ -20,7 +20,7 @@ pub(crate) struct ContainerTls {
     pub(super) server: TlsServer,
     /// Serves the HA and DLedger ports. It has its own handshake queue, so that a flood of client handshakes cannot
     /// delay the connections that a failover needs.
-    links: TlsServer,
+    link_server: TlsServer,
     pub(super) http: TlsServer,
     /// `None` if no outgoing connection uses TLS.
     pub(super) client: Option<TlsClient>,
@@ -43,8 +43,8 @@ impl ContainerTls {
             false => TlsServer::load(&http_options, disk, &handshakes)?,
         };
         let client = (tls.is_enabled || tls.is_ha_enabled).then(|| TlsClient::load(&tls.client, disk)).transpose()?;
-        let links = server.with_handshakes(Handshakes::for_tls());
-        Ok(ContainerTls { server, links, http, client, handshakes })
+        let link_server = server.with_handshakes(Handshakes::for_tls());
+        Ok(ContainerTls { server, link_server, http, client, handshakes })
     }
 
     pub(super) fn for_remoting(&self, config: &Config) -> TransportSecurity {
@@ -54,7 +54,8 @@ impl ContainerTls {
 
     pub(super) fn for_links(&self, config: &Config, env: &Env, audit: AuditLog) -> LinkSecurity {
         let client = self.client.clone().filter(|_| config.tls.is_ha_enabled);
-        let security = LinkSecurity::new(env, &config.security, Some((config.tls.ha_mode, self.links.clone())), client);
+        let security =
+            LinkSecurity::new(env, &config.security, Some((config.tls.ha_mode, self.link_server.clone())), client);
         security.audit_with(move |record| audit.record(record));
         security
     }
@@ -82,7 +83,7 @@ impl ContainerTls {
         }
         let has_reload_failed = all_files.iter().any(|files| files.is_stale());
         let mut outcomes = self.handshakes.outcomes();
-        for ((_, count), (_, link_count)) in outcomes.iter_mut().zip(self.links.handshakes().outcomes()) {
+        for ((_, count), (_, link_count)) in outcomes.iter_mut().zip(self.link_server.handshakes().outcomes()) {
             *count += link_count;
         }
         Box::new(move |out| {
@@ -109,8 +110,8 @@ mod tests {
         let (config, _) =
             Config::load(Path::new("container.toml"), b"[namesrv]", &crate::container::host_env()).unwrap();
         let tls = ContainerTls::read(&config, &SystemDisk).unwrap();
-        assert!(Arc::ptr_eq(tls.links.files(), tls.server.files()));
+        assert!(Arc::ptr_eq(tls.link_server.files(), tls.server.files()));
         assert!(Arc::ptr_eq(tls.server.handshakes(), &tls.handshakes));
-        assert!(!Arc::ptr_eq(tls.links.handshakes(), &tls.handshakes));
+        assert!(!Arc::ptr_eq(tls.link_server.handshakes(), &tls.handshakes));
     }
 }

@@ -4,8 +4,7 @@
 //! A lease is a period, renewed by heartbeat responses, during which a mqcontainer master may accept writes and no
 //! other master is elected. A handover replaces a live master once its lease has expired. A probe is a connection
 //! attempt that checks whether a disconnected process has ended. Each log entry is a snapshot of all broker groups, and
-//! its index has the type `PhysicalOffset`. "Leader" means the Raft leader of the Controllers, and `config.me` is this
-//! Controller's member number.
+//! its index has the type `PhysicalOffset`. "Leader" means the Raft leader of the Controllers.
 
 use std::collections::BTreeMap;
 
@@ -341,6 +340,7 @@ impl<R> Machine<R> {
             group: Some(&config.group),
             leader_id: leader_id.as_deref(),
             leader_address: leader.map(|leader| config.address_of(leader.0)),
+            // `config.me` is this Controller's member number.
             is_leader: leader == Some(MemberId(config.me)),
             peers: Some(&peers),
         };

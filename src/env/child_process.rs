@@ -138,7 +138,7 @@ impl Drop for TemporaryDir {
 pub fn raise_file_limit() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     // Raising the soft limit needs no privileges. If it fails anyway, the lower limit stays in force.
-    let _refused = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let _ignored_result = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
 /// The lowest base port that `claim_port` can return. The base ports lie below the ephemeral range, from which the

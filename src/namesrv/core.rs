@@ -195,6 +195,7 @@ impl Core {
             return Ok(Response { body: body.clone(), ..Response::default() });
         }
         let (network, topic) = key;
+        // `order_message` is the setting `orderMessageEnable`, with which a route includes its `orderTopicConf`.
         let order = self.settings.rules.order_message.then(|| self.kv.get(ORDER_TOPICS, &topic)).flatten();
         let Some(mut route) = self.table.route(&topic, order, &self.settings.rules) else {
             return Err(Error::NoRoute { topic });

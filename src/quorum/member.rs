@@ -156,8 +156,8 @@ pub struct Member {
     /// Whether the member is shutting down in order to discard its log at the next start, because the group has deleted
     /// the data that it needs to catch up.
     is_discarding_log: bool,
-    /// Whether no leader can be elected until all voters are back (see [`RaftStatus`]). Also limits the warning to one
-    /// per leaderless period.
+    /// Whether no leader can be elected until all voters are back (see [`RaftStatus`]). While it is set,
+    /// `warn_if_all_voters_needed` does not repeat its warning.
     needs_all_voters: bool,
 }
 
@@ -349,6 +349,7 @@ impl Member {
         let learner_change = desired_membership::next_learner_change(self.raft.membership(), config)
             .filter(|change| self.raft.check_change(*change).is_ok())
             .map(|change| Event::Change { change });
+        // Leadership is transferred only to a member that has replicated the log at least up to this offset.
         let min_matched = PhysicalOffset(end.end.0 - TRANSFER_LAG_BYTES_MAX);
         let desired = learner_change.or_else(|| match self.has_disk_space {
             true => desired_membership::transfer_to_preferred(&self.raft, self.now, self.me, config, min_matched),

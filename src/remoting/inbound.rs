@@ -140,8 +140,9 @@ impl Inbound {
     ) -> Poll<io::Result<ReadOutcome>> {
         ready!(stream.poll_read_ready(context))?;
         let is_memory_low = budget.small_buffers.is_exhausted();
-        let big_from = if is_memory_low || self.big_frame_bytes > 0 { LOW_MEMORY_READ_BYTES } else { BIG_FRAME_BYTES };
-        match self.missing_bytes_of_frame(big_from) {
+        let big_frame_threshold =
+            if is_memory_low || self.big_frame_bytes > 0 { LOW_MEMORY_READ_BYTES } else { BIG_FRAME_BYTES };
+        match self.missing_bytes_of_frame(big_frame_threshold) {
             Some(missing) => self.poll_read_big(context, stream, budget, missing),
             None if is_memory_low => self.poll_read_small(context, stream, LOW_MEMORY_READ_BYTES),
             None if self.last_read_bytes >= LARGE_READ_BYTES => self.poll_read_direct(context, stream),

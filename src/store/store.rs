@@ -97,8 +97,8 @@ pub struct Store {
     has_lost_messages: bool,
     has_lost_power: bool,
     /// A replica cannot derive a queue's max offset ("end") from its log if the queue's messages expired before
-    /// replication began, so it fetches all max offsets from another broker (`end_offsets.rs`). This is that broker's
-    /// commit log offset when it reported them, or `None` until the report is saved.
+    /// replication began, so it fetches all max offsets from another broker (`end_offsets.rs`). This field holds the
+    /// commit log offset that the other broker had reached when it reported them, or `None` until the report is saved.
     pub(super) reported_ends_position: Option<PhysicalOffset>,
 }
 

@@ -3,8 +3,7 @@
 //! Besides its own tables, the core reads only the in-memory part of the store's view, such as queue offset ranges.
 //! Anything that may block is an action whose result returns as an event. A feature is one area of the broker, such as
 //! POP or transactions. A turn is the handling of one batch of events. `Catalogue` holds the topic and group tables,
-//! and `Schedule` the delayed and timer messages. In the names of the core's methods, "member" refers to DLedger mode
-//! and "replica" to Controller mode.
+//! and `Schedule` the delayed and timer messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -167,8 +166,8 @@ impl Core {
             config.delay_levels.0.iter().map(|delay| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX)).collect();
         let mut delays = Delays::new(time, &levels);
         let queue_offset_range = |queue| {
-            let queue_offset_range = view.queue_range(topic_name::SCHEDULE, queue);
-            (queue_offset_range.min, queue_offset_range.max)
+            let range = view.queue_range(topic_name::SCHEDULE, queue);
+            (range.min, range.max)
         };
         delays
             .load(time, loaded.delay_offsets.as_deref(), queue_offset_range)

@@ -29,10 +29,10 @@ pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, 
 
 impl HaState {
     /// Returns the offset up to which the commit log is flushed, committed by the group, and replicated to every
-    /// connected slave. A consumer or delivery offset that passes a message because of a new record, such as the
-    /// message's copy, may be saved only once that record is below this offset. Slaves count because they sync saved
-    /// offsets separately from the log, and could otherwise get the offset without the record. A disconnected slave is
-    /// ignored, or it would block retention.
+    /// connected slave. When a new record, such as a copy, replaces a message, a consumer or delivery offset moves past
+    /// that message. Such progress may be saved only once the new record lies below the returned offset. Slaves count
+    /// because they sync saved progress separately from the log, and could otherwise get the progress without the
+    /// record. A disconnected slave is ignored, or it would block retention.
     pub(crate) fn safe_end_offset(&self, turn: &Turn) -> PhysicalOffset {
         let local = turn.view.flushed().min(turn.view.dispatched());
         let slowest = self.log.progress.replica_offsets().pop().filter(|_| self.dledger_member().is_none());

@@ -36,12 +36,12 @@ impl PopClock {
     }
 
     /// Returns the pop time for a further handle of the same delivery, as after a change of its invisible time.
-    /// `newest` is the pop time in the handle that is replaced.
-    pub(super) fn next_after(&mut self, newest: Millis, now: Millis) -> Millis {
-        if self.time == newest {
+    /// `previous` is the pop time in the handle that is replaced.
+    pub(super) fn next_after(&mut self, previous: Millis, now: Millis) -> Millis {
+        if self.time == previous {
             self.tick();
         }
-        self.issue(now).max(newest)
+        self.issue(now).max(previous)
     }
 
     /// Advances the clock when a delivery ends, so that later handles differ from all earlier ones.

@@ -98,9 +98,9 @@ impl Topics {
     #[must_use]
     pub fn registration(&self, broker_perm: i32) -> RegisteredTopics {
         let mut snapshot = self.snapshot();
-        // A DLedger member keeps a commit log offset in the state version, but reports 0, because NameServers treat the
-        // state version as a term: if a broker id registers from another address with a smaller state version, they
-        // drop that registration.
+        // In DLedger mode, `state_version` holds the commit log offset up to which the table is committed. Report 0
+        // instead, because NameServers treat the field as an election term: if a broker id registers from another
+        // address with a smaller state version, they drop that registration.
         if self.versioning.undo_log.is_enabled() {
             snapshot.version.state_version = 0;
         }
@@ -282,9 +282,9 @@ impl Topics {
 
     /// Adopts the master's table and returns the topics that were removed. An empty table is ignored, because every
     /// broker has at least the system topics. If the master's table is older than this one, no topic is deleted,
-    /// because the master must have lost changes. `known` may hold the result of an earlier comparison of the two
+    /// because the master must have lost changes. `differences` may hold the result of an earlier comparison of the two
     /// tables, which saves visiting every topic.
-    pub fn adopt_from_master(&mut self, master: &TopicConfigTable, known: Option<Differences>) -> Vec<Arc<str>> {
+    pub fn adopt_from_master(&mut self, master: &TopicConfigTable, differences: Option<Differences>) -> Vec<Arc<str>> {
         let TopicConfigTable { data_version, topic_config_table } = master;
         if topic_config_table.is_empty() {
             return Vec::new();
@@ -293,7 +293,7 @@ impl Topics {
         // to which the two tables are committed, and the version's counter and timestamp are local to each member.
         let is_older = !self.versioning.undo_log.is_enabled() && *data_version < self.versioning.version;
         let mut removed = Vec::new();
-        for name in self.snapshot().differing_names(topic_config_table, known) {
+        for name in self.snapshot().differing_names(topic_config_table, differences) {
             if let Some(topic) = topic_config_table.get(&*name) {
                 let topic = TopicConfig { topic_name: name.to_string(), ..topic.clone() };
                 self.table.insert(name, Arc::new(topic), 0);

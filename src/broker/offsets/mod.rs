@@ -87,7 +87,8 @@ pub type QueueOffsets = BTreeMap<QueueId, QueueOffset>;
 /// Offsets by topic, group and queue.
 pub type OffsetTable = BTreeMap<TopicGroup, QueueOffsets>;
 
-/// Marks a deleted consumer offset in the offset records of a DLedger group's commit log.
+/// Marks a deleted consumer offset in an offset record, the commit log record through which a DLedger leader replicates
+/// its consumer offsets.
 const DELETED_OFFSET: QueueOffset = QueueOffset(-1);
 
 /// Maximum number of (topic, group) pairs, so that a client using arbitrary group names cannot exhaust memory.
@@ -260,7 +261,7 @@ impl ConsumerOffsets {
         self.of_topic(topic).map(|(key, _)| &key.group)
     }
 
-    /// Iterates over the pairs of one topic and their committed offsets.
+    /// Iterates over the topic-group pairs of one topic and their committed offsets.
     pub fn of_topic<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
         self.committed.of_topic(topic)
     }

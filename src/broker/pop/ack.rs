@@ -7,9 +7,7 @@
 //! the lease's current expiry time.
 //!
 //! A cursor holds a group's leases in one queue and its next offset to pop there. `cx` holds the parts of the broker
-//! that POP borrows for a call. If a Java broker used this store before, its checkpoints may still be waiting in timer
-//! messages. For a handle that such a broker may have issued, the ack is therefore also written as a timer message
-//! (`ack_timer_checkpoint`).
+//! that POP borrows for a call.
 
 use std::sync::Arc;
 
@@ -65,7 +63,7 @@ impl PopService {
                 queue: group_queue(&ack.source.topic(&ack.topic, &ack.group), &ack.group, QueueId(ack.queue), cx),
             };
             for offset in ack.offsets() {
-                let _no_such_message = self.acknowledge(&key, offset, cx);
+                let _ignored_result = self.acknowledge(&key, offset, cx);
             }
         }
         Ok(ok())
@@ -93,6 +91,8 @@ impl PopService {
             Some(_) => return Ok(()),
             None => check_message_exists(&handle_key.queue, offset, cx)?,
         }
+        // If a Java broker used this store before, its checkpoints may still be waiting in timer messages. For a handle
+        // that such a broker may have issued, the ack is therefore also written as a timer message.
         self.ack_timer_checkpoint(handle_key, offset, cx);
         Ok(())
     }

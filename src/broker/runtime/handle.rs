@@ -144,13 +144,13 @@ impl Handle {
     /// Delivers a Raft message from another DLedger member. If the queue is full, the message is dropped and Raft
     /// resends it.
     pub fn deliver_raft_message(&self, from: MemberId, message: raft::Message) {
-        let _dropped = self.raft_events.try_send(raft::Event::Message { from, message });
+        let _send_result = self.raft_events.try_send(raft::Event::Message { from, message });
     }
 
     /// Reports that another member's process has definitely ended. The broker handles the report after any Raft
     /// messages of that member that are already queued.
     pub fn report_member_exit(&self, member: MemberId) {
-        let _dropped = self.raft_events.try_send(raft::Event::ProcessEnded { member });
+        let _send_result = self.raft_events.try_send(raft::Event::ProcessEnded { member });
     }
 
     /// Returns the cluster name, broker name and broker id.
@@ -165,7 +165,7 @@ impl Handle {
         let (done, stopped) = oneshot::channel();
         if self.control.send(Control::Stop(done)).await.is_ok() {
             // An error means that the broker has already ended, which is the desired result.
-            let _ended = stopped.await;
+            let _receive_result = stopped.await;
         }
     }
 
@@ -174,7 +174,7 @@ impl Handle {
     pub async fn hand_over(&self) {
         let (done, handed_over) = oneshot::channel();
         if self.controller_mode_status().is_some() && self.control.send(Control::HandOver(done)).await.is_ok() {
-            let _ended = handed_over.await;
+            let _receive_result = handed_over.await;
         }
     }
 

@@ -183,7 +183,7 @@ pub struct Flush {
     /// `flushCommitLogLeastPages`: minimum number of dirty 4 KiB pages for a periodic flush. Less data waits for
     /// `commit_log_thorough_interval`.
     pub commit_log_least_pages: u32,
-    /// `flushCommitLogThoroughInterval`: everything is flushed this often.
+    /// `flushCommitLogThoroughInterval`: interval at which the commit log is flushed however few pages are dirty.
     pub commit_log_thorough_interval: Duration,
     /// `flushIntervalConsumeQueue`. It has no effect in mqcontainer.
     pub consume_queue_interval: Duration,

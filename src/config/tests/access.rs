@@ -36,6 +36,7 @@ fn check(text: &str, expected: &str) {
 #[test]
 fn a_mistyped_reference_to_a_secret_is_reported() {
     for secret in ["File:secret", "/mq/conf/tools.yml"] {
+        // A secret is read from a file only if its value starts with `file:`, in lower case.
         check(&format!("{BROKER}{}", CREDENTIALS.replace("s3cr3t", secret)), "looks like a reference");
     }
 }

@@ -198,8 +198,8 @@ impl Table {
     }
 
     fn check_queue_limit(&self, registration: &Registration) -> Result<(), Refused> {
-        let capacity = self.limits.queues.saturating_sub(self.queue_count);
-        if registration.topics.len() <= capacity {
+        let remaining = self.limits.queues.saturating_sub(self.queue_count);
+        if registration.topics.len() <= remaining {
             return Ok(());
         }
         let is_registered = |topic: &str| {
@@ -207,7 +207,7 @@ impl Table {
         };
         let new_topics =
             registration.topics.iter().filter(|(topic, config)| !is_registered(topic_name(topic, config))).count();
-        if new_topics > capacity { Err(Refused::TooManyQueues { limit: self.limits.queues }) } else { Ok(()) }
+        if new_topics > remaining { Err(Refused::TooManyQueues { limit: self.limits.queues }) } else { Ok(()) }
     }
 
     /// Detects two brokers that both claim to be the group's master, and returns the address of the one that is already
@@ -268,6 +268,7 @@ impl Table {
             filter_servers: registration.filter_servers.clone(),
         };
         self.broker_connections.insert(connection);
+        // This is the setting `enableActingMaster`; it does not say that a slave is acting as master now.
         let acting_master = registration.acting_master.unwrap_or(false);
         let name: Arc<str> = registration.name.as_str().into();
         let group = self.groups.entry(Arc::clone(&name)).or_insert_with(|| Group {

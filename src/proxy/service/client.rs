@@ -1,7 +1,5 @@
 //! Telemetry, Heartbeat and NotifyClientTermination: the calls that manage a session, which is the Proxy's state for
 //! one gRPC client.
-//!
-//! The outbox queues the commands to send over the telemetry stream. A client's profile is its group and topics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +65,7 @@ async fn run_telemetry(
     Call { caller, requests, responses }: &mut Call,
     session: &Arc<Session>,
 ) -> Result<Option<Error>, GrpcFailure> {
+    // The outbox queues the commands to send over the telemetry stream.
     let outbox = session.open_outbox(&caller.peer.response_account);
     responses.open()?;
     loop {
@@ -113,6 +112,7 @@ async fn on_client_command(
     let (max_wait, pause) = BROKER_STARTUP_WAIT;
     let deadline = shared.monotonic_now() + max_wait;
     let may_wait = || shared.monotonic_now() < deadline && !shared.env.tasks.is_cancelled();
+    // A client's profile is the group and topics that its settings name.
     session.set_profile(loop {
         match settings::complete_settings(shared, &caller.requester, settings).await {
             // The codes from `TooManyRequests` upwards mean overload or a server error, which may be temporary.

@@ -210,6 +210,7 @@ impl Connection {
     /// Closes the connection; responses that are not written yet are lost.
     pub fn close(&self, reason: &'static str) {
         tracing::info!(remote = %self.remote(), local = %self.local(), reason, "connection closed by its owner");
+        // `Asked` means that this process, not the peer, requested the close.
         self.close_with_reason(CloseReason::Asked);
     }
 
@@ -265,6 +266,7 @@ impl Connection {
         self.in_flight() > 0
     }
 
+    /// Returns whether another request may be read. The polls in flight do not count against the limit.
     pub(super) fn has_request_capacity(&self) -> bool {
         let limit = self.shared.transport.limits().inflight_per_connection as usize;
         self.in_flight() < limit + self.polls_in_flight()

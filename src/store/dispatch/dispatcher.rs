@@ -110,7 +110,7 @@ pub(crate) fn get_or_create_lmqs(
 }
 
 /// Returns whether a record changes the replicated metadata (such as topics or consumer offsets) of this log's DLedger
-/// group. A store whose replicas do not agree on a commit offset treats such records as ordinary messages.
+/// group. A store without a group commit offset, as in master-slave mode, treats such records as ordinary messages.
 pub(crate) fn is_metadata_change(shared: &Shared, record: &RecordView<'_>) -> bool {
     shared.options.commit_offset_source.is_some()
         && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)
@@ -208,6 +208,7 @@ pub(super) fn dispatch_digested(
     offset_source: OffsetSource,
 ) -> Result<Dispatched, QueueGap> {
     let &DigestedRecord { position: physical, size, store_time, ref digest } = record;
+    // A `Unit` is a consume queue entry.
     let unit = Unit { physical, size, tags_code: digest.tags_code };
     let enqueued = push(shared, (&assignment.queue, assignment.offset), (unit, store_time), offset_source)?;
     if shared.index.is_enabled() {

@@ -144,7 +144,7 @@ impl Output {
     /// Prints a line on stderr.
     pub fn note(&mut self, text: impl Display) {
         // Flushing keeps the order of the two streams. A failure is reported by the next write or the final flush.
-        let _reported_later = self.stdout.flush();
+        let _flush_result = self.stdout.flush();
         let line = format!("{}\n", escape(&text.to_string()));
         self.progress.suspend(|| drop(io::stderr().write_all(line.as_bytes())));
     }

@@ -1,7 +1,7 @@
 //! `mqcontainer topic`: lists, shows, creates, updates and deletes topics.
 //!
 //! A `Partial` result holds what some brokers returned and the errors of the others. `Output::warn_and_unwrap` warns
-//! about those errors and returns the value. A `>` before a column title aligns the column to the right.
+//! about those errors and returns the value.
 
 use std::collections::BTreeSet;
 
@@ -239,6 +239,7 @@ fn message_type(on_broker: &TopicOnBroker) -> String {
 }
 
 pub(super) fn list_table(topics: &[Topic]) -> Table {
+    // A `>` before a column title aligns the column to the right.
     let mut table = Table::new(&["TOPIC", "TYPE", ">BROKERS", ">QUEUES", ">MESSAGES", ">IN/S"]);
     for Topic { name, messages, brokers, .. } in topics {
         let types = Vec::from_iter(brokers.iter().map(message_type).collect::<BTreeSet<_>>()).join(",");

@@ -74,8 +74,8 @@ impl Relocator {
         self.half_offsets.len()
     }
 
-    /// Returns the number of committed transactions whose half message was not found. Their prepared offset is set to
-    /// 0.
+    /// Returns the number of committed transactions whose half message was not found. In their records, the offset of
+    /// the half message is set to 0.
     pub(super) fn missing_half_messages(&self) -> u64 {
         self.missing_half_messages
     }

@@ -157,6 +157,7 @@ impl Users {
             && let Some((smallest, acting_master)) = members.first_key_value()
             && (BrokerId(1)..id).contains(smallest)
         {
+            // The master (id 0) is down, so the live slave with the smallest id is the acting master.
             source = Some(acting_master.clone());
         }
         SyncRole::Slave { id, source: source.filter(|address| *address != self.config.client_endpoint()) }

@@ -46,7 +46,7 @@ impl SlavesFile {
         }
         for id in &self.ids {
             // Writing to a string does not fail.
-            let _infallible = writeln!(text, "{id}");
+            let _write_result = writeln!(text, "{id}");
         }
         text
     }

@@ -119,17 +119,17 @@ mod tests {
     #[test]
     fn expired_lease_needs_promises_from_all_electable_slaves() {
         let mut lease = MasterLease::default();
-        let holds = |lease: &MasterLease, now, slaves: &[i64]| {
+        let valid = |lease: &MasterLease, now, slaves: &[i64]| {
             lease.is_valid(Moment(now), slaves.iter().copied().map(BrokerId))
         };
         // The last argument is `elects_unclean`. The master relies on 90% of the lease, that is, 1800 ms.
         lease.record_grant((Moment(0), 2_000), false);
-        assert!(holds(&lease, 1_799, &[2, 3]) && !holds(&lease, 1_800, &[2, 3]) && holds(&lease, 9_000, &[]));
+        assert!(valid(&lease, 1_799, &[2, 3]) && !valid(&lease, 1_800, &[2, 3]) && valid(&lease, 9_000, &[]));
         lease.record_promise(BrokerId(2), Moment(1_500));
-        assert!(!holds(&lease, 1_800, &[2, 3]));
+        assert!(!valid(&lease, 1_800, &[2, 3]));
         lease.record_promise(BrokerId(3), Moment(1_700));
-        assert!(holds(&lease, 2_399, &[2, 3]) && !holds(&lease, 2_400, &[2, 3]));
+        assert!(valid(&lease, 2_399, &[2, 3]) && !valid(&lease, 2_400, &[2, 3]));
         lease.record_grant((Moment(0), 2_000), true);
-        assert!(!holds(&lease, 1_800, &[]), "with unclean elections, any replica may be elected");
+        assert!(!valid(&lease, 1_800, &[]), "with unclean elections, any replica may be elected");
     }
 }

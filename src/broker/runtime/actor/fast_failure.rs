@@ -34,7 +34,7 @@ pub(super) struct WriteStalls {
 
 impl WriteStalls {
     /// Notes that the next write includes a request of `bytes` bytes.
-    fn expect_request(&mut self, bytes: usize) {
+    fn note_request_size(&mut self, bytes: usize) {
         if bytes >= LARGE_REQUEST_BYTES {
             self.size_allowance = self.size_allowance.max(Duration::from_nanos(bytes as u64 * WRITE_NANOS_PER_BYTE));
         }
@@ -74,7 +74,7 @@ impl ActorHost {
     /// Returns the rejection for a send that has waited too long, or `None` for any other request. Also notes the size
     /// of the request for the next write.
     pub(super) fn fast_failure_response(&mut self, request: &Request, send_wait_limit: Duration) -> Option<Command> {
-        self.write_stalls.expect_request(request.reply.request_bytes());
+        self.write_stalls.note_request_size(request.reply.request_bytes());
         if self.write_stalls.stalls.is_empty() || !is_send(request.command.code) {
             return None;
         }
@@ -102,7 +102,7 @@ mod tests {
         let millis = Duration::from_millis;
         let mut stalls = WriteStalls::default();
         for (started_at, elapsed, bytes) in [(0, 400, 4_000_000), (1_000, 500, 4_000_000), (2_000, 30, 1_000)] {
-            stalls.expect_request(bytes);
+            stalls.note_request_size(bytes);
             stalls.record_write(millis(started_at), millis(elapsed), millis(200));
         }
         assert_eq!(stalls.prune_and_sum_since(Duration::ZERO), millis(100 + 30));

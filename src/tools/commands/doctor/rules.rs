@@ -104,8 +104,8 @@ fn check_machine(BrokerFacts { broker, machine_resources, .. }: &BrokerFacts, re
             next_step,
         );
     };
-    let is_nearly_used = |used: u64, total: u64| used.saturating_mul(100) / total.max(1) >= USED_PERCENT_MAX;
-    if files.limit < FILE_LIMIT_MIN || is_nearly_used(files.count, files.limit) {
+    let is_nearly_full = |used: u64, total: u64| used.saturating_mul(100) / total.max(1) >= USED_PERCENT_MAX;
+    if files.limit < FILE_LIMIT_MIN || is_nearly_full(files.count, files.limit) {
         let problem = format!("{broker} may open only {} files and connections, and uses {}", files.limit, files.count);
         report.add_finding(
             Check::FileLimit,
@@ -114,7 +114,7 @@ fn check_machine(BrokerFacts { broker, machine_resources, .. }: &BrokerFacts, re
         );
     }
     if let Some(inodes) =
-        inodes.filter(|inodes| is_nearly_used(inodes.total.saturating_sub(inodes.available), inodes.total))
+        inodes.filter(|inodes| is_nearly_full(inodes.total.saturating_sub(inodes.available), inodes.total))
     {
         let problem = format!("the disk of {broker} has only {} of {} inodes left", inodes.available, inodes.total);
         report.add_finding(

@@ -6,8 +6,8 @@
 //! operator has created the file `give-way`, which makes it discard its log and replicate that of a slave. A broker's
 //! "presence" says whether it is pre-online, online or diverged.
 //!
-//! `Core` is the state of the whole broker. `log.member` is set only in DLedger mode. A `Turn` is the context of the
-//! current batch of events: time, configuration and a view of the store.
+//! `Core` is the state of the whole broker. A `Turn` is the context of the current batch of events: time, configuration
+//! and a view of the store.
 
 pub(crate) mod step_down;
 
@@ -141,6 +141,7 @@ impl HaState {
         if let Some(replica) = self.controller_replica() {
             return replica.is_ready_for_promotion();
         }
+        // `log.member` is set only in DLedger mode.
         if let Some(member) = &self.log.member {
             return member.is_promoting();
         }
@@ -341,11 +342,11 @@ pub(in crate::broker) fn advance_pre_online(
     let is_connected = ha.links.leader_address.is_some() || ha.links.divergence_reason.is_some();
     let is_slave = turn.identity.id != BrokerId::MASTER;
     let progress = &ha.log.progress;
-    let linked = |member: BrokerId, address: &str| match is_slave {
+    let has_link = |member: BrokerId, address: &str| match is_slave {
         true => is_connected,
         false => progress.sessions().any(|(_, session)| is_link_of(session.replica, member, address)),
     };
-    let presence = match pre_online.step(turn.time.steady, ha.group.members.as_ref(), end, linked) {
+    let presence = match pre_online.step(turn.time.steady, ha.group.members.as_ref(), end, has_link) {
         Step::Query { member, address, query } => {
             ha.group.next_step_at = None;
             ha.group.queried_address.clone_from(&address);
@@ -436,6 +437,7 @@ impl HaState {
     /// Returns whether the master is believed to be up, so that a consumer that finds no messages on this slave can
     /// pull from the master instead.
     pub(crate) fn is_master_available(&self, turn: &Turn) -> bool {
+        // `acting_master` is the setting `enableSlaveActingMaster`, not this broker's current role.
         match turn.config.group.acting_master {
             true => self.group.has_master(),
             false => self.links.leader_address.is_some(),
