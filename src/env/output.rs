@@ -199,7 +199,7 @@ impl<T: Write> Writer<T> {
     fn write(&mut self, text: &[u8]) -> u64 {
         let mut remaining = text;
         // Flushing makes a rotated file notice that it was deleted, so that no line goes into the deleted file.
-        let _unflushed = self.target.flush();
+        let _flush_result = self.target.flush();
         if self.is_mid_line && self.write_some(b"\n").is_ok() {
             self.is_mid_line = false;
         }
@@ -214,7 +214,7 @@ impl<T: Write> Writer<T> {
             }
         }
         // Flush any buffer in the standard library. Stderr has none.
-        let _unflushed = self.target.flush();
+        let _flush_result = self.target.flush();
         0
     }
 

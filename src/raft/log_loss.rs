@@ -25,10 +25,10 @@ use super::core::State;
 use super::{LogEnd, MemberId, Membership, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// The vote of a member that lost at most its log's tail counts only in a unanimous election for this many election
-/// timeouts (`election_max_millis`). If there is still no leader by then, a majority must have lost power, and a
-/// machine that never returns would block a unanimous election forever. The member's vote then counts normally again.
-/// That may lose the newest messages, which ASYNC_FLUSH permits when a majority loses power.
+/// If a member lost at most its log's tail, then for this many election timeouts (`election_max_millis`) after its
+/// start, its vote counts only in a unanimous election. If there is still no leader by then, a majority must have lost
+/// power, and a machine that never returns would block a unanimous election forever. The member's vote then counts
+/// normally again. That may lose the newest messages, which ASYNC_FLUSH permits when a majority loses power.
 const TAIL_LOSS_ELECTION_TIMEOUTS: i64 = 20;
 
 /// The extent of the acknowledged data that a member may have lost.

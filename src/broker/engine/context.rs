@@ -97,6 +97,7 @@ impl Turn {
     /// Returns the store host recorded in messages: the broker's own address, not the container's.
     #[must_use]
     pub fn store_host(&self) -> SocketAddr {
+        // `addresses.client` is the IP address at which clients reach this broker.
         SocketAddr::new(self.config.addresses.client, self.config.ports.main)
     }
 

@@ -115,7 +115,7 @@ impl Lite {
     pub(super) fn acknowledge(
         &mut self,
         context: &mut LiteContext<'_>,
-        to: RequestId,
+        request_id: RequestId,
         header: &AckRequest<'_>,
     ) -> Result<Option<Command>, Error> {
         let group = LiteGroup::find_bound_to(context.catalogue, header.consumer_group, header.topic)?;
@@ -133,13 +133,13 @@ impl Lite {
         if is_already_acked || !self.inherited_handles.is_inherited(&delivery) {
             return Ok(Some(ok()));
         }
-        // In these kinds of groups, a change of subscriber can invalidate a handle. That may have happened before the
-        // restart or failover, so an inherited handle cannot be trusted.
+        // If the group is exclusive or resets its offset on unsubscribe, a change of subscriber can invalidate a
+        // handle. That may have happened before the restart or failover, so an inherited handle cannot be trusted.
         if group.is_exclusive() || group.resets_offset_on_unsubscribe() {
             return Err(stale_handle_error());
         }
         let serial = context.turn.view.lite_serial(&pair.topic);
-        context.effects.push(LiteEffect::Scan(Arc::new(InheritedAck { request_id: to, delivery, serial })));
+        context.effects.push(LiteEffect::Scan(Arc::new(InheritedAck { request_id, delivery, serial })));
         Ok(None)
     }
 
@@ -148,7 +148,7 @@ impl Lite {
     pub(super) fn acknowledge_inherited(
         &mut self,
         context: &mut LiteContext<'_>,
-        InheritedAck { request_id: to, delivery, serial }: InheritedAck,
+        InheritedAck { request_id, delivery, serial }: InheritedAck,
         is_same_message: Result<bool, String>,
     ) {
         let Delivery { pair, offset, .. } = &delivery;
@@ -165,7 +165,7 @@ impl Lite {
             Ok(_) => stale_handle_error().to_response(),
             Err(reason) => Error::Read { reason }.to_response(),
         };
-        context.effects.push(LiteEffect::Reply { to, response });
+        context.effects.push(LiteEffect::Reply { to: request_id, response });
     }
 
     pub(super) fn change_invisible_time(
@@ -191,6 +191,7 @@ impl Lite {
         self.change_lease(context, &pair, None, |lease| {
             let Some(message) = lease.unacked.iter_mut().find(|message| message.offset == offset) else { return };
             (message.visible_at, message.last_pop_time) = (visible_at, new_pop_time);
+            // `suspend` asks for a redelivery that does not count as a retry.
             if header.suspend {
                 lease.suspend(visible_at);
             }

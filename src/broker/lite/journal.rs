@@ -12,8 +12,7 @@
 //! it reflects, as the offset of [`LITE_JOURNAL_GROUP`]. No message is delivered until the later deletion records are
 //! replayed, that is, applied to the offset table.
 //!
-//! A broker *serves* while it delivers messages, as the master or an acting master. `generation` changes whenever it
-//! starts or stops serving, so that the results of earlier reads can be ignored.
+//! A broker *serves* while it delivers messages, as the master or an acting master.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -121,6 +120,7 @@ pub(super) fn write(context: &mut LiteContext<'_>, queue: QueueId, lines: impl I
 
 #[derive(Debug)]
 struct JournalScan {
+    /// Changes whenever the broker starts or stops serving, so that the results of earlier reads can be ignored.
     generation: u64,
     from: QueueOffset,
     with_evictions: bool,

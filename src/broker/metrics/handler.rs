@@ -379,7 +379,7 @@ fn consumer_connections<'a>(
     name: &'a Arc<str>,
     group: &'a ConsumerGroup,
 ) -> impl Iterator<Item = ConsumerConnections> + 'a {
-    count_by_client_version(&group.members).into_iter().map(|((language, version), consumer_connections)| {
+    count_by_client_version(&group.members).into_iter().map(|((language, version), connection_count)| {
         ConsumerConnections {
             group: Arc::clone(name),
             consume_type: group.consume_type,
@@ -387,7 +387,7 @@ fn consumer_connections<'a>(
             is_system: is_system_group(name),
             language,
             version,
-            connections: consumer_connections,
+            connections: connection_count,
         }
     })
 }

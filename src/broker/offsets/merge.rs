@@ -92,7 +92,7 @@ impl ConsumerOffsets {
     /// Lowers every consumer offset that exceeds its queue's max offset, where that is known, so that new messages are
     /// not skipped. Returns whether any offset changed.
     pub fn clamp_to_max_offsets(&mut self, max_offset_of: impl Fn(&str, QueueId) -> Option<QueueOffset>) -> bool {
-        let before = self.changes.count();
+        let changes_before = self.changes.count();
         for (key, queues) in self.committed.clone().iter() {
             for (queue, offset) in queues {
                 if let Some(end) = max_offset_of(&key.topic, *queue).filter(|end| end < offset) {
@@ -101,7 +101,7 @@ impl ConsumerOffsets {
                 }
             }
         }
-        self.changes.count() != before
+        self.changes.count() != changes_before
     }
 
     /// Returns how many lite topic deletions have been applied to this table. Each deletion of a lite topic is a record

@@ -230,12 +230,12 @@ impl PopService {
 }
 
 /// Returns the offset at which a group starts in a queue that it has never read (Java: `getInitOffset`), or `None` if
-/// finding it needs data that is not in the page cache. `begins_with_recent` is the setting
-/// `initPopOffsetByCheckMsgInMem`.
+/// finding it needs data that is not in the page cache.
 fn initial_offset(queue: &GroupQueue, range: Range, from_oldest: bool, turn: &Turn) -> Option<QueueOffset> {
     if from_oldest || topic_name::is_retry(&queue.topic_group.topic) {
         Some(range.min)
     } else if turn.config.pop.begins_with_recent && range.min.0 == 0 {
+        // `begins_with_recent` is the setting `initPopOffsetByCheckMsgInMem`.
         initial_offset_by_age(&turn.view, queue, range, ReadMode::CacheOnly).ok()
     } else {
         Some(last_offset(range))

@@ -175,23 +175,23 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// Removes and returns all waiting responses when this broker stops being the master.
     pub fn take_waiters_on_step_down(&mut self) -> Vec<T> {
         self.eligible = Some(Vec::new());
-        std::mem::take(&mut self.waiters).into_iter().map(|waiting| waiting.response).collect()
+        std::mem::take(&mut self.waiters).into_iter().map(|waiter| waiter.response).collect()
     }
 
     /// Holds a response until `required_slaves` slaves have these topic and group revisions.
-    pub fn add_waiter(&mut self, required_slaves: usize, revisions: Revisions, deadline: Moment, waiting: T) {
-        self.waiters.push(SyncWaiter { revisions, required_slaves, deadline, response: waiting });
+    pub fn add_waiter(&mut self, required_slaves: usize, revisions: Revisions, deadline: Moment, response: T) {
+        self.waiters.push(SyncWaiter { revisions, required_slaves, deadline, response });
     }
 
     /// Removes and returns the finished waits, each with `true` if the slaves synced or `false` if it timed out.
     pub fn take_completed(&mut self, now: Moment) -> Vec<(bool, T)> {
         let (mut completed, mut remaining) = (Vec::new(), Vec::new());
-        for waiting in std::mem::take(&mut self.waiters) {
-            let is_synced = self.is_synced(now, waiting.required_slaves, waiting.revisions);
-            if is_synced || now >= waiting.deadline {
-                completed.push((is_synced, waiting.response));
+        for waiter in std::mem::take(&mut self.waiters) {
+            let is_synced = self.is_synced(now, waiter.required_slaves, waiter.revisions);
+            if is_synced || now >= waiter.deadline {
+                completed.push((is_synced, waiter.response));
             } else {
-                remaining.push(waiting);
+                remaining.push(waiter);
             }
         }
         self.waiters = remaining;
@@ -201,20 +201,20 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// Removes and returns all watches and waiting responses, for shutdown.
     pub fn drain(&mut self) -> (Vec<K>, Vec<T>) {
         let watches = std::mem::take(&mut self.watches).into_iter().map(|watch| watch.key).collect();
-        (watches, std::mem::take(&mut self.waiters).into_iter().map(|waiting| waiting.response).collect())
+        (watches, std::mem::take(&mut self.waiters).into_iter().map(|waiter| waiter.response).collect())
     }
 
     /// Returns the next time at which a watch or a waiting response is due.
     #[must_use]
     pub fn next_deadline(&self, current: Revisions) -> Option<Moment> {
-        let watch = |watch: &Watch<K>| match self.slaves.get(&watch.slave) {
+        let due_time = |watch: &Watch<K>| match self.slaves.get(&watch.slave) {
             Some(slave) if watch.slave_revisions != current => {
                 slave.last_notified.plus(OFFSET_NOTIFY_INTERVAL_MILLIS).min(watch.deadline)
             }
             _ => watch.deadline,
         };
-        let watches = self.watches.iter().map(watch);
-        watches.chain(self.waiters.iter().map(|waiting| waiting.deadline)).min()
+        let watches = self.watches.iter().map(due_time);
+        watches.chain(self.waiters.iter().map(|waiter| waiter.deadline)).min()
     }
 }
 
@@ -255,8 +255,8 @@ mod tests {
         waiters.add_watch(Moment(0), 1, BrokerId(1), revisions_at(4, 0), Moment(10_000));
         waiters.add_watch(Moment(0), 2, BrokerId(2), revisions_at(4, 0), Moment(10_000));
         assert!(!waiters.is_synced(Moment(0), 1, revisions_at(5, 0)));
-        for (slaves, waiting) in [(1, 'a'), (2, 'b')] {
-            waiters.add_waiter(slaves, revisions_at(5, 0), Moment(3_000), waiting);
+        for (slaves, response) in [(1, 'a'), (2, 'b')] {
+            waiters.add_waiter(slaves, revisions_at(5, 0), Moment(3_000), response);
         }
         assert_eq!(waiters.take_completed(Moment(1)), []);
         waiters.add_watch(Moment(2), 3, BrokerId(2), revisions_at(5, 0), Moment(10_002));

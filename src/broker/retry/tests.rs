@@ -3,9 +3,7 @@
 //!
 //! Response code 0 is SUCCESS. Field `j` of SEND_MESSAGE_V2 is `reconsumeTimes`, and 17 exceeds the default maximum of
 //! 16. `bodies` concatenates the message bodies of a topic. "Full properties" are message properties with the maximum
-//! length that the broker accepts. A drained broker is one without write permission, and a permission of 4 means
-//! read-only. Such a broker still accepts a send that reaches it, except a send to an ordered topic. Retry topics
-//! accept sends even if they are ordered. `%LMQ%$t$l` is lite topic `l` of topic `t`.
+//! length that the broker accepts.
 
 use crate::broker::testing::messages::{
     advance_seconds, bodies, broker_with_topic, messages, property, send, update_topic,
@@ -45,6 +43,9 @@ fn send_with_full_properties(
 
 #[test]
 fn a_drained_broker_stores_dead_letters_and_refuses_retries() {
+    // A drained broker is one without write permission, and a permission of 4 means read-only. Such a broker still
+    // accepts a send that reaches it, except a send to an ordered topic. Retry topics accept sends even if they are
+    // ordered.
     let mut broker = broker_with_topic("brokerPermission = 4");
     send(&mut broker, "t", "a", &[]);
     assert_eq!(
@@ -113,6 +114,7 @@ fn a_delayed_message_with_full_properties_reaches_its_lite_topic() {
         update_topic(&mut broker, "t", &[("attributes", "+message.type=LITE")]);
         let value = send_with_full_properties(&mut broker, "t", 0, &[delay_property, (key::LITE_TOPIC, "l")]);
         advance_seconds(&mut broker, 2);
+        // `%LMQ%$t$l` is lite topic `l` of topic `t`.
         assert_eq!(broker.machine.store.view().queue_range("%LMQ%$t$l", QueueId(0)).max.0, 1, "{delay_property:?}");
         assert_eq!(property(&messages(&broker, "t")[0], "v"), Some(&*value));
     }

@@ -312,7 +312,7 @@ impl Readers {
         let results = self.results.clone();
         self.spawn(async move {
             let permit = connection.acquire_read_permit().await;
-            let _ended = results.send(Inbound::CongestionCleared { connection: connection.id(), permit }).await;
+            let _send_result = results.send(Inbound::CongestionCleared { connection: connection.id(), permit }).await;
         });
     }
 
@@ -365,8 +365,8 @@ impl Readers {
         T: Send + 'static,
         F: FnOnce(&View) -> Result<T, ReadError> + Send + 'static,
     {
-        let stopped = || Error::Busy { reason: "the broker is stopping, try another one".to_owned() };
-        let _permit = self.cold_read_permits.acquire().await.map_err(|_| stopped())?;
+        let stopping_error = || Error::Busy { reason: "the broker is stopping, try another one".to_owned() };
+        let _permit = self.cold_read_permits.acquire().await.map_err(|_| stopping_error())?;
         let view = self.view.clone();
         let result = self.io_share.run(move || read(&view)).await;
         let result = result.map_err(|pool_full| Error::Busy { reason: pool_full.to_string() })?;
@@ -375,7 +375,7 @@ impl Readers {
 
     /// Sends a result to the actor, or drops it if the actor has ended.
     async fn report(&self, inbound: Inbound) {
-        let _ended = self.results.send(inbound).await;
+        let _send_result = self.results.send(inbound).await;
     }
 
     fn spawn(&self, read: impl Future<Output = ()> + Send + 'static) {
@@ -435,7 +435,7 @@ pub fn read_delayed_entries(
     let queue = queue_of(level);
     let range = view.queue_range(topic_name::SCHEDULE, queue);
     let first = from.max(range.min);
-    let (mut entries, mut copied_originals, expiring) = (Vec::new(), None, view.expiring_before());
+    let (mut entries, mut copied_originals, expiring_before) = (Vec::new(), None, view.expiring_before());
     for index in 0..DELAYED_ENTRIES_MAX.min(range.max - first) {
         let offset = first + index;
         let entry = view.queue_unit(topic_name::SCHEDULE, queue, offset, read_mode)?;
@@ -445,9 +445,10 @@ pub fn read_delayed_entries(
             None => offset < view.queue_range(topic_name::SCHEDULE, queue).min,
         };
         let is_corrupt = record.is_none() && !has_expired();
+        // In a delay queue, the tags code holds the due time.
         let due = Millis(entry.map_or(0, |entry| entry.tags_code));
         let expiring_position =
-            entry.map(|entry| entry.physical).filter(|position| expiring.is_some_and(|end| *position < end));
+            entry.map(|entry| entry.physical).filter(|position| expiring_before.is_some_and(|end| *position < end));
         if let (Some(expiring_position), None) = (expiring_position, &copied_originals) {
             copied_originals = Some(find_copied_originals(view, level, expiring_position, read_mode)?);
         }

@@ -79,8 +79,8 @@ impl Transactions {
         let checkpoints = &mut self.checkpoints;
         // A slave acting as master checkpoints immediately, because its master may ask at any moment which transactions
         // the slave has handed over to other masters.
-        let is_leader = self.role == TransactionRole::Master;
-        checkpoints.next_due = turn.time.steady.plus(if is_leader { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
+        let is_master = self.role == TransactionRole::Master;
+        checkpoints.next_due = turn.time.steady.plus(if is_master { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
         if checkpoints.pending.is_none() {
             checkpoints.is_changed = false;
             checkpoints.max_offsets.op_offset = turn.view.queue_range(topic_name::TRANSACTION_OP_HALF, QUEUE).max;
@@ -91,6 +91,6 @@ impl Transactions {
             });
             checkpoints.pending = Some((offsets, turn.view.log_range().1));
         }
-        checkpoints.pending.take_if(|(_, end)| !is_leader || *end <= durable_end).map(|(offsets, _)| offsets)
+        checkpoints.pending.take_if(|(_, end)| !is_master || *end <= durable_end).map(|(offsets, _)| offsets)
     }
 }

@@ -91,6 +91,7 @@ fn sample_toml_values(key: &Key) -> Vec<String> {
         Kind::Path => vec!["\"/x\"".into()],
         Kind::Ip => vec!["\"::1\"".into()],
         Kind::Host => vec!["\"::1\"".into(), "\"broker-a.example\"".into()],
+        // An `Endpoint` is an IP address with a port, whereas an `Address` may also have a host name.
         Kind::Endpoint => vec!["\"[::1]:1\"".into()],
         Kind::Address => vec!["\"\"".into(), "\"x:1\"".into()],
         Kind::Addresses => vec!["[]".into(), "\"x:1\"".into()],
@@ -98,6 +99,7 @@ fn sample_toml_values(key: &Key) -> Vec<String> {
         Kind::Peers => vec!["[]".into(), "\"n0-x:1;n1-x-y:2\"".into()],
         Kind::Member => vec!["\"\"".into(), "\"n7\"".into()],
         Kind::Members => vec!["[]".into(), "\"n0;n1\"".into()],
+        // A `Span` is a range of durations.
         Kind::Span { min, max } => vec![format!("[{min}, {max}]"), format!("\"{max};{max}ms\"")],
         Kind::HoursOfDay => vec!["4".into(), "\"04;23\"".into()],
         Kind::Delays => vec!["\"1s\"".into()],

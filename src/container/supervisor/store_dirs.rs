@@ -62,12 +62,13 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>)
 /// Checks whether a broker with an empty store may start.
 ///
 /// A master may not start if its store directory does not exist while a directory that no broker uses holds messages
-/// stored under the same broker name. The configured path has then probably overlooked the real store. To start empty
-/// anyway, the operator creates the store directory first. Other roles only log a warning, because they replicate the
-/// missing messages from their group.
+/// stored under the same broker name. That unused directory is then probably the broker's real store, and the
+/// configured path is wrong. To start empty anyway, the operator creates the store directory first. Other roles only
+/// log a warning, because they replicate the missing messages from their group.
 ///
 /// # Errors
-/// Returns [`StoreDirError::Overlooked`] if the broker may not start.
+/// Returns [`StoreDirError::Overlooked`] if the broker may not start. Its field `full` is the unused directory
+/// that holds the messages.
 pub(super) fn check_empty_store(
     disk: &dyn Disk,
     broker: &config::Broker,

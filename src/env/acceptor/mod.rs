@@ -69,6 +69,7 @@ pub struct Acceptor {
     source: Source,
     owner: Arc<str>,
     limit: Arc<ConnectionLimit>,
+    /// The fallback limit, whose permits are used once `limit` is reached.
     reserve: Option<Arc<ConnectionLimit>>,
     clock: SystemClock,
     backoff: AcceptBackoff,

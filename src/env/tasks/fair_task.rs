@@ -127,7 +127,7 @@ impl WakeTracker {
 
     /// Records that the task is being polled, so that the next wakeup counts it as waiting again.
     fn on_poll(&self, runtime_waker: &Waker) {
-        let _stored = self.runtime_waker.get_or_init(|| runtime_waker.clone());
+        let _stored_waker = self.runtime_waker.get_or_init(|| runtime_waker.clone());
         self.stop_waiting(false);
     }
 

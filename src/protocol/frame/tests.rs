@@ -98,9 +98,9 @@ fn check_error(mut bytes: BytesMut, expected: &FrameError) {
 
 #[test]
 fn invalid_lengths_are_rejected_before_the_rest_of_the_frame_arrives() {
-    let length = |length: i32| FrameError::Length { length };
+    let length_error = |length: i32| FrameError::Length { length };
     for invalid in [-1, 0, 3, i32::MIN, MAX_FRAME as i32 - 3, i32::MAX] {
-        check_error(BytesMut::from(&invalid.to_be_bytes()[..]), &length(invalid));
+        check_error(BytesMut::from(&invalid.to_be_bytes()[..]), &length_error(invalid));
     }
     let longest = BytesMut::from(&(MAX_FRAME as i32 - 4).to_be_bytes()[..]);
     assert_eq!(decode(&mut longest.clone()), Ok(None));
@@ -143,16 +143,16 @@ fn malformed_headers_give_specific_errors() {
         bad[at..at + value.len()].copy_from_slice(value);
         frame(1, &bad)
     };
-    let length = |field, length, left| FrameError::BinaryLength { field, length, left };
-    check_error(frame(1, &header[..12]), &length("flag", 4, 3));
-    check_error(corrupted(13, &[0xFF; 4]), &length("remark", -1, header.len() - 17));
-    check_error(corrupted(13, &[0x7F, 0, 0, 0]), &length("remark", 0x7F00_0000, header.len() - 17));
+    let length_error = |field, length, left| FrameError::BinaryLength { field, length, left };
+    check_error(frame(1, &header[..12]), &length_error("flag", 4, 3));
+    check_error(corrupted(13, &[0xFF; 4]), &length_error("remark", -1, header.len() - 17));
+    check_error(corrupted(13, &[0x7F, 0, 0, 0]), &length_error("remark", 0x7F00_0000, header.len() - 17));
     // The decoder repairs invalid UTF-8 only up to `REPAIR_BYTES_MAX` bytes. In a longer header, it is an error.
     let long_remark = Command { remark: Some("x".repeat(REPAIR_BYTES_MAX)), ..command(Serialization::Binary) };
     let mut too_long_to_repair = BytesMut::from(&encode_to_bytes(&long_remark)[..]);
     too_long_to_repair[PREFIX_BYTES + 17] = 0xFF;
     check_error(too_long_to_repair, &FrameError::NotUtf8 { field: "remark" });
-    check_error(corrupted(28, &[0xFF, 0xFF]), &length("field name", -1, header.len() - 30));
+    check_error(corrupted(28, &[0xFF, 0xFF]), &length_error("field name", -1, header.len() - 30));
 }
 
 #[test]

@@ -92,11 +92,11 @@ impl<'a> Receipts<'a> {
         })
     }
 
-    /// Returns the handle of the record at `queue` and `offset` of the topic `stored_in`, or `None` if the response
+    /// Returns the handle of the record at `queue` and `offset` of `stored_topic`, or `None` if the response
     /// does not list its queue.
     #[must_use]
-    pub fn handle(&self, stored_in: &str, queue: QueueId, offset: QueueOffset) -> Option<Handle<'a>> {
-        let source = Source::from_topic(stored_in);
+    pub fn handle(&self, stored_topic: &str, queue: QueueId, offset: QueueOffset) -> Option<Handle<'a>> {
+        let source = Source::from_topic(stored_topic);
         let start = *find(&self.starts, (source, queue, None))?;
         Some(Handle { start, source, queue, offset, ..self.template })
     }

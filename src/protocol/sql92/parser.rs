@@ -263,9 +263,9 @@ impl<'t> Parser<'t> {
             Token::Plus => self.operand()?,
             Token::Minus => Expression::Negative(Box::new(self.operand()?)),
             Token::Not => {
-                let inner = self.position;
+                let operand_position = self.position;
                 let operand = self.operand()?;
-                Expression::Not(Box::new(self.require_condition(inner, operand)?))
+                Expression::Not(Box::new(self.require_condition(operand_position, operand)?))
             }
             Token::LeftParen => {
                 let inner = self.or_expression()?;
@@ -273,8 +273,8 @@ impl<'t> Parser<'t> {
                 inner
             }
             Token::Identifier(name) => {
-                let next = self.names.len();
-                Expression::Property(*self.names.entry_ref(name).or_insert(next))
+                let next_index = self.names.len();
+                Expression::Property(*self.names.entry_ref(name).or_insert(next_index))
             }
             literal => Expression::Literal(self.literal(position, literal)?),
         };

@@ -210,15 +210,15 @@ impl FrameSource {
 
     pub(super) async fn next(&mut self) -> Result<Frame, LinkError> {
         loop {
-            let size = self.dialect.header_bytes();
+            let header_bytes = self.dialect.header_bytes();
             let missing = match TransferHeader::decode(self.dialect, &self.buffer)? {
-                Some(header) if self.buffer.len() >= size + header.length => {
-                    self.buffer.advance(size);
+                Some(header) if self.buffer.len() >= header_bytes + header.length => {
+                    self.buffer.advance(header_bytes);
                     let body = self.buffer.split_to(header.length).freeze();
                     return Ok(Frame { header, body });
                 }
-                Some(header) => size + header.length - self.buffer.len(),
-                None => size,
+                Some(header) => header_bytes + header.length - self.buffer.len(),
+                None => header_bytes,
             };
             // The peer could announce a huge frame and never send it, so do not allocate its whole length at once. Grow
             // the buffer by at most its current size, or by `FRAME_BUFFER_BYTES` if that is more.

@@ -113,7 +113,7 @@ impl QueueEndsFile {
         for queue in queues.all() {
             if let Some(end) = queue.reported_end().max(queue.max_offset_if_all_expired()) {
                 // Writing to a string does not fail.
-                let _infallible = writeln!(text, "{end} {} {}", queue.id, queue.topic);
+                let _write_result = writeln!(text, "{end} {} {}", queue.id, queue.topic);
             }
         }
         disk.replace(&self.path, text.as_bytes(), None).map_err(|error| {

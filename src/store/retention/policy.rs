@@ -22,13 +22,13 @@ pub(crate) struct SegmentInfo {
 
 /// Returns the log files among the entries of the commit log directory, oldest first.
 pub(crate) fn list_segments(entries: &[DirEntry]) -> Vec<SegmentInfo> {
-    let age = |entry: &DirEntry| {
+    let to_segment = |entry: &DirEntry| {
         let base = layout::parse_offset_name(&entry.name)?;
         Some(SegmentInfo { base, modified: Millis(entry.modified_millis), bytes: entry.len })
     };
-    let mut ages: Vec<_> = entries.iter().filter(|entry| !entry.is_dir).filter_map(age).collect();
-    ages.sort_by_key(|segment| segment.base);
-    ages
+    let mut segments: Vec<_> = entries.iter().filter(|entry| !entry.is_dir).filter_map(to_segment).collect();
+    segments.sort_by_key(|segment| segment.base);
+    segments
 }
 
 /// If, between two checks, the wall clock advances further than the monotonic clock by more than this, the wall clock

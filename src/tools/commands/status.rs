@@ -53,7 +53,6 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         }
     };
     if !status.is_healthy {
-        // This makes the command exit with a non-zero code.
         out.set_failure_exit_code();
     }
     out.show(&status, |out| print_health(&status.health, out))

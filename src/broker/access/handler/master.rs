@@ -124,7 +124,7 @@ impl Users {
                               failover may lose it; repeat it when they are back";
                 return Err(Error::Failed { reason: reason.to_owned() });
             }
-            let _timeout_is_ignored = tokio::time::timeout(GROUP_POLL_INTERVAL, sessions.changed()).await;
+            let _wait_result = tokio::time::timeout(GROUP_POLL_INTERVAL, sessions.changed()).await;
         }
     }
 }

@@ -38,6 +38,7 @@ use pre_online::{AwaitedSlaves, PreOnline};
 /// `BrokerController` starts it as isolated).
 #[must_use]
 pub fn has_pre_online_phase(config: &crate::config::Broker) -> bool {
+    // `acting_master` is the setting `enableSlaveActingMaster`, and `total` is `totalReplicas`.
     config.dledger.is_none()
         && config.group.acting_master
         && !config.group.skip_pre_online

@@ -285,9 +285,9 @@ impl Delays {
             let (min, max) = range(queue_of(index + 1));
             level.next = level.next.clamp(min, max.max(min));
             level.durable = level.durable.min(level.next);
-            let expired = level.pending_deliveries.is_empty() && level.durable < level.next;
-            level.first_missing =
-                expired.then_some(level.durable).or(level.first_missing).filter(|_| others_may_have_more);
+            let has_expired_messages = level.pending_deliveries.is_empty() && level.durable < level.next;
+            let first_expired = has_expired_messages.then_some(level.durable);
+            level.first_missing = first_expired.or(level.first_missing).filter(|_| others_may_have_more);
             level.max_offset = max;
             level.due = now;
         }

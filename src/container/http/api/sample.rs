@@ -28,22 +28,22 @@ pub(super) struct Sample {
 impl Sample {
     /// Takes a snapshot of every broker. The `CollectionCost` determines how long the sample is cached.
     pub(super) async fn collect(components: &Components) -> (Sample, CollectionCost) {
-        let (mut snapshots, mut is_complete, mut work) = (BTreeMap::new(), true, CollectionCost::default());
+        let (mut snapshots, mut is_complete, mut cost) = (BTreeMap::new(), true, CollectionCost::default());
         for (broker, snapshot) in collect_snapshots(&components.supervisor, &components.env).await {
-            work.brokers += 1;
+            cost.brokers += 1;
             // Skip a hung broker. Only its snapshot from before the hang is available, with outdated rates and lags.
             let Some(snapshot) = snapshot.filter(|_| !broker.state.is_stalled(components.env.clock.monotonic())) else {
                 is_complete &= !matches!(broker.state, State::Serving(_));
                 continue;
             };
-            work.entries += snapshot.incoming.len() + snapshot.outgoing.len() + snapshot.lags.len();
-            work.entries += snapshot.aggregated_key_count;
+            cost.entries += snapshot.incoming.len() + snapshot.outgoing.len() + snapshot.lags.len();
+            cost.entries += snapshot.aggregated_key_count;
             snapshots.insert(broker.identity, snapshot);
         }
         let mut groups = groups::rows(snapshots.values().map(Arc::as_ref).collect()).await;
         groups.is_complete &= is_complete;
         let rate_history = sum_histories(snapshots.values().map(|snapshot| &snapshot.rate_history[..]));
-        (Sample { snapshots, groups, rate_history }, work)
+        (Sample { snapshots, groups, rate_history }, cost)
     }
 
     /// Returns a broker's snapshot, unless the broker has stopped or hung since it was taken.

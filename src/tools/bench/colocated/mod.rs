@@ -86,6 +86,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     let mut arguments = arguments.clone();
     if arguments.quick {
         let duration = Duration::from_millis(300);
+        // `hosts` lists the broker counts to try.
         arguments = Arguments { rounds: 1, duration, rates: vec![200], hosts: vec![3], ..arguments };
     }
     arguments.rates.sort();
@@ -99,15 +100,15 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     raise_file_limit();
     let class_path = class_path.as_deref();
     let progress = Progress::items("measurements", Some(0));
-    let trial =
+    let runner =
         TrialRunner { env, arguments: &arguments, program: &program, class_path, ports: Ports::default(), progress };
-    trial.progress.set_total(trial.planned_samples());
+    runner.progress.set_total(runner.planned_samples());
     let (mut samples, mut failures) = (Vec::new(), Vec::new());
     tokio::select! {
-        () = measure(&trial, &mut samples, &mut failures) => {}
+        () = measure(&runner, &mut samples, &mut failures) => {}
         _ = tokio::signal::ctrl_c() => failures.push("interrupted by Ctrl-C before the run was complete".to_owned()),
     }
-    drop(trial);
+    drop(runner);
     let report = Report {
         date: date(env.clock.as_ref()),
         revision: machine::revision(),
@@ -133,23 +134,23 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
 
 /// Runs all rounds. The two mqcontainer deployments alternate, so that background activity on the machine affects both.
 /// The Java brokers are warmed up only once, so their rounds run consecutively.
-async fn measure(trial: &TrialRunner<'_>, samples: &mut Vec<Sample>, failures: &mut Vec<String>) {
-    for round in 0..trial.arguments.rounds {
+async fn measure(runner: &TrialRunner<'_>, samples: &mut Vec<Sample>, failures: &mut Vec<String>) {
+    for round in 0..runner.arguments.rounds {
         let mut kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessPerBroker];
         if round % 2 == 1 {
             kinds.reverse();
         }
         for kind in kinds {
-            trial.announce_round(kind, round);
-            if let Err(error) = trial.run_mqcontainer_round(kind, round, samples).await {
+            runner.announce_round(kind, round);
+            if let Err(error) = runner.run_mqcontainer_round(kind, round, samples).await {
                 failures.push(format!("round {}, {}: {error}", round + 1, kind.name()));
             }
         }
     }
-    if trial.class_path.is_some() {
-        let (name, rounds) = (DeploymentKind::JavaContainer.name(), trial.arguments.rounds);
-        trial.progress.suspend(|| eprintln!("{name}: warming up the JIT compiler, then {rounds} rounds"));
-        if let Err(error) = trial.run_java_rounds(samples).await {
+    if runner.class_path.is_some() {
+        let (name, rounds) = (DeploymentKind::JavaContainer.name(), runner.arguments.rounds);
+        runner.progress.suspend(|| eprintln!("{name}: warming up the JIT compiler, then {rounds} rounds"));
+        if let Err(error) = runner.run_java_rounds(samples).await {
             failures.push(format!("{}: {error}", DeploymentKind::JavaContainer.name()));
         }
     }
