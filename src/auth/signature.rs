@@ -55,17 +55,18 @@ pub enum AuthenticationError {
     #[error("the authorization or x-mq-date-time header is missing or malformed")]
     Malformed,
     /// No user has this name.
-    #[error("{REJECTED}")]
+    #[error("{BAD_CREDENTIALS}")]
     UnknownUser,
     /// The user is disabled.
-    #[error("{REJECTED}")]
+    #[error("{BAD_CREDENTIALS}")]
     DisabledUser,
     /// The signature is absent or was not made with the user's secret key.
-    #[error("{REJECTED}")]
+    #[error("{BAD_CREDENTIALS}")]
     WrongSignature,
 }
 
-const REJECTED: &str = "check signature failed. The access key or the secret key is wrong, or the user is disabled.";
+const BAD_CREDENTIALS: &str =
+    "check signature failed. The access key or the secret key is wrong, or the user is disabled.";
 
 impl AuthenticationError {
     /// Returns the exact reason, which must not be sent to the client.

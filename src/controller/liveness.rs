@@ -53,6 +53,7 @@ impl Heartbeat {
         self.received_at.plus(self.timeout_millis)
     }
 
+    /// Returns the id of the broker's current run, which the report calls `life`.
     pub(super) fn incarnation(&self) -> Option<i64> {
         self.report.as_ref().map(|report| report.life)
     }
@@ -69,6 +70,7 @@ impl Heartbeat {
 pub(super) struct GroupLiveness {
     /// The last heartbeat of each replica, keyed by replica id.
     pub(super) heartbeats: BTreeMap<i64, Heartbeat>,
+    /// Counts of the elections that this Controller has run for the group.
     pub(super) elections: ElectionCounts,
     pub(super) master_state: MasterState,
 }

@@ -48,17 +48,18 @@ impl ProxyMetrics {
         self.0.tls.files()
     }
 
-    /// Sets the gauges to their current values. `is_local` is true if this process also runs brokers.
-    pub fn update_gauges(&self, is_local: bool) {
+    /// Sets the gauges to their current values. `is_local_mode` is true if this process also runs brokers.
+    pub fn update_gauges(&self, is_local_mode: bool) {
         let ProxyMetrics(shared) = self;
         let (recorder, sessions) = (&shared.metrics.recorder, shared.sessions.all());
         let (cluster, node) = (shared.options.cluster.clone(), shared.grpc_address.to_string());
-        let mode = if is_local { "local" } else { "cluster" };
+        let mode = if is_local_mode { "local" } else { "cluster" };
         recorder.gauge(&series::PROXY_UP, &[cluster.into(), "proxy".into(), node.into(), mode.into()]).set(1.0);
+        let long_polls_max = shared.options.long_polls;
         for (family, value) in [
             (&series::PROXY_CONNECTIONS, shared.metrics.open_connections.load(Relaxed)),
             (&series::PROXY_SESSIONS, sessions.len()),
-            (&series::PROXY_LONG_POLLS, shared.options.long_polls - shared.long_polls.available_permits()),
+            (&series::PROXY_LONG_POLLS, long_polls_max - shared.long_polls.available_permits()),
             (&series::PROXY_LEASES, sessions.iter().map(|session| session.lease_count()).sum()),
         ] {
             recorder.gauge(family, &[]).set(to_sample(value as u64));

@@ -160,6 +160,7 @@ impl Proxy {
             owner: Arc::clone(&owner),
         });
         let remoting = (options.remoting_port != 0).then(|| remoting::open(&shared, client(), dispatch)).transpose()?;
+        // Reload the certificate and key files periodically.
         shared.tls.files().iter().for_each(|files| files.watch(options.certificate_interval, &shared.env));
         shared.spawn(TaskKind::Access, follow_access_changes(Arc::clone(&shared)));
         shared.spawn(TaskKind::Listener, grpc::accept(Arc::clone(&shared), listener.into_socket()));
@@ -184,7 +185,7 @@ impl Proxy {
     /// stay invisible, so that their consumers can still acknowledge them.
     pub async fn stop(self) {
         let serving_tasks = &self.shared.env.tasks;
-        let _timed_out = tokio::time::timeout(SHUTDOWN_TIMEOUT, session::renew_before_shutdown(&self.shared)).await;
+        let _renew_result = tokio::time::timeout(SHUTDOWN_TIMEOUT, session::renew_before_shutdown(&self.shared)).await;
         serving_tasks.cancel();
         if let Some(listener) = self.remoting {
             listener.close().await;

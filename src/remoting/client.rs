@@ -394,8 +394,8 @@ async fn run_timeout_sweeps(open: Arc<OpenConnections>, transport: Arc<Transport
             _ = interval.tick() => open.sweep(&transport),
         }
     }
-    // `limits().drain` is how long to wait for the outstanding responses.
-    open.drain(transport.limits().drain).await;
+    let drain_timeout = transport.limits().drain;
+    open.drain(drain_timeout).await;
 }
 
 fn connect_error(address: &str, reason: String) -> CallError {

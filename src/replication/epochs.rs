@@ -206,7 +206,7 @@ impl Epochs {
         let mut lines = String::new();
         for epoch in &self.list {
             // Writing to a string does not fail.
-            let _infallible = writeln!(lines, "{}-{}", epoch.number, epoch.start.0);
+            let _write_result = writeln!(lines, "{}-{}", epoch.number, epoch.start.0);
         }
         format!("{}\n{}\n{lines}", self.list.len(), crc(&lines))
     }

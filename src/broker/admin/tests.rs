@@ -578,8 +578,8 @@ fn connections_are_listed() {
         ),
         "{table}"
     );
-    let known = body(&mut broker, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "g"), ("topic", "t")]);
-    assert!(known.contains(r#""subString":"*""#), "{known}");
+    let subscription = body(&mut broker, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "g"), ("topic", "t")]);
+    assert!(subscription.contains(r#""subString":"*""#), "{subscription}");
     assert_eq!(
         body(&mut broker, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "h"), ("topic", "t")]),
         r#"{"group":"h","topic":"t"}"#

@@ -143,10 +143,11 @@ impl PopService {
         new_queues: &mut Vec<NewQueue>,
         cx: &mut Context<'_>,
     ) -> Vec<QueueBacklog> {
-        let Some([v1, v2]) = self.polls.get(topic_group).map(|existing| existing.retry_topics.clone()) else {
+        let Some([v1, v2]) = self.polls.get(topic_group).map(|polls| polls.retry_topics.clone()) else {
             return Vec::new();
         };
         let options = &cx.turn.config.pop;
+        // `v1` and `v2` are the names of the retry topic in RocketMQ's old and new naming scheme.
         let retries = [(!options.retry_v2 || options.reads_retry_v1).then_some(v1), Some(v2)];
         let retries = retries.into_iter().flatten().filter(|_| !topic_name::is_retry(&topic_group.topic));
         let mut backlogs: Vec<QueueBacklog> = Vec::new();

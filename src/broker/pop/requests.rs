@@ -2,11 +2,7 @@
 //! NOTIFICATION (200054) and POLLING_INFO (200055), and builds their empty responses.
 //!
 //! A *poll* is a pop, notification or peek that may wait for messages. The *journal* writes POP checkpoints and acks to
-//! the revive topic, and delays each response until its records are written. All checkpoints go to queue
-//! `DEFAULT_REVIVE_QUEUE` of that topic. `ORDERED_REVIVE_QUEUE` is not a real queue: a response carries this id to tell
-//! the client that the pop was ordered.
-//!
-//! `cx` holds the parts of the broker that POP borrows for a call.
+//! the revive topic, and delays each response until its records are written.
 
 use std::sync::Arc;
 
@@ -55,6 +51,7 @@ const CHECKPOINTS_MAX: usize = 1_000_000;
 const GROUP_INVISIBLE_MAX: usize = 1_024;
 
 impl PopService {
+    /// Handles the POP request with the id `to`. `cx` holds the parts of the broker that POP borrows for the call.
     pub fn handle_request(
         &mut self,
         to: RequestId,
@@ -92,6 +89,7 @@ impl PopService {
         let age = if header.born_time == 0 { 0 } else { cx.turn.time.wall.since(Millis(header.born_time)).max(0) };
         let remaining_millis = header.poll_time.saturating_sub(age);
         let options = &cx.turn.config.pop;
+        // `polls_in_all` and `polls_per_queue` limit the waiting polls of the broker, and of one group in one queue.
         let is_full = self.polls.len() >= options.polls_in_all
             || self.polls.get(&topic_group).map_or(0, |poll_queue| poll_queue.count_for_queue(queue))
                 >= options.polls_per_queue;
@@ -245,6 +243,8 @@ fn parse_filters(header: &PopRequest<'_>, cx: &mut Context<'_>) -> Result<(TagFi
 
 /// Returns the header fields that every pop response carries.
 pub(super) fn pop_header(poll: &Poll, pop_time: Millis) -> PopResponse<'static> {
+    // All checkpoints go to queue `DEFAULT_REVIVE_QUEUE` of the revive topic. `ORDERED_REVIVE_QUEUE` is not a real
+    // queue: this id tells the client that the pop was ordered.
     let revive_qid = if poll.is_ordered { ORDERED_REVIVE_QUEUE } else { DEFAULT_REVIVE_QUEUE };
     PopResponse { pop_time, invisible_time: poll.invisible_time, revive_qid, ..PopResponse::default() }
 }

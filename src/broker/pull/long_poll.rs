@@ -332,7 +332,8 @@ mod tests {
             let mut pending = PendingPulls::default();
             (0..1_000).for_each(|id| pending.hold(pull(id, "t", 0, TagFilter::All, 10)).unwrap());
             let (now, mut released) = (Moment(if is_timeout { 10 } else { 0 }), Vec::new());
-            for _message in 0..if is_timeout { 0 } else { 2 } {
+            let new_messages = if is_timeout { 0 } else { 2 };
+            for _ in 0..new_messages {
                 released.extend(ids(pending.release_matching(&"t".into(), QueueId(0), QueueOffset(0), 0)));
                 assert_eq!(released.len(), RELEASES_PER_TURN_MAX);
             }

@@ -61,7 +61,8 @@ pub(crate) fn start(
     owner: &Arc<str>,
 ) -> Sender<EscapeRequest> {
     let (sender, receiver) = mailbox::bounded(QUEUED_MAX);
-    if config.group.acting_master {
+    let may_act_as_master = config.group.acting_master;
+    if may_act_as_master {
         let bridge = Arc::new(Bridge {
             context: context(),
             identity: config.identity.clone(),
@@ -127,7 +128,7 @@ impl Bridge {
             tracing::debug!(broker = %self.identity, topic = message.topic, reason, "no other master accepted the message");
         }
         // A broker that has stopped needs no result.
-        let _broker_stopped = done.send(outcome);
+        let _send_result = done.send(outcome);
     }
 
     /// Tries the masters in this process, and then those in the topic's route, until one stores the message.

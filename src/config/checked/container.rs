@@ -328,8 +328,8 @@ pub struct Proxy {
     pub cluster: String,
     /// `grpc.advertised_address`: the `host:port` advertised in routes to gRPC clients.
     pub advertised: String,
-    /// `useEndpointPortFromRequest`: whether routes advertise the port that the client used instead of
-    /// `grpcServerPort`.
+    /// `useEndpointPortFromRequest`: whether routes repeat the port that the client named in its request, instead of
+    /// advertising `grpcServerPort`.
     pub repeats_port: bool,
     /// `topics.auto_create`: whether the Proxy creates an unknown topic that a gRPC client requests.
     pub creates_topics: bool,
@@ -358,7 +358,7 @@ pub struct Proxy {
     /// `messageDelayLevel`, or `None` unless `useDelayLevel` is set.
     pub delay_levels: Option<DelayLevels>,
     /// `maxTransactionRecoverySecond`: maximum delay that a producer may request before a transaction's first
-    /// check-back.
+    /// check-back, which the gRPC API calls transaction recovery.
     pub recovery_max: Duration,
     /// `defaultInvisibleTimeMills`: how long a push consumer's message stays invisible (is "leased") unless the Proxy
     /// renews it.

@@ -129,6 +129,7 @@ pub(super) const CONTAINER: &[Key] = &[
 
 pub(super) const HTTP: &[Key] = &[Key::new(
     "listen",
+    // An IP address with a port. Host names are not accepted.
     Kind::Endpoint,
     "127.0.0.1:5557",
     "Address of /metrics, /livez, /readyz and /brokers, one endpoint for the whole process.",

@@ -1,4 +1,4 @@
-//! Switches for Java features that mqcontainer does not support. They are "idle" keys: accepted, but without effect. A
+//! Switches for Java features that mqcontainer does not support. They are accepted, but have no effect. A
 //! configuration that enables one still starts, with a warning that describes what happens instead.
 
 use super::{Key, Kind};

@@ -202,6 +202,7 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered_at: &[&str]) -> V
         json["master"] = json!(broker.upstream.address);
         json["master_ha"] = json!(broker.upstream.ha_address);
     }
+    // `group` is the name of the broker's DLedger group, and `standing` is its Raft role, term and leader.
     if let Some(group) = &broker.group {
         json["dledger"] = dledger_json(group, broker.standing.as_ref());
         json["dledger"]["member"] = json!(broker.member.map(|member| member.to_string()));
@@ -216,6 +217,7 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered_at: &[&str]) -> V
             "sync_state_set": replica.sync_state_set.iter().map(|id| id.0).collect::<Vec<_>>(),
             // Whether the replica may have lost messages.
             "in_doubt": replica.in_doubt,
+            // The address of the leader among the Controllers.
             "leader": replica.controller.as_deref(),
         });
     }
@@ -229,7 +231,8 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered_at: &[&str]) -> V
     }
     if let State::Serving(serving) = &broker.state {
         json["recovered_messages"] = json!(serving.recovered);
-        json["start_ms"] = json!(u64::try_from(serving.took.as_millis()).unwrap_or(u64::MAX));
+        let startup_duration = serving.took;
+        json["start_ms"] = json!(u64::try_from(startup_duration.as_millis()).unwrap_or(u64::MAX));
     }
     json
 }

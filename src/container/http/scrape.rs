@@ -204,8 +204,7 @@ impl Scraper {
         self.metrics.counter(&series::LOG_SYNCS, &[]).absolute(pool.sync_count());
     }
 
-    /// Records the traffic between the members of DLedger groups. In the exported metric name, "letters" means Raft
-    /// messages.
+    /// Records the traffic between the members of DLedger groups.
     fn record_dledger_transport(&self) {
         let counters = self.dledger_transport.counters();
         self.metrics.gauge(&series::RAFT_STREAMS, &[]).set(to_sample(counters.streams.load(Ordering::Relaxed)));
@@ -275,6 +274,7 @@ fn add_state(out: &mut Exposition, owner: &OwnerLabels, broker: &BrokerStatus, i
     if let Some(replica) = broker.controller_mode_status() {
         add_controller_mode_status(out, owner, &replica);
     }
+    // `standing` is a DLedger member's Raft role, term and leader.
     if let (Some(raft_status), Some(member)) = (&broker.standing, broker.member) {
         add_raft_status(out, owner, &member.to_string(), raft_status);
     }
@@ -311,7 +311,8 @@ fn add_raft_status(out: &mut Exposition, owner: &OwnerLabels, member: &str, raft
 
 /// Adds the metrics that only a running broker has. Its mailbox is the queue of requests that wait for its task.
 fn add_serving(out: &mut Exposition, owner: &OwnerLabels, serving: &Serving) {
-    out.add(&series::BROKER_START_SECONDS, Some(owner), &[], serving.took.as_secs_f64());
+    let startup_duration = serving.took;
+    out.add(&series::BROKER_START_SECONDS, Some(owner), &[], startup_duration.as_secs_f64());
     out.add(&series::MAILBOX_DEPTH, Some(owner), &[], to_sample(serving.handle.queued_requests() as u64));
     out.add(&series::MAILBOX_REFUSED, Some(owner), &[], to_sample(serving.handle.rejected_requests()));
     add_stages(out, owner, serving.handle.stage_metrics());

@@ -81,7 +81,7 @@ impl BufferedSocket {
             // Do not finish a stalled write here: `h2` may be waiting for the socket to become writable, and could miss
             // that wake-up. `h2` flushes by itself whenever the socket wakes the task.
             if !state.is_stalled {
-                let _may_be_pending = state.poll_send(context)?;
+                let _send_result = state.poll_send(context)?;
             }
             polled.map(Ok)
         })

@@ -125,7 +125,8 @@ async fn send(call: &mut Call) -> Result<Code, GrpcFailure> {
 async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, GrpcFailure> {
     const MESSAGES_FIELD: u32 = 1;
     const BODY_FIELD: u32 = 4;
-    let request = call.requests.single_frame(call.caller.shared().options.send_bytes).await?;
+    let send_bytes_max = call.caller.shared().options.send_bytes;
+    let request = call.requests.single_frame(send_bytes_max).await?;
     if request.len() > SMALL_MESSAGE_BYTES {
         let messages = || fields(&request, MESSAGES_FIELD);
         let bodies = messages().filter_map(|message| fields(message, BODY_FIELD).next()).map(<[u8]>::len);

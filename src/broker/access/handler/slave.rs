@@ -64,16 +64,16 @@ enum Failure {
 }
 
 impl Users {
-    /// Replicates users from the master at the address `source` until the future is dropped.
-    pub(super) async fn replicate(&self, id: BrokerId, source: Option<&str>) {
-        let Some(credentials) = &self.context.credentials else { return self.set_link(Link::Unsupported, source) };
-        let Some(master) = source else { return self.set_link(Link::Down, source) };
+    /// Replicates users from the master at the address `upstream` until the future is dropped.
+    pub(super) async fn replicate(&self, id: BrokerId, upstream: Option<&str>) {
+        let Some(credentials) = &self.context.credentials else { return self.set_link(Link::Unsupported, upstream) };
+        let Some(master) = upstream else { return self.set_link(Link::Down, upstream) };
         let (mut master_state, mut last_failure) = (None, None);
         loop {
             let (reason, delay) = match self.exchange(id, (master, credentials), master_state.take()).await {
                 Ok(state) => {
                     (master_state, last_failure) = (state, None);
-                    self.set_link(Link::Synced, source);
+                    self.set_link(Link::Synced, upstream);
                     continue;
                 }
                 Err(Failure::Unavailable(reason)) => {
@@ -85,7 +85,7 @@ impl Users {
                     ((!is_unsupported).then_some(reason), POLL_INTERVAL)
                 }
             };
-            self.set_link(Link::Down, source);
+            self.set_link(Link::Down, upstream);
             if reason.is_some() && reason != last_failure {
                 tracing::warn!(broker = %self.owner, master, ?reason, "users are not replicated; this broker's credentials must be a super user of its master");
                 last_failure = reason;

@@ -89,8 +89,8 @@ impl StatsQuery {
             StatsQuery::Group(source, group) => Ok(ok_json(&source.read_group(view, group, read_mode)?)),
             StatsQuery::AllGroups(source, groups) => Ok(ok_json(&source.read_all_groups(view, groups, read_mode)?)),
             StatsQuery::TimeSpan { now, queues } => {
-                let span = |(queue, range, consumed): &(MessageQueue, TopicOffset, QueueOffset)| {
-                    time_span(view, *now, queue, *range, *consumed, read_mode)
+                let span = |(queue, range, committed): &(MessageQueue, TopicOffset, QueueOffset)| {
+                    time_span(view, *now, queue, *range, *committed, read_mode)
                 };
                 let spans: Result<Vec<_>, ReadError> = queues.iter().map(span).collect();
                 Ok(ok_json(&ConsumeTimeSpan { consume_time_span_set: spans? }))
@@ -124,20 +124,20 @@ fn time_span(
     now: Millis,
     queue: &MessageQueue,
     range: TopicOffset,
-    consumed: QueueOffset,
+    committed: QueueOffset,
     read_mode: ReadMode,
 ) -> Result<QueueTimeSpan, ReadError> {
     let time = |offset| store_time_at(view, queue, offset, read_mode).map(|time| time.unwrap_or(-1));
     let min_time_stamp = time(range.min_offset)?;
     let mut span = QueueTimeSpan {
-        consume_time_stamp: if consumed.0 > 0 { time(consumed.0 - 1)? } else { min_time_stamp },
+        consume_time_stamp: if committed.0 > 0 { time(committed.0 - 1)? } else { min_time_stamp },
         delay_time: 0,
         max_time_stamp: time(range.max_offset - 1)?,
         message_queue: queue.clone(),
         min_time_stamp,
     };
-    if consumed.0 < range.max_offset {
-        let next = store_time_at(view, queue, consumed.0.max(range.min_offset), read_mode)?;
+    if committed.0 < range.max_offset {
+        let next = store_time_at(view, queue, committed.0.max(range.min_offset), read_mode)?;
         span.delay_time = next.map_or(0, |next| now.0.saturating_sub(next));
     }
     Ok(span)
@@ -244,8 +244,8 @@ pub(crate) fn consume_time_span(
     let topic = header.topic;
     let (_, config) = catalogue.topic_or_light_queue(turn, topic)?;
     let queues = (0..config.write_queue_nums).map(|queue_id| {
-        let consumed = consumption.offsets.get(topic, header.group, QueueId(queue_id)).unwrap_or(QueueOffset(-1));
-        (message_queue(turn, topic, queue_id), offset_range(turn, topic, queue_id), consumed)
+        let committed = consumption.offsets.get(topic, header.group, QueueId(queue_id)).unwrap_or(QueueOffset(-1));
+        (message_queue(turn, topic, queue_id), offset_range(turn, topic, queue_id), committed)
     });
     Ok(Query::Stats(StatsQuery::TimeSpan { now: turn.time.wall, queues: queues.collect() }))
 }

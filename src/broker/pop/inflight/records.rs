@@ -8,9 +8,6 @@
 //! which they are stored, so one that is invisible for hours would block all later ones. Such a checkpoint therefore
 //! has a tag that Java ignores, and a *twin*: a copy in Java's format that is sent through a timer. Its acks have twins
 //! as well.
-//!
-//! `CheckpointExtras` holds the fields that only mqcontainer writes. Its `kept_offsets` locate the messages' copies in
-//! the internal topic `POP_KEPT`, which the broker makes before retention deletes the originals.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -69,6 +66,8 @@ impl RecordBuilder<'_> {
     #[must_use]
     pub fn checkpoint(&self, checkpoint: &Checkpoint, next: QueueOffset) -> NewMessage {
         let Checkpoint { key, leases, .. } = checkpoint;
+        // These are the fields that only mqcontainer writes. `kept_offsets` locate the messages' copies in the internal
+        // topic `POP_KEPT`. The broker makes those copies before retention deletes the originals.
         let extras = CheckpointExtras {
             attempt: checkpoint.attempt_id.as_deref().map(Cow::Borrowed),
             kept_offsets: values_unless_all_default(leases, None, |lease| lease.kept_offset.map(|copy| copy.0)),
@@ -278,11 +277,9 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
     let extras = body.extras.unwrap_or_default();
     let indexes = (0..body.messages.unwrap_or(0).min(BATCH_MAX)).zip(0..);
     let unacked = indexes.filter(|(index, _)| body.acked_bits.unwrap_or(0) >> index & 1 == 0);
-    let leases = unacked.map(|(index, default_distance)| Lease {
+    let leases = unacked.map(|(index, default_delta)| Lease {
         offset: QueueOffset(
-            key.start
-                .0
-                .saturating_add(body.offset_deltas.get(index).map_or(default_distance, |distance| *distance).max(0)),
+            key.start.0.saturating_add(body.offset_deltas.get(index).map_or(default_delta, |delta| *delta).max(0)),
         ),
         delivered_at: extras.delivered_at.get(index).copied().map_or(key.pop_time, Millis),
         redeliveries: extras.redeliveries.get(index).copied().unwrap_or(0),

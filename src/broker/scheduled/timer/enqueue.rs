@@ -23,7 +23,8 @@ pub fn transform_timer_message(turn: &Turn, message: &mut NewMessage) -> Result<
     // A message with a delay level has already been moved to the schedule topic. It stays there because, as in Java, a
     // delay level takes precedence over a delivery time.
     let is_already_scheduled = matches!(&*message.topic, topic_name::WHEEL_TIMER | topic_name::SCHEDULE);
-    if !timer_properties.has_delivery_time() || timer_properties.slot.is_some() || is_already_scheduled {
+    let has_waited_as_timer = timer_properties.slot.is_some();
+    if !timer_properties.has_delivery_time() || has_waited_as_timer || is_already_scheduled {
         return Ok(None);
     }
     if !options.enabled {
@@ -32,22 +33,18 @@ pub fn transform_timer_message(turn: &Turn, message: &mut NewMessage) -> Result<
     let illegal = |reason: &str| Error::MessageIllegal { reason: format!("timer message illegal, {reason}") };
     let time =
         timer_properties.delivery_time(now).ok_or_else(|| illegal("its delay or delivery time is not an integer"))?;
+    let is_recall = timer_properties.recalls.is_some();
     if time <= now {
-        return if timer_properties.recalls.is_some() {
-            Err(illegal("the message to delete is already due"))
-        } else {
-            Ok(None)
-        };
+        return if is_recall { Err(illegal("the message to delete is already due")) } else { Ok(None) };
     }
     if time.since(now) > options.delay_max_millis {
         let (delay, max) = (time.since(now), options.delay_max_millis);
         return Err(illegal(&format!("its delay of {delay}ms is above the max delay {max}ms (timerMaxDelaySec)")));
     }
     let slot = timer::slot_of(time, options.precision_millis);
-    if timer_properties.recalls.is_none()
-        && turn.view.timer_metrics().is_some_and(|wheel| wheel.congested_slots.binary_search(&slot).is_ok())
-    {
-        return Err(Error::TimerCongested { max: options.slot_max });
+    if !is_recall && turn.view.timer_metrics().is_some_and(|wheel| wheel.congested_slots.binary_search(&slot).is_ok()) {
+        let timers_per_slot_max = options.slot_max;
+        return Err(Error::TimerCongested { max: timers_per_slot_max });
     }
     Ok(Some(schedule_as_timer(turn, message, time)))
 }

@@ -64,12 +64,12 @@ impl TopicRow {
 /// Lists the topics of every broker group. Also returns the number of brokers and entries that were read. This cost
 /// determines how long the result is cached.
 pub(super) async fn collect(components: &Components) -> (Rows<TopicRow>, CollectionCost) {
-    let (mut topics, mut is_complete, mut work) = (BTreeMap::new(), true, CollectionCost::default());
+    let (mut topics, mut is_complete, mut cost) = (BTreeMap::new(), true, CollectionCost::default());
     for broker in one_replica_per_group(components.supervisor.brokers()) {
         let State::Serving(serving) = &broker.state else { continue };
-        work.brokers += 1;
+        cost.brokers += 1;
         let add = |topic: TopicEntry| {
-            work.entries += 1;
+            cost.entries += 1;
             if topics.len() < TOPICS_MAX || topics.contains_key(&topic.name) {
                 topics.entry(Arc::clone(&topic.name)).or_insert_with(|| TopicRow::new(&topic)).add(&topic);
             }
@@ -77,7 +77,7 @@ pub(super) async fn collect(components: &Components) -> (Rows<TopicRow>, Collect
         is_complete &= serving.handle.list_topics(&components.env, add).await.is_some();
     }
     is_complete &= topics.len() < TOPICS_MAX;
-    (Rows { rows: topics.into_values().collect(), is_complete }, work)
+    (Rows { rows: topics.into_values().collect(), is_complete }, cost)
 }
 
 /// Selects one serving broker of each group, preferably the master, so that replicated messages count once.

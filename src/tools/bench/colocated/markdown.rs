@@ -256,10 +256,10 @@ mod tests {
         // Replace the samples of `Step::ProcessKill` with samples that hold both of its metrics, as those of a real run
         // do.
         report.samples.retain(|sample| sample.step != Step::ProcessKill);
-        for (kind, away, seconds) in
+        for (kind, brokers_down, seconds) in
             [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessPerBroker, 1.0, 0.2)]
         {
-            let mut samples = samples(kind, Step::ProcessKill, BenchMetric::BrokersDown, &[away; 3]);
+            let mut samples = samples(kind, Step::ProcessKill, BenchMetric::BrokersDown, &[brokers_down; 3]);
             for sample in &mut samples {
                 sample.metrics.insert(BenchMetric::DowntimeS, seconds);
             }

@@ -5,9 +5,6 @@
 //! - A DLedger follower waits until its leader is gone or a short timeout expires. The leader may be stopping at the
 //!   same time, and need this follower's acknowledgement to commit its last writes.
 //! - A master waits until its slaves have its log, because one of them may be the next master.
-//!
-//! `Core` is the state of the whole broker. `log.member` is set only in DLedger mode. "Unlogged" consumer offsets are
-//! those that the leader has not appended to its log yet.
 
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
@@ -27,9 +24,10 @@ impl Core {
     pub fn begin_ha_shutdown(&mut self, now: Now) {
         self.set_time(now);
         self.ha.links.shutdown_deadline = Some(self.turn.time.steady.plus(SLAVE_CATCH_UP_TIMEOUT_MILLIS));
+        // `log.member`, this broker's Raft member, is set only in DLedger mode.
         if let Some(member) = &self.ha.log.member {
-            let until = self.turn.time.steady.plus(MEMBER_SHUTDOWN_TIMEOUT_MILLIS);
-            self.ha.pending_shutdown = Some(PendingShutdown { leader: member.raft().leader(), deadline: until });
+            let deadline = self.turn.time.steady.plus(MEMBER_SHUTDOWN_TIMEOUT_MILLIS);
+            self.ha.pending_shutdown = Some(PendingShutdown { leader: member.raft().leader(), deadline });
             // Append the last consumer offsets at once.
             self.ha.next_offsets_record_at = self.turn.time.steady;
         }
@@ -43,6 +41,7 @@ impl Core {
         let now = self.turn.time.steady;
         let (leader, end) = (member.raft().leader(), self.turn.view.log_range().1);
         let is_replicated = || {
+            // Unlogged consumer offsets are those that the leader has not appended to its log yet.
             let is_committed = !self.consumption.offsets.has_unlogged() && member.raft().committed() >= end;
             is_committed && !member.raft().has_lagging_follower(now, end)
         };
