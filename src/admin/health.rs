@@ -77,13 +77,13 @@ impl AdminClient {
     pub async fn health(&self) -> Result<Health, Error> {
         let views =
             concurrently(self.namesrvs().iter().map(|address| self.fetch_registered_groups(address)).collect()).await;
-        let count = |groups: &Vec<ReplicaGroup>| groups.iter().flat_map(ReplicaGroup::members).count();
-        let Some(groups) = views.iter().flatten().max_by_key(|groups| count(groups)) else {
+        let count_brokers = |groups: &Vec<ReplicaGroup>| groups.iter().flat_map(ReplicaGroup::members).count();
+        let Some(groups) = views.iter().flatten().max_by_key(|groups| count_brokers(groups)) else {
             return Err(super::client::namesrv_error(views.into_iter().filter_map(Result::err).collect()));
         };
         let mut health = Health { problems: Vec::new(), namesrvs: Vec::new(), brokers: Vec::new() };
         for (address, view) in self.namesrvs().iter().zip(&views) {
-            health.namesrvs.push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count) });
+            health.namesrvs.push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count_brokers) });
             match view {
                 Err(error) => health.problems.push(error.to_string()),
                 Ok(view) if view != groups => {

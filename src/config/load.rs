@@ -1,8 +1,7 @@
 //! Loading of a [`Config`] from `container.toml` and the files that it refers to, and of a [`Broker`] from one `.conf`
 //! file.
 //!
-//! A `Document` holds the unvalidated tables of a file, and `Values` the validated values of one table. Admin ports of
-//! 0 mean that the container opens none.
+//! A `Document` holds the unvalidated tables of a file, and `Values` the validated values of one table.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -202,6 +201,7 @@ pub(super) fn build(
         || document.java_options.as_ref().is_some_and(|options| options.server != JavaServer::Container)
         || document.namesrv.iter().chain(&document.controller).any(is_properties_file)
     {
+        // Port 0 means that the container opens no admin port.
         container.ports = ContainerPorts { main: 0, fast: 0 };
     }
     warn_overridden_name_servers(&container, &brokers, &mut diagnostics.warnings);
@@ -250,12 +250,12 @@ fn check_not_empty(file_start: &SourceLocation, document: &Document, config: &Co
     if !declares_brokers && !has_server && !may_be_empty {
         let file = file_start.file.display().to_string();
         let is_java_container_file = document.container.as_ref().is_some_and(is_properties_file);
-        let missing = if is_java_container_file {
+        let advice = if is_java_container_file {
             "name the file of a broker in brokerConfigPaths"
         } else {
             "add a [[broker]], [namesrv], [controller] or [proxy] table"
         };
-        errors.push(Error::NothingToRun { file, missing });
+        errors.push(Error::NothingToRun { file, missing: advice });
     }
 }
 

@@ -1,5 +1,4 @@
-//! Generation of docs/reference/configuration.md and docs/reference/ignored-keys.md from the key table. `Key::idle` is
-//! set for a Java key that is accepted but has no effect, and holds the reason.
+//! Generation of docs/reference/configuration.md and docs/reference/ignored-keys.md from the key table.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -86,6 +85,7 @@ pub fn document() -> String {
     for section in Section::ALL {
         push(&mut out, format_args!("\n## {}\n", heading(section)));
         out.push_str("\n| key | value | default | live | meaning |\n|---|---|---|---|---|\n");
+        // Omit the Java keys that are accepted but have no effect. For those, `idle` holds the reason.
         for key in section.keys().filter(|key| key.idle.is_none()) {
             push_row(&mut out, key);
         }

@@ -1,8 +1,7 @@
 //! The embedded Controller: its port, its status on the HTTP endpoint and its metrics.
 //!
 //! Controllers form a Raft group, and `config.me` is this one's member number. A `GroupStatus` describes a different
-//! kind of group: the replicas of one broker name. A family is all series with one metric name. `out` collects the
-//! `/metrics` response one family at a time, and `out.wants` says whether it is collecting a given one.
+//! kind of group: the replicas of one broker name.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -167,6 +166,7 @@ struct ControllerSamples<'a> {
 
 impl ControllerSamples<'_> {
     fn add(&mut self, family: &'static Family, labels: &[&str], value: u64) {
+        // The response is built one family (all series with one metric name) at a time. Skip the other families.
         if self.out.wants(&[family]) {
             self.out.add(family, None, &[&self.base_labels, labels].concat(), to_sample(value));
         }

@@ -29,24 +29,24 @@ use crate::observe::logs;
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     /// Start a NameServer, like Java's mqnamesrv
-    Mqnamesrv(Words),
+    Mqnamesrv(RawArguments),
     /// Start a broker, like Java's mqbroker
-    Mqbroker(Words),
+    Mqbroker(RawArguments),
     /// Start a Proxy, like Java's mqproxy
-    Mqproxy(Words),
+    Mqproxy(RawArguments),
     /// Start a Controller, like Java's mqcontroller
-    Mqcontroller(Words),
+    Mqcontroller(RawArguments),
     /// Start a container of brokers, like Java's mqbrokercontainer
-    Mqbrokercontainer(Words),
+    Mqbrokercontainer(RawArguments),
     /// Stop the servers that one of these commands started, like Java's mqshutdown
-    Mqshutdown(Words),
+    Mqshutdown(RawArguments),
 }
 
 // The arguments of a Java command. clap passes them on unparsed, because it cannot express Java's options, such as
 // `-pc`.
 #[derive(clap::Args)]
 #[command(disable_help_flag = true)]
-pub(crate) struct Words {
+pub(crate) struct RawArguments {
     /// The arguments of Java's command; -h lists them
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENT")]
     words: Vec<OsString>,
@@ -83,7 +83,7 @@ pub(crate) enum Error {
 
 /// Runs `command`. `log_filter` is the value of `--log`.
 pub(crate) fn run(command: Command, log_filter: Option<&str>) -> Result<Finished, Error> {
-    let (server, Words { words }) = match command {
+    let (server, RawArguments { words }) = match command {
         Command::Mqnamesrv(words) => (Some(JavaServer::NameServer), words),
         Command::Mqbroker(words) => (Some(JavaServer::Broker), words),
         Command::Mqproxy(words) => (Some(JavaServer::Proxy), words),

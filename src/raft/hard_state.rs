@@ -44,7 +44,7 @@ impl HardState {
         let Membership { id, voters, learners } = &self.membership;
         let mut lines = String::new();
         // Writing to a string does not fail.
-        let _infallible = write!(
+        let _write_result = write!(
             lines,
             "term={}\nvotedFor={}\nmembership={}-{}\nvoters={}\nlearners={}\n",
             self.term,

@@ -1,5 +1,4 @@
-//! Resource limits and timeouts for connections. A push is a one-way request to a peer. The read throttle delays store
-//! reads until the peer has received its earlier responses.
+//! Resource limits and timeouts for connections.
 
 use std::time::Duration;
 
@@ -24,13 +23,14 @@ pub struct Limits {
     /// separate budget of half this limit. While that budget is exhausted, both the read size and the threshold for a
     /// big frame drop to 4 KiB.
     pub partial_bytes: usize,
-    /// Pushes and calls to a peer are refused while this many frames wait in its outbox (its queue of frames to write).
-    /// Responses are never refused, because the limit on requests in flight bounds them.
+    /// Pushes (one-way requests) and calls to a peer are refused while this many frames wait in its outbox (its queue
+    /// of frames to write). Responses are never refused, because the limit on requests in flight bounds them.
     pub outbox_frames: usize,
     /// Reading from a peer pauses while more than this many bytes wait to be written to it.
     pub outbox_pause_bytes: usize,
     /// A connection is closed when more than this many bytes wait to be written to its peer. Responses that are subject
-    /// to the read throttle do not count, because the throttle already bounds them.
+    /// to the read throttle do not count, because the throttle already bounds them: it delays store reads until the
+    /// peer has received its earlier responses.
     pub outbox_bytes: usize,
     /// Maximum bytes waiting to be written in the process. At the limit, connections whose peers do not read are
     /// closed.

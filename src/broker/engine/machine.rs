@@ -13,9 +13,6 @@
 //! ([`Host`]). No owner depends on the order above. The fast path is a cheaper way to handle ordinary sends, whose
 //! decoding is prepared outside the turn. The field `core.turn` is the context that handlers share: time, configuration
 //! and role.
-//!
-//! The machine also tells retention what to keep: `Store::pin_from` keeps the log that POP still needs, and
-//! `Store::retain_from` keeps the metadata changes that are not yet saved to a file.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -143,8 +140,8 @@ pub struct Machine {
     pub core: Core,
     /// The commit log and the files derived from it.
     pub store: Store,
-    /// The number of replication frames that the store rejected.
-    rejected_frames: u64,
+    /// The number of appends and truncations that replication requested and that could not be applied.
+    rejected_log_changes: u64,
     failure: Option<String>,
     scratch: Scratch,
 }
@@ -188,7 +185,7 @@ impl Machine {
     /// Creates a machine from the store and core that [`crate::broker::runtime::startup`] opened.
     #[must_use]
     pub fn new(store: Store, core: Core) -> Machine {
-        Machine { core, store, rejected_frames: 0, failure: None, scratch: Scratch::default() }
+        Machine { core, store, rejected_log_changes: 0, failure: None, scratch: Scratch::default() }
     }
 
     /// Runs one turn: handles the inputs, their consequences, and any work that is due. Requests may be left over if
@@ -238,7 +235,7 @@ impl Machine {
     /// Returns the state of the commit log that is published to replication links.
     #[must_use]
     pub fn log_state(&self) -> LogState {
-        self.core.ha.log_state(&self.core.turn, &self.store, self.rejected_frames)
+        self.core.ha.log_state(&self.core.turn, &self.store, self.rejected_log_changes)
     }
 
     fn handle_input(&mut self, now: Now, input: Input, actions: &mut Vec<Action>, host: &mut impl Host) {
@@ -249,7 +246,7 @@ impl Machine {
                 let (result, _) =
                     host.write(LogWrite::Replicated, || apply_replication((core, store), now, incoming, actions));
                 if let Err(error) = result {
-                    self.rejected_frames += 1;
+                    self.rejected_log_changes += 1;
                     if let ReplicationError::Fatal(reason) = error {
                         self.failure = Some(reason);
                     }
@@ -259,6 +256,7 @@ impl Machine {
             Input::JobLost => self.failure = Some("a store job panicked; see the log".to_owned()),
             Input::Job(done) => {
                 if done.is_disk_check() {
+                    // Tell retention which part of the log POP still needs.
                     self.store.pin_from(pop::handler::retention_pin(&self.core));
                 }
                 for event in self.store.complete(done, now.wall) {
@@ -282,7 +280,7 @@ impl Machine {
                     &self.core.turn,
                     format!("diverged: cannot quarantine the log data that the master lacks: {error}"),
                 );
-                self.rejected_frames += 1;
+                self.rejected_log_changes += 1;
             }
             event => tracing::info!(broker = %self.core.turn.identity, ?event, "store"),
         }
@@ -393,6 +391,7 @@ impl Machine {
         if !changes.is_empty() && self.core.ha.dledger_member().is_some() {
             self.core.handle(now, Event::MetadataChanged(changes), actions);
         }
+        // Retention must keep the metadata changes that are not yet saved to a file.
         self.store.retain_from(self.core.oldest_unsaved_metadata_change());
     }
 

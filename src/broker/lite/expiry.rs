@@ -3,8 +3,7 @@
 //!
 //! Only the master looks for expired lite topics, in a periodic *sweep*. It does not delete them directly. It writes
 //! the decision to the journal (an internal topic, see `journal.rs`), and every replica applies it from there
-//! (`store/consume_queue/lite_deletions.rs`). `generation` increases whenever the broker starts or stops serving
-//! consumers, and the result of a sweep from an earlier generation is ignored.
+//! (`store/consume_queue/lite_deletions.rs`).
 //!
 //! Each lite topic is stored as one queue. A `Scan` is a store read that runs outside the broker's actor.
 
@@ -43,6 +42,8 @@ pub(super) struct ExpiredQueue {
 
 #[derive(Debug)]
 struct ExpirySweep {
+    /// Increases whenever the broker starts or stops serving consumers. The result of a sweep from an earlier
+    /// generation is ignored.
     generation: u64,
     topics: TableSnapshot<TopicConfig>,
     now: Millis,

@@ -139,21 +139,21 @@ mod tests {
 
     #[test]
     fn writes_are_serialized_and_failed_changes_are_retried() {
-        let (mut file, mut actions) = (ConfigFileWrites::default(), Vec::<Action>::new());
-        file.on_update(RequestId(1), vec![change("a", "1")], Remarks::default(), &mut actions);
-        file.on_update(RequestId(2), vec![change("b", "1")], Remarks::default(), &mut actions);
-        file.on_update(RequestId(3), vec![change("a", "2")], Remarks::default(), &mut actions);
+        let (mut file_writes, mut actions) = (ConfigFileWrites::default(), Vec::<Action>::new());
+        file_writes.on_update(RequestId(1), vec![change("a", "1")], Remarks::default(), &mut actions);
+        file_writes.on_update(RequestId(2), vec![change("b", "1")], Remarks::default(), &mut actions);
+        file_writes.on_update(RequestId(3), vec![change("a", "2")], Remarks::default(), &mut actions);
         check(&mut actions, &[], &[&[("a", "1")]]);
-        file.on_written(Ok(()), &mut actions);
+        file_writes.on_written(Ok(()), &mut actions);
         check(&mut actions, &[(1, 0)], &[&[("b", "1"), ("a", "2")]]);
-        file.on_written(Err("full".to_owned()), &mut actions);
+        file_writes.on_written(Err("full".to_owned()), &mut actions);
         check(&mut actions, &[(2, 1), (3, 1)], &[]);
-        file.on_update(RequestId(4), Vec::new(), Remarks::default(), &mut actions);
+        file_writes.on_update(RequestId(4), Vec::new(), Remarks::default(), &mut actions);
         check(&mut actions, &[], &[&[("b", "1"), ("a", "2")]]);
-        file.on_update(RequestId(5), Vec::new(), Remarks::default(), &mut actions);
-        file.on_written(Ok(()), &mut actions);
+        file_writes.on_update(RequestId(5), Vec::new(), Remarks::default(), &mut actions);
+        file_writes.on_written(Ok(()), &mut actions);
         check(&mut actions, &[(4, 0), (5, 0)], &[]);
-        file.on_update(RequestId(6), vec![Change { file: None, ..change("a", "3") }], Remarks::default(), &mut actions);
+        file_writes.on_update(RequestId(6), vec![Change { file: None, ..change("a", "3") }], Remarks::default(), &mut actions);
         check(&mut actions, &[(6, 0)], &[]);
     }
 }

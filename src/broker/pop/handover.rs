@@ -90,11 +90,11 @@ impl PopService {
     }
 
     fn encode_handover(&self, turn: &Turn) -> Option<Bytes> {
-        let writer = self.record_builder(turn);
-        let acks = self.acks_for_master.iter().map(|(key, offset)| writer.ack(key, &[*offset]));
+        let builder = self.record_builder(turn);
+        let acks = self.acks_for_master.iter().map(|(key, offset)| builder.ack(key, &[*offset]));
         let checkpoints =
             self.leases.checkpoints().values().filter(|checkpoint| checkpoint.pins_offset).filter_map(|checkpoint| {
-                Some(writer.checkpoint(checkpoint, self.leases.cursor(&checkpoint.key.queue)?.next))
+                Some(builder.checkpoint(checkpoint, self.leases.cursor(&checkpoint.key.queue)?.next))
             });
         let mut bytes = BytesMut::new();
         for message in acks.chain(checkpoints) {

@@ -1,8 +1,7 @@
 //! Routing of admin requests to their handlers (Java: `AdminBrokerProcessor.processRequest`).
 //!
 //! `to` is the request to respond to. `turn` is the context that all handlers share: time, configuration, role and a
-//! view of the store. `catalogue` holds the topic and group tables, `consumption` the consumer offsets, and `schedule`
-//! the state of delayed messages.
+//! view of the store.
 
 use crate::broker::admin::handler::cleanup::{clean_unused_topics, schedule_cleanup};
 use crate::broker::clients::handler::broker_to_client::{consume_directly, consumer_status, forward_running_info};
@@ -84,41 +83,42 @@ impl Core {
 
     /// Dispatches the requests that only change metadata tables or only read state.
     fn dispatch_metadata_or_query(&mut self, command: &Command) -> Result<Outcome, Error> {
-        let Core { turn, metadata: catalogue, clients, consumption, schedule, stats, .. } = self;
+        // `consumption` holds the consumer offsets, and `schedule` the state of delayed messages.
+        let Core { turn, metadata, clients, consumption, schedule, stats, .. } = self;
         Ok(match command.code {
-            request::UPDATE_AND_CREATE_TOPIC => topics::update_topic(catalogue, turn, command)?.into(),
-            request::UPDATE_AND_CREATE_TOPIC_LIST => topics::update_topics(catalogue, turn, command)?.into(),
-            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => groups::update_group(catalogue, turn, command)?.into(),
+            request::UPDATE_AND_CREATE_TOPIC => topics::update_topic(metadata, turn, command)?.into(),
+            request::UPDATE_AND_CREATE_TOPIC_LIST => topics::update_topics(metadata, turn, command)?.into(),
+            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => groups::update_group(metadata, turn, command)?.into(),
             request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
-                groups::update_groups(catalogue, turn, command)?.into()
+                groups::update_groups(metadata, turn, command)?.into()
             }
             request::UPDATE_AND_GET_GROUP_FORBIDDEN => {
-                groups::update_and_get_group_forbidden(catalogue, turn, command)?.into()
+                groups::update_and_get_group_forbidden(metadata, turn, command)?.into()
             }
             request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => {
-                Outcome::whole_table(command, groups::all_groups(catalogue, command)?)
+                Outcome::whole_table(command, groups::all_groups(metadata, command)?)
             }
-            request::GET_SUBSCRIPTIONGROUP_CONFIG => groups::group_config(catalogue, turn, command)?.into(),
+            request::GET_SUBSCRIPTIONGROUP_CONFIG => groups::group_config(metadata, turn, command)?.into(),
             request::QUERY_CORRECTION_OFFSET => groups::correction_offsets(consumption, turn, command)?.into(),
-            request::GET_ALL_TOPIC_CONFIG => Outcome::whole_table(command, topics::all_topics(catalogue, command)?),
-            request::GET_TOPIC_CONFIG => topics::topic_config(catalogue, turn, command)?.into(),
-            request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topics::system_topic_list(catalogue).into(),
+            request::GET_ALL_TOPIC_CONFIG => Outcome::whole_table(command, topics::all_topics(metadata, command)?),
+            request::GET_TOPIC_CONFIG => topics::topic_config(metadata, turn, command)?.into(),
+            request::GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topics::system_topic_list(metadata).into(),
             request::QUERY_TOPIC_CONSUME_BY_WHO => topics::groups_of_topic(clients, consumption, command)?.into(),
             request::QUERY_TOPICS_BY_CONSUMER => Outcome::Compute(topics::topics_of_group(consumption, turn, command)?),
             request::QUERY_SUBSCRIPTION_BY_CONSUMER => topics::subscription_of_group(clients, command)?.into(),
-            request::GET_TOPIC_STATS_INFO => stats::topic_stats(catalogue, stats, turn, command)?.into(),
+            request::GET_TOPIC_STATS_INFO => stats::topic_stats(metadata, stats, turn, command)?.into(),
             request::GET_CONSUME_STATS => {
-                stats::consume_stats(catalogue, clients, consumption, stats, turn, command)?.into()
+                stats::consume_stats(metadata, clients, consumption, stats, turn, command)?.into()
             }
             request::GET_BROKER_CONSUME_STATS => {
-                stats::broker_consume_stats(catalogue, clients, consumption, stats, turn, command)?.into()
+                stats::broker_consume_stats(metadata, clients, consumption, stats, turn, command)?.into()
             }
-            request::QUERY_CONSUME_TIME_SPAN => stats::consume_time_span(catalogue, consumption, turn, command)?.into(),
+            request::QUERY_CONSUME_TIME_SPAN => stats::consume_time_span(metadata, consumption, turn, command)?.into(),
             request::GET_CONSUMER_CONNECTION_LIST => stats::consumer_connection(clients, command)?.into(),
             request::GET_PRODUCER_CONNECTION_LIST => stats::producer_connection(clients, command)?.into(),
             request::GET_ALL_PRODUCER_INFO => stats::producer_table(clients).into(),
             request::VIEW_BROKER_STATS_DATA => stats::broker_stats(stats, command)?.into(),
-            request::QUERY_CONSUME_QUEUE => consume_queue::build_query(catalogue, clients, turn, command)?.into(),
+            request::QUERY_CONSUME_QUEUE => consume_queue::build_query(metadata, clients, turn, command)?.into(),
             request::GET_BROKER_RUNTIME_INFO => runtime_info::runtime_info(schedule, stats, turn).into(),
             request::GET_ALL_CONSUMER_OFFSET => {
                 Outcome::whole_table(command, broker_config::all_consumer_offsets(consumption))
@@ -127,9 +127,9 @@ impl Core {
             request::GET_ALL_MESSAGE_REQUEST_MODE => {
                 Outcome::Compute(consumption.request_modes.to_json().map(|body| Command { body: body.into(), ..ok() }))
             }
-            request::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(catalogue, consumption, turn, command)?.into(),
+            request::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(metadata, consumption, turn, command)?.into(),
             request::GET_TIMER_CHECK_POINT => timer_handler::checkpoint(turn).into(),
-            request::GET_TIMER_METRICS => Outcome::Compute(timer_handler::metrics(catalogue, turn)),
+            request::GET_TIMER_METRICS => Outcome::Compute(timer_handler::metrics(metadata, turn)),
             code => return Err(crate::broker::requests::unsupported::unsupported_code_error(code)),
         })
     }

@@ -76,6 +76,7 @@ impl Checker {
         }
     }
 
+    /// Returns when the next round or step is due, or `None` while reads, escapes or checks are outstanding.
     pub(super) fn next_deadline(&self) -> Option<Moment> {
         (self.in_flight == 0 && self.pending_checks.is_empty())
             .then(|| self.running.map_or(self.next_round, |round| round.next_step))
@@ -177,13 +178,13 @@ impl Transactions {
         }
     }
 
-    /// Continues a round with the half messages that were read. `destination` returns the queue in which a message
-    /// would be stored, `None` if its topic was deleted, or an error while that deletion is pending.
+    /// Continues a round with the half messages that were read. `resolve_destination` returns the queue in which a
+    /// message would be stored, `None` if its topic was deleted, or an error while that deletion is pending.
     pub(super) fn on_due_halves_read(
         &mut self,
         turn: &Turn,
         halves: Result<DueHalves, String>,
-        destination: ResolveDestination<'_>,
+        resolve_destination: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
         self.checker.in_flight -= 1;
@@ -208,7 +209,7 @@ impl Transactions {
             }
             let stored = stored.filter(|stored| stored.outcome != TransactionOutcome::Committed);
             let queue = stored.as_ref().zip(self.table.get(offset)).map(|(stored, half)| {
-                destination(
+                resolve_destination(
                     &half.topic,
                     TransactionProperties::parse(&stored.message.properties).queue(),
                     half.physical,

@@ -3,7 +3,7 @@
 //! There are three kinds: a chunk of the commit log for the replay that finds the open transactions after a start or a
 //! role change, the half message that a request names, and the half messages that are due for a check-back. A
 //! transaction is *given up* after too many check-backs. A *fingerprint* is a hash that all copies of a half message
-//! share. `generation` changes with the broker's role, so that stale results can be ignored.
+//! share.
 
 use std::sync::Arc;
 
@@ -42,6 +42,7 @@ pub(super) enum ReadTarget {
 /// The result of a store read for transactions.
 #[derive(Debug)]
 pub struct TransactionReadResult {
+    /// A counter that changes with the broker's role, so that a result from an earlier role can be ignored.
     pub(super) generation: u64,
     pub(super) payload: ReadPayload,
 }

@@ -119,11 +119,11 @@ impl PendingMessage {
         PendingMessage { message, group, id, immunity_millis }
     }
 
-    /// Returns the committed message for consumers. `at` is the commit log offset of the half message.
-    pub(super) fn into_committed(self, at: PhysicalOffset) -> NewMessage {
+    /// Returns the committed message for consumers. `half_position` is the commit log offset of the half message.
+    pub(super) fn into_committed(self, half_position: PhysicalOffset) -> NewMessage {
         let sys_flag = sys_flag::with_transaction(self.message.sys_flag, sys_flag::TRANSACTION_COMMIT);
         // TRAN_MSG stays, as in Java's record: clients derive the transaction id and the message type from it.
-        NewMessage { sys_flag, prepared_transaction_offset: at, ..self.message }
+        NewMessage { sys_flag, prepared_transaction_offset: half_position, ..self.message }
     }
 }
 

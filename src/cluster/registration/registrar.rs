@@ -140,7 +140,7 @@ impl Registrar {
             ) {
                 let current = names.borrow_and_update().clone();
                 resolved.resolve(&current).await;
-                let _stopped = events.send(Event::SetNameServers(resolved.addresses())).await;
+                let _send_result = events.send(Event::SetNameServers(resolved.addresses())).await;
             }
         };
         registrar.tasks.spawn(TaskKind::Registration, &"registration".into(), async move {
@@ -165,7 +165,7 @@ impl Registrar {
         let (done, settled) = oneshot::channel();
         self.send(Event::Update(Box::new(registration.into()), done)).await;
         // The caller continues after success and after a timeout alike.
-        let _outcome = tokio::time::timeout(UPDATE_TIMEOUT, settled).await;
+        let _wait_result = tokio::time::timeout(UPDATE_TIMEOUT, settled).await;
     }
 
     /// Unregisters a broker everywhere, in parallel, within 3 s.
@@ -218,7 +218,7 @@ impl Registrar {
     pub async fn wait_for_status(&self, condition: impl FnMut(&Vec<NameServerStatus>) -> bool) {
         let mut status = self.status.clone();
         // An error means that the registrar has stopped, so the status will never change again.
-        let _stopped = status.wait_for(condition).await;
+        let _wait_result = status.wait_for(condition).await;
     }
 
     /// Watches the most recently reported master of each slave in this container. An entry stays when the master goes
@@ -249,7 +249,8 @@ impl Registrar {
         }
     }
 
-    /// Sets whether a slave has lost its master. While it has, the NameServers are polled for the master every second.
+    /// Sets whether a slave has lost its master. While the master is lost, the NameServers are polled for it every
+    /// second.
     pub async fn set_master_lost(&self, identity: &BrokerIdentity, is_master_lost: bool) {
         self.send(Event::SetMasterLost(identity.clone(), is_master_lost)).await;
     }
@@ -258,7 +259,7 @@ impl Registrar {
     pub async fn stop(&self) {
         let (done, unregistered) = oneshot::channel();
         self.send(Event::RemoveAll(done)).await;
-        let _timed_out = tokio::time::timeout(UNREGISTER_TIMEOUT, unregistered).await;
+        let _wait_result = tokio::time::timeout(UNREGISTER_TIMEOUT, unregistered).await;
         self.tasks.cancel();
         self.tasks.ended().await;
     }
@@ -453,14 +454,14 @@ impl RegistrarActor {
     fn notify_waiters(&mut self) {
         for (identity, revision, done) in std::mem::take(&mut self.update_waiters) {
             if self.plan.is_settled(&identity, revision) {
-                let _waiter_gone = done.send(());
+                let _send_result = done.send(());
             } else if !done.is_closed() {
                 self.update_waiters.push((identity, revision, done));
             }
         }
         for (identities, done) in std::mem::take(&mut self.removal_waiters) {
             if identities.iter().all(|identity| self.plan.is_unregistered(identity)) {
-                let _waiter_gone = done.send(());
+                let _send_result = done.send(());
             } else if !done.is_closed() {
                 self.removal_waiters.push((identities, done));
             }
@@ -477,8 +478,8 @@ async fn build_command(compute_pool: &ComputePool, call: &Call) -> Result<Comman
     if call.kind != CallKind::Register {
         return Ok(calls::command(call.kind, registration, &EncodedBody::default()));
     }
-    let own_topics = &registration.body.topic_config_serialize_wrapper.topic_config_table;
-    let items = topics.as_ref().map_or(own_topics.len(), |topics| topics.snapshot.entry_count());
+    let topics_in_body = &registration.body.topic_config_serialize_wrapper.topic_config_table;
+    let items = topics.as_ref().map_or(topics_in_body.len(), |topics| topics.snapshot.entry_count());
     let payload = Arc::clone(&call.payload);
     let encode = Computation::new(items, move || EncodedBody::new(&payload.registration, payload.topics.as_ref()));
     let body = body.get_or_init(|| compute_pool.run(encode)).await.clone()?;
@@ -524,7 +525,7 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
         // Without a successful registration, the NameServer would expire this broker. It treats QUERY_DATA_VERSION as a
         // heartbeat, so sending one preserves the routes of the last accepted registration. If the query is lost, the
         // next registration attempt sends another.
-        let _lost = connection.push(calls::command(CallKind::Query, registration, &EncodedBody::default()));
+        let _push_result = connection.push(calls::command(CallKind::Query, registration, &EncodedBody::default()));
     }
     CallResult { outcome, connection: Some(connection), undefined_networks, size_failure }
 }

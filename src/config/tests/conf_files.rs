@@ -6,12 +6,12 @@ use std::path::Path;
 use super::{diagnostic_lines, fake_host, load};
 use crate::config::{BUILT_IN, Config, summary};
 
-const BROKER: &str = "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
+const BROKER_CONF: &str = "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
 
 /// Loads `content` as the main file and compares the output: the errors or warnings, or the summary if there are none.
 fn check(content: &[u8], expected: &[&str]) {
     let host_env =
-        fake_host(&[("broker-b.conf", BROKER), ("broker-c.conf", "brokerName=c\n")], &[("HOME", "/home/mq")]);
+        fake_host(&[("broker-b.conf", BROKER_CONF), ("broker-c.conf", "brokerName=c\n")], &[("HOME", "/home/mq")]);
     let loaded = Config::load(Path::new("x.conf"), content, &host_env);
     let actual = match &loaded {
         Ok((config, warnings)) if warnings.0.is_empty() => summary(config).lines().map(str::to_owned).collect(),
@@ -29,11 +29,11 @@ const EXPECTED_SUMMARY: [&str; 4] = [
 
 #[test]
 fn the_file_kind_is_detected_from_its_keys() {
-    check(BROKER.as_bytes(), &EXPECTED_SUMMARY);
+    check(BROKER_CONF.as_bytes(), &EXPECTED_SUMMARY);
     // Without `listenPort`, the broker gets 10911, Java's default for a standalone broker.
     let standalone_row = EXPECTED_SUMMARY[3].replace("20911  20909  20912", "10911  10909  10912");
     check(
-        BROKER.replace("listenPort=20911\n", "").as_bytes(),
+        BROKER_CONF.replace("listenPort=20911\n", "").as_bytes(),
         &[EXPECTED_SUMMARY[0], EXPECTED_SUMMARY[1], EXPECTED_SUMMARY[2], &standalone_row],
     );
     check(
@@ -81,12 +81,12 @@ fn a_controller_key_in_a_name_server_file_causes_a_warning_only_if_the_controlle
 
 #[test]
 fn encoding_and_line_endings_do_not_matter() {
-    let utf16: Vec<u8> = format!("\u{feff}{BROKER}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let utf16: Vec<u8> = format!("\u{feff}{BROKER_CONF}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in [
-        format!("\u{feff}{BROKER}").into_bytes(),
+        format!("\u{feff}{BROKER_CONF}").into_bytes(),
         utf16,
-        BROKER.replace('\n', "\r").into_bytes(),
-        BROKER.replace('\n', "\r\n").into_bytes(),
+        BROKER_CONF.replace('\n', "\r").into_bytes(),
+        BROKER_CONF.replace('\n', "\r\n").into_bytes(),
     ] {
         check(&content, &EXPECTED_SUMMARY);
     }
@@ -96,7 +96,7 @@ fn encoding_and_line_endings_do_not_matter() {
 
 #[test]
 fn input_that_java_tolerates_is_accepted_with_a_warning() {
-    let broker_with = |keys: &str| format!("{BROKER}{keys}\n");
+    let broker_with = |keys: &str| format!("{BROKER_CONF}{keys}\n");
     check(
         broker_with("storePathRootdir=/data").as_bytes(),
         &["warning: x.conf:5: storePathRootdir: Java ignores this key too, did you mean storePathRootDir?"],
@@ -123,7 +123,7 @@ fn input_that_java_tolerates_is_accepted_with_a_warning() {
 
 #[test]
 fn a_host_name_is_advertised_unresolved() {
-    let text = BROKER.replace("10.0.0.1", "mq.example");
+    let text = BROKER_CONF.replace("10.0.0.1", "mq.example");
     let row = EXPECTED_SUMMARY[3].replace("10.0.0.1:20911", "mq.example:20911");
     let header = EXPECTED_SUMMARY[2].replace("ADDRESS         ", "ADDRESS           ");
     check(text.as_bytes(), &[EXPECTED_SUMMARY[0], EXPECTED_SUMMARY[1], &header, &row]);
@@ -132,7 +132,7 @@ fn a_host_name_is_advertised_unresolved() {
 #[test]
 fn brokers_without_a_name_server_cause_a_warning() {
     let check = |vars: &[(&str, &str)], expected: &[&str]| {
-        let loaded = Config::load(Path::new("x.conf"), BROKER.as_bytes(), &fake_host(&[], vars));
+        let loaded = Config::load(Path::new("x.conf"), BROKER_CONF.as_bytes(), &fake_host(&[], vars));
         let (config, mut warnings) = loaded.expect("a valid configuration");
         config.warn_unregistered(&mut warnings);
         assert_eq!(diagnostic_lines(Ok((config, warnings))), expected);

@@ -28,6 +28,7 @@ pub(crate) fn registration(
         heartbeat_interval: config.registration.heartbeat_interval,
         not_active_timeout: config.group.not_active_timeout,
         member_query_interval: config.group.member_period,
+        // `old_name_servers` is the flag `compatibleWithOldNameSrv`.
         uses_legacy_requests: config.group.old_name_servers,
     };
     let topics =

@@ -77,14 +77,14 @@ impl Quotas {
                 let messages = if header.batch { batch::messages(&command.body.to_bytes()).count().max(1) } else { 1 };
                 let bytes = command.body.len() + header.properties.map_or(0, str::len);
                 let amount = Amount { messages: messages as u64, bytes: bytes as u64 };
-                self.admit_send(user, header.topic, amount).map_err(|quota| refusal(response::SYSTEM_BUSY, &quota))?;
+                self.admit_send(user, header.topic, amount).map_err(|exceeded| refusal(response::SYSTEM_BUSY, &exceeded))?;
                 Ok(None)
             }
             PULL_MESSAGE | LITE_PULL_MESSAGE | POP_MESSAGE | POP_LITE_MESSAGE | PEEK_MESSAGE
                 if self.receive.is_some() =>
             {
                 let topic = command.ext.get("topic").unwrap_or_default();
-                self.admit_receive(user, topic).map_err(|quota| refusal(response::FLOW_CONTROL, &quota))?;
+                self.admit_receive(user, topic).map_err(|exceeded| refusal(response::FLOW_CONTROL, &exceeded))?;
                 Ok(Some(FetchCharge { quotas: Arc::clone(self), user: user.map(Box::from), topic: topic.into() }))
             }
             _ => Ok(None),
@@ -135,8 +135,8 @@ impl FetchCharge {
     }
 }
 
-fn refusal(code: i32, quota: &QuotaExceeded) -> Box<Command> {
-    let remark = Some(format!("[QUOTA]start flow control for a while: {quota}"));
+fn refusal(code: i32, exceeded: &QuotaExceeded) -> Box<Command> {
+    let remark = Some(format!("[QUOTA]start flow control for a while: {exceeded}"));
     Box::new(Command { code, remark, ..Command::default() })
 }
 

@@ -86,32 +86,32 @@ impl SyncQueue {
     /// no other `syncfs` may start until this one has succeeded. Returns an empty list if an earlier `syncfs` has
     /// served request `id`.
     fn take(&mut self, id: u64) -> Vec<SyncCallback> {
-        let Some(sync) = self.waiting.remove(&id) else { return Vec::new() };
+        let Some(callback) = self.waiting.remove(&id) else { return Vec::new() };
         if !self.can_group_sync || self.waiting.len() + 1 < GROUP_SYNC_MIN {
-            return vec![sync];
+            return vec![callback];
         }
         self.can_group_sync = false;
-        std::iter::once(sync).chain(std::mem::take(&mut self.waiting).into_values()).collect()
+        std::iter::once(callback).chain(std::mem::take(&mut self.waiting).into_values()).collect()
     }
 }
 
 impl Device {
     /// Queues an fsync request and returns a pool job that serves it, unless another job has done so first.
-    pub fn queue_sync(self: &Arc<Device>, sync: SyncCallback) -> Job {
+    pub fn queue_sync(self: &Arc<Device>, callback: SyncCallback) -> Job {
         let mut queue = self.queue();
         queue.last_id += 1;
         let id = queue.last_id;
-        queue.waiting.insert(id, sync);
+        queue.waiting.insert(id, callback);
         let ticket = SyncTicket { device: Arc::clone(self), id };
         Box::new(move || ticket.device.run_sync(ticket.id))
     }
 
     /// Serves request `id`, together with the other waiting requests if one `syncfs` can cover them all.
     fn run_sync(&self, id: u64) {
-        let syncs = self.queue().take(id);
-        self.sync_count.fetch_add(u64::from(!syncs.is_empty()), Ordering::Relaxed);
+        let callbacks = self.queue().take(id);
+        self.sync_count.fetch_add(u64::from(!callbacks.is_empty()), Ordering::Relaxed);
         let mut durable = false;
-        if syncs.len() > 1 {
+        if callbacks.len() > 1 {
             durable = self
                 .volume
                 .sync()
@@ -122,7 +122,7 @@ impl Device {
             self.queue().can_group_sync = durable;
         }
         // A panic in one callback must not keep the other brokers' callbacks from running.
-        let panics = syncs.into_iter().filter_map(|sync| catch_unwind(AssertUnwindSafe(|| sync(durable))).err());
+        let panics = callbacks.into_iter().filter_map(|callback| catch_unwind(AssertUnwindSafe(|| callback(durable))).err());
         if let Some(panic) = panics.collect::<Vec<_>>().pop() {
             resume_unwind(panic);
         }
@@ -141,8 +141,8 @@ struct SyncTicket {
 
 impl Drop for SyncTicket {
     fn drop(&mut self) {
-        let sync = self.device.queue().waiting.remove(&self.id);
-        drop(sync);
+        let callback = self.device.queue().waiting.remove(&self.id);
+        drop(callback);
     }
 }
 

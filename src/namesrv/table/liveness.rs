@@ -102,8 +102,8 @@ impl Table {
     /// Unregisters a broker (UNREGISTER_BROKER). As in Java, it is matched by address, because a Controller may have
     /// changed its id.
     pub fn unregister(&mut self, cluster: &str, name: &str, address: &str, rules: &Rules) -> Removed {
-        self.remove(rules, |identity, member| {
-            identity.name == name && identity.cluster == cluster && member.address == address
+        self.remove(rules, |group, member| {
+            group.name == name && group.cluster == cluster && member.address == address
         })
     }
 
@@ -142,10 +142,10 @@ impl Table {
         let mut masterless: Vec<Arc<str>> = Vec::new();
         for (name, group) in &mut self.groups {
             let lowest_before = group.lowest_id();
-            let identity = GroupName { cluster: &group.cluster, name };
+            let group_name = GroupName { cluster: &group.cluster, name };
             let mut departed: Vec<(BrokerId, String)> = Vec::new();
             group.members.retain(|id, member| {
-                let leaving = should_remove(&identity, member);
+                let leaving = should_remove(&group_name, member);
                 if leaving {
                     departed.push((*id, std::mem::take(&mut member.address)));
                 }

@@ -42,7 +42,7 @@ pub enum RegisterError {
     /// A JSON part is invalid.
     #[error(transparent)]
     Json(#[from] JsonError),
-    /// The zlib data is invalid.
+    /// The zlib data is invalid, or compression failed.
     #[error("compressed registration: {0}")]
     Inflate(std::io::Error),
     /// The decompressed body is larger than [`INFLATED_MAX`].
@@ -96,6 +96,7 @@ impl RegisterBrokerBody {
     pub fn encode_compressed(&self) -> Result<Vec<u8>, RegisterError> {
         let wrapper = &self.topic_config_serialize_wrapper;
         let mut out = ZlibEncoder::new(Vec::new(), Compression::default());
+        // Despite its name, `Inflate` covers zlib errors in both directions.
         let mut write = |bytes: &[u8]| out.write_all(bytes).map_err(RegisterError::Inflate);
         write(&length_prefixed("data version", &json::to_java(&wrapper.data_version))?)?;
         write(&encode_length("topics", wrapper.topic_config_table.len())?)?;

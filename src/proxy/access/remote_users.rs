@@ -29,8 +29,8 @@ use crate::remoting::Client;
 /// The pause between two refreshes of all known names.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The timeout of a lookup at a single broker, whose result the client's call cannot do without. A lookup at several
-/// brokers uses `SHORT_TIMEOUT`, so that one hung broker does not make the call fail.
+/// The timeout of a lookup at a single broker. It is long because the client's call fails without the result. A lookup
+/// at several brokers uses `SHORT_TIMEOUT`, so that one hung broker does not make the call fail.
 pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long an account is used while its broker does not respond, and how long an unused name stays known.

@@ -56,11 +56,11 @@ pub(in crate::proxy) async fn assignment(
         return Err(no_queue_error(shared, topic, "readable"));
     }
     let group = metadata::group(shared, &caller.requester, group, Some(&route), CACHE_MAX_AGE).await?;
-    let by_queue = group.0.consume_message_orderly && group.lite_parent().is_none();
+    let assigns_per_queue = group.0.consume_message_orderly && group.lite_parent().is_none();
     let assignments = route.readable().flat_map(|broker_queues| {
-        let ids = 0..if by_queue { broker_queues.read_queues } else { 1 };
+        let ids = 0..if assigns_per_queue { broker_queues.read_queues } else { 1 };
         ids.map(|id| Assignment {
-            message_queue: Some(to_message_queue(&request.topic, broker_queues, by_queue.then_some(id), &endpoints)),
+            message_queue: Some(to_message_queue(&request.topic, broker_queues, assigns_per_queue.then_some(id), &endpoints)),
         })
     });
     Ok(api::QueryAssignmentResponse { status: None, assignments: assignments.collect() })

@@ -9,7 +9,7 @@
 //!
 //! Timers are delivered in tick order, and within a tick in send order. The exception is a burst (a very large slot):
 //! later ticks are delivered ahead of it, and it fills only the remaining capacity of each batch. A timer is done only
-//! once the commit log records that, so a [`DueBatch`] that is not appended is simply built again.
+//! once a progress record covers it, so a [`DueBatch`] that is not appended is simply built again.
 
 use std::collections::{HashMap, HashSet};
 
@@ -135,6 +135,7 @@ impl TickScan {
         let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return };
         let properties = timer::Properties::parse(record.properties);
         let topic = properties.topic.unwrap_or_default();
+        // In a recall record, `recalls` is the key of the timer to cancel, with or without a `topic+` prefix.
         if let Some(key) = properties.recalls {
             let key = key.strip_prefix(topic).and_then(|rest| rest.strip_prefix('+')).unwrap_or(key);
             self.recalled_keys.insert(format!("{topic}+{key}"));

@@ -24,7 +24,7 @@ const RETRY_MILLIS: i64 = 1_000;
 /// The store's view of the timer wheel between steps.
 #[derive(Default)]
 pub(in crate::store) struct TimerScheduler {
-    /// Whether the commit log has timer records. Otherwise no steps run.
+    /// Whether the commit log has timer records. No steps run until it has some.
     is_active: bool,
     /// Whether a step is running. The step holds the wheel meanwhile.
     pub(in crate::store) is_running: bool,

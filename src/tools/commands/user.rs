@@ -1,7 +1,7 @@
 //! `mqcontainer user`: lists, shows, creates, updates and deletes users.
 //!
 //! A `Partial` result holds what some brokers returned and the errors of the others. `Output::warn_and_unwrap` warns
-//! about those errors and returns the value. A `>` before a column title aligns the column to the right.
+//! about those errors and returns the value.
 
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -174,6 +174,7 @@ fn read_password(path: &Path) -> Result<Secret, Error> {
 }
 
 pub(super) fn table(users: &[User]) -> Table {
+    // A `>` before a title aligns the column to the right.
     let mut table = Table::new(&["USER", "TYPE", "STATUS", ">ENTRIES", "BROKERS"]);
     for user in users {
         let kind = if user.is_super { "super" } else { "normal" };

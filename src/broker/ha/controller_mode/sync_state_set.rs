@@ -71,7 +71,7 @@ pub(super) struct SyncStateTracker {
     /// The slaves in all proposals that may still be accepted, and whether one of those proposals removes a member.
     proposed: Option<(ReplicaIds, bool)>,
     /// The proposal that awaits the Controller's response.
-    in_flight: Option<ReplicaIds>,
+    proposal_in_flight: Option<ReplicaIds>,
     next_proposal_at: Moment,
     /// No slave is added to the set before this time.
     next_expansion_at: Moment,
@@ -195,7 +195,7 @@ impl SyncStateTracker {
 
     /// Returns the set to propose to the Controller now, if any. Call `update` first.
     pub fn propose(&mut self, now: Moment, flushed: PhysicalOffset) -> Option<SyncStateSet> {
-        if self.in_flight.is_some() || now < self.next_proposal_at || self.is_settled() {
+        if self.proposal_in_flight.is_some() || now < self.next_proposal_at || self.is_settled() {
             return None;
         }
         let (needed, shrinks) = (self.confirm_offset.max(self.master_epoch_start.0), self.is_shrinking());
@@ -206,16 +206,16 @@ impl SyncStateTracker {
         }
         let earlier = self.electable().filter(|id| !self.desired.contains(id));
         self.proposed = Some((earlier.chain(self.desired.iter().copied()).collect(), shrinks));
-        self.in_flight = Some(self.desired.clone());
+        self.proposal_in_flight = Some(self.desired.clone());
         let sync_state_set = self.desired.iter().chain([&self.own_id]).map(|id| id.0).collect();
         Some(SyncStateSet { sync_state_set, sync_state_set_epoch: self.set_epoch })
     }
 
     pub fn on_proposal_outcome(&mut self, now: Moment, outcome: ProposalOutcome) {
-        let in_flight = self.in_flight.take();
+        let proposal_in_flight = self.proposal_in_flight.take();
         match outcome {
             ProposalOutcome::Agreed(set) => return self.apply_controller_set(&set),
-            ProposalOutcome::Unchanged if in_flight.as_ref() == Some(&self.agreed) => self.proposed = None,
+            ProposalOutcome::Unchanged if proposal_in_flight.as_ref() == Some(&self.agreed) => self.proposed = None,
             ProposalOutcome::Refused => self.next_expansion_at = now.plus(REJECTION_BACKOFF_MILLIS),
             ProposalOutcome::Unchanged | ProposalOutcome::Unknown => {}
         }

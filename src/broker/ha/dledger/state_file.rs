@@ -86,16 +86,16 @@ pub fn discard_log_if_pending(disk: &dyn Disk, path: &Path, config: &Broker) -> 
         return Ok(());
     }
     let (log, epochs) = (&config.store.commit_log, config.store.epoch_file());
-    let io = |error: std::io::Error| StateFileError::Io { path: log.clone(), reason: error.to_string() };
+    let io_error = |error: std::io::Error| StateFileError::Io { path: log.clone(), reason: error.to_string() };
     // If another process holds the lock, opening the store reports that error and names the process.
     let Ok(_lock) = disk.lock(&config.store.lock()) else { return Ok(()) };
     tracing::warn!(path = %log.display(), "discarding the local commit log; replication restarts at the start of the group's log");
     let is_commit_log_file = |name: &str| name.len() == 20 && name.bytes().all(|digit| digit.is_ascii_digit());
-    for entry in disk.list(log).map_err(io)?.into_iter().filter(|entry| is_commit_log_file(&entry.name)) {
-        disk.remove(&log.join(entry.name)).map_err(io)?;
+    for entry in disk.list(log).map_err(io_error)?.into_iter().filter(|entry| is_commit_log_file(&entry.name)) {
+        disk.remove(&log.join(entry.name)).map_err(io_error)?;
     }
-    disk.sync_dir(log).map_err(io)?;
-    disk.remove(&epochs.with_extension("bak")).and_then(|()| disk.remove(&epochs)).map_err(io)
+    disk.sync_dir(log).map_err(io_error)?;
+    disk.remove(&epochs.with_extension("bak")).and_then(|()| disk.remove(&epochs)).map_err(io_error)
 }
 
 /// Loads the member's Raft state (term, vote and membership) from `path`. `epochs` are the epochs of its log, and
@@ -114,11 +114,11 @@ pub fn open_state(
     epochs: &Epochs,
     suspected_loss: Option<SuspectedLogLoss>,
 ) -> Result<HardState, StateFileError> {
-    let io = |error: std::io::Error| StateFileError::Io { path: path.to_owned(), reason: error.to_string() };
+    let io_error = |error: std::io::Error| StateFileError::Io { path: path.to_owned(), reason: error.to_string() };
     let saved = match disk.exists(path) {
         false => None,
         true => {
-            let content = disk.read(path).map_err(io)?;
+            let content = disk.read(path).map_err(io_error)?;
             let hard_state = HardState::from_file(&String::from_utf8_lossy(&content));
             Some(hard_state.map_err(|reason| StateFileError::Corrupt { path: path.to_owned(), reason })?)
         }
@@ -139,7 +139,7 @@ pub fn open_state(
         hard_state.suspected_log_loss = suspected_loss;
     }
     if saved.as_ref() != Some(&hard_state) {
-        disk.replace(path, hard_state.to_file().as_bytes(), None).map_err(io)?;
+        disk.replace(path, hard_state.to_file().as_bytes(), None).map_err(io_error)?;
     }
     Ok(hard_state)
 }

@@ -73,8 +73,8 @@ impl Cursor {
     }
 
     fn add(&mut self, offset: QueueOffset, id: CheckpointId, checkpoint: &Checkpoint) {
-        let before = self.leases.insert(offset, id);
-        debug_assert!(before.is_none(), "a message must not have two leases");
+        let previous = self.leases.insert(offset, id);
+        debug_assert!(previous.is_none(), "a message must not have two leases");
         if checkpoint.pins_offset {
             self.pinned.insert(offset);
         }
@@ -148,8 +148,8 @@ impl LeaseTable {
 
     /// The cursors of a group in the queues of one topic.
     pub fn cursors_of<'a>(&'a self, topic_group: &'a TopicGroup) -> impl Iterator<Item = (&'a GroupQueue, &'a Cursor)> {
-        let before = GroupQueue { topic_group: topic_group.clone(), id: QueueId(-1) };
-        self.cursors.range(before..).take_while(move |(queue, _)| queue.topic_group == *topic_group)
+        let lower_bound = GroupQueue { topic_group: topic_group.clone(), id: QueueId(-1) };
+        self.cursors.range(lower_bound..).take_while(move |(queue, _)| queue.topic_group == *topic_group)
     }
 
     /// Removes a cursor, which must have no leases.
@@ -201,8 +201,8 @@ impl LeaseTable {
     /// Returns the lowest offset of a revive queue that is still needed, and the checkpoint that needs it.
     #[must_use]
     pub fn oldest_in_revive_queue(&self, queue: QueueId) -> Option<(QueueOffset, CheckpointId)> {
-        let before = ((queue, QueueOffset(i64::MIN)), CheckpointId::default());
-        let ((found, offset), id) = self.by_revive_position.range(before..).next()?;
+        let lower_bound = ((queue, QueueOffset(i64::MIN)), CheckpointId::default());
+        let ((found, offset), id) = self.by_revive_position.range(lower_bound..).next()?;
         (*found == queue).then_some((*offset, *id))
     }
 

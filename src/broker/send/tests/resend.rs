@@ -40,12 +40,12 @@ fn a_new_delay_overrides_an_elapsed_one() {
         ]
     };
     for elapsed_delay in delays("1", "1000", &*first_time, "1") {
-        for new in delays("5", "5000", &*new_time, "2") {
+        for new_delay in delays("5", "5000", &*new_time, "2") {
             let mut broker = broker_with_topic("");
             send(&mut broker, "t", "first", &[elapsed_delay]);
             advance_seconds(&mut broker, 2);
-            forward(&mut broker, "t", "p", &[new]);
-            assert_eq!(seconds_to_arrive(&mut broker), Some(5), "{new:?} after {elapsed_delay:?}");
+            forward(&mut broker, "t", "p", &[new_delay]);
+            assert_eq!(seconds_to_arrive(&mut broker), Some(5), "{new_delay:?} after {elapsed_delay:?}");
         }
     }
 }

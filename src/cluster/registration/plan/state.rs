@@ -118,8 +118,8 @@ impl RegistrationState {
         let has_current_revision = self.registered_revision == Some(broker.revision);
         // A slave that is looking for its master registers instead of querying, because only the response to a
         // registration contains the master's address.
-        let query_first = !broker.payload.registration.force_register && !self.master_unknown && !broker.is_master_lost;
-        Some(if has_current_revision && query_first { CallKind::Query } else { CallKind::Register })
+        let may_query = !broker.payload.registration.force_register && !self.master_unknown && !broker.is_master_lost;
+        Some(if has_current_revision && may_query { CallKind::Query } else { CallKind::Register })
     }
 
     fn next_heartbeat(&self, options: &ActingMasterOptions) -> Option<Duration> {

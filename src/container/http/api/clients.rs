@@ -79,22 +79,22 @@ pub(super) async fn collect(components: &Components) -> (Rows<ClientRow>, Collec
     // Clients on different hosts may have the same id. That breaks rebalancing, so the key includes the host to let an
     // operator see both clients.
     let mut clients: BTreeMap<(String, IpAddr), ClientRow> = BTreeMap::new();
-    let (mut is_complete, mut work) = (true, CollectionCost::default());
+    let (mut is_complete, mut cost) = (true, CollectionCost::default());
     for broker in components.supervisor.brokers() {
         let State::Serving(serving) = &broker.state else { continue };
-        work.brokers += 1;
+        cost.brokers += 1;
         for role in [ClientRole::Producer, ClientRole::Consumer] {
             let add = |Membership { group, member, .. }| {
-                work.entries += 1;
+                cost.entries += 1;
                 let id = truncate_name(&member.client_id);
                 let key = (id.clone(), member.remote.ip());
                 if clients.len() < CLIENTS_MAX || clients.contains_key(&key) {
-                    clients.entry(key).or_insert_with(|| ClientRow::new(id, &member)).add(work.brokers, role, &group);
+                    clients.entry(key).or_insert_with(|| ClientRow::new(id, &member)).add(cost.brokers, role, &group);
                 }
             };
             is_complete &= serving.handle.list_clients(&components.env, role, add).await.is_some();
         }
     }
     is_complete &= clients.len() < CLIENTS_MAX;
-    (Rows { rows: clients.into_values().collect(), is_complete }, work)
+    (Rows { rows: clients.into_values().collect(), is_complete }, cost)
 }
