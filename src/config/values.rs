@@ -29,7 +29,7 @@ pub enum Value {
     Path(PathBuf),
     /// A value of [`Kind::Ip`], or a [`Kind::Host`] that is an IP address.
     Ip(IpAddr),
-    /// [`Kind::Endpoint`].
+    /// [`Kind::Endpoint`]: an IP address and a port.
     Endpoint(SocketAddr),
     /// [`Kind::Addresses`] and [`Kind::List`], with the separator used when the list is written as one string.
     List(Vec<String>, char),

@@ -1,8 +1,4 @@
 //! Request latencies of one broker, from arrival to response (Java: `rocketmq_rpc_latency`).
-//!
-//! The tests use RocketMQ's numeric codes. Requests 10, 310 and 320 are sends, 11 is a pull and 15 is an offset update.
-//! Responses are 0 (success), 1 (system error), 2 (busy), 3 (not supported), 10 (flush timeout), 13 (illegal message),
-//! 14 (not available), 16 (no permission), 17 (no topic) and 19 (nothing found).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -172,6 +168,10 @@ impl Latencies {
 
 #[cfg(test)]
 mod tests {
+    //! The tests use RocketMQ's numeric codes. Requests 10, 310 and 320 are sends, 11 is a pull and 15 is an offset
+    //! update. Responses are 0 (success), 1 (system error), 2 (busy), 3 (not supported), 10 (flush timeout), 13
+    //! (illegal message), 14 (not available), 16 (no permission), 17 (no topic) and 19 (nothing found).
+
     use super::*;
 
     const SUCCEEDED: RequestOutcome = RequestOutcome { response: 0, oneway: false, given_up: false, suspended: false };

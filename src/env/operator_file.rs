@@ -20,7 +20,7 @@ pub(super) fn rewrite(path: &Path, content: &[u8]) -> io::Result<()> {
     }
     let temporary = target.with_added_extension("new");
     let Err(error) = replace(&target, &temporary, &metadata, content) else { return Ok(()) };
-    let _may_not_exist = fs::remove_file(&temporary);
+    let _remove_result = fs::remove_file(&temporary);
     match error.kind() {
         // The directory is not writable, the owner cannot be set, or the file is a mount point.
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem | ErrorKind::ResourceBusy => {
@@ -34,7 +34,7 @@ pub(super) fn rewrite(path: &Path, content: &[u8]) -> io::Result<()> {
 
 fn replace(target: &Path, temporary: &Path, original: &Metadata, content: &[u8]) -> io::Result<()> {
     // The file may hold secrets, so the copy is private until it has the original's owner and mode.
-    let _may_not_exist = fs::remove_file(temporary);
+    let _remove_result = fs::remove_file(temporary);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary)?;
     file.write_all(content)?;
     fchown(&file, Some(original.uid()), Some(original.gid()))?;

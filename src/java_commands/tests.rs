@@ -137,9 +137,11 @@ fn only_a_proxy_reads_default_files() {
     let json = ("/home/rocketmq-5.5.0/conf/rmq-proxy.json", r#"{"grpcServerPort": 7001}"#);
     let other_json = ("/other/conf/rmq-proxy.json", r#"{"grpcServerPort": 7002, "proxyMode": "local"}"#);
     let files = [(STOCK_CONF, "brokerName=stock"), json, other_json, ("/b", "brokerName=given")];
-    let plain = load(Broker, "", &files, &[]).brokers.remove(0);
-    assert_eq!((&*plain.identity.name, plain.origin), ("host-1", None));
+    let without_proxy = load(Broker, "", &files, &[]).brokers.remove(0);
+    let conf_file = without_proxy.origin;
+    assert_eq!((&*without_proxy.identity.name, conf_file), ("host-1", None));
 
+    // Returns the gRPC port and the name of the broker, which is empty if the process runs no broker.
     let run = |server, line, files, var| {
         let config = load(server, line, files, &[NAMESRV_ADDR, var]);
         (config.proxy.unwrap().grpc_port, config.brokers.iter().map(|it| &*it.identity.name).collect::<String>())

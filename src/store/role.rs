@@ -5,7 +5,7 @@
 //!             follow_master: immediately
 //!   Leading ---------------------------> Following
 //!           <---------------------------
-//!             lead: once the next offset of every queue is known
+//!             try_promote: once the next offset of every queue is known
 //! ```
 //!
 //! To dispatch a commit log record is to add it to its consume queue, which `Store::reput` does.
@@ -69,7 +69,7 @@ impl Store {
             self.flush.request_sync();
             self.reset_replication_stream();
         }
-        self.try_to_lead();
+        self.promote_if_all_dispatched();
         self.is_leading()
     }
 
@@ -92,7 +92,7 @@ impl Store {
     }
 
     /// Completes a requested promotion without a job if all records are dispatched.
-    fn try_to_lead(&mut self) {
+    fn promote_if_all_dispatched(&mut self) {
         let end = self.written();
         let is_requested = matches!(self.role, Role::Following { promotion: Promotion::Requested, .. });
         if is_requested && !self.is_truncating() && self.reput.dispatched() == end {

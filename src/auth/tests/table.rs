@@ -1,5 +1,4 @@
-//! Tests of ACL 2.0 users and policies, their limits and their JSON form. The last argument of `create_user`,
-//! `update_user` and `delete_user` is whether the caller is a super user.
+//! Tests of ACL 2.0 users and policies, their limits and their JSON form.
 
 use proptest::prelude::*;
 
@@ -90,6 +89,7 @@ fn a_change_with_an_invalid_part_is_rejected_entirely() {
         assert!(table.put_acl(&acl(&["Custom Allow Sub Group:g", entry])).is_err(), "{entry}");
     }
     assert!(table.delete_acl("User:u", None, Some("Topik:t")).is_err());
+    // The valid status is "disable". The argument `true` says that the caller is a super user.
     assert!(table.update_user(&UserInfo { user_status: Some("disabled".into()), ..user("u", "") }, true).is_err());
     assert!(table.create_user(&user("a\nb", ""), true).is_err());
     assert_eq!(table, before);
@@ -98,6 +98,7 @@ fn a_change_with_an_invalid_part_is_rejected_entirely() {
 #[test]
 fn only_super_users_manage_super_users() {
     let mut table = table(&[]);
+    // The last argument of each call is whether the caller is a super user.
     assert_eq!(table.create_user(&user("root", "super"), false), Err(EditError::GrantsSuper));
     assert_eq!(table.update_user(&user("u", "Super"), false), Err(EditError::GrantsSuper));
     table.create_user(&user("root", "super"), true).unwrap();

@@ -1,6 +1,6 @@
-//! Replication of users from a Java master. This broker, its slave, polls it with AUTH_LIST_USER and AUTH_LIST_ACL. The
-//! listed users are applied to the ledger, which holds this broker's users with a stamp (time of change) on each value.
-//! This module does no I/O.
+//! Replication of users from a Java master. As its slave, this broker polls the master with AUTH_LIST_USER and
+//! AUTH_LIST_ACL. The listed users are applied to the ledger, which holds this broker's users with a stamp (time of
+//! change) on each value. This module does no I/O.
 //!
 //! The listing cannot simply replace the local users. It has no versions that would show which side is newer, and the
 //! Java master may be a former slave that never received this broker's users. Only the differences between two

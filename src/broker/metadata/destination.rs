@@ -2,7 +2,7 @@
 //! been deleted since the message was sent.
 //!
 //! A tombstone is the commit log record that marks the deletion of a topic. The store applies it when it dispatches
-//! that record to the consume queues. `Turn` is the context of the broker's current batch of requests.
+//! that record to the consume queues.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,6 +61,7 @@ impl Catalogue {
         position: PhysicalOffset,
     ) -> Result<Option<QueueId>, Error> {
         self.check_not_being_deleted(turn, topic)?;
+        // `None` means that the store cannot tell yet, because undispatched records may include a tombstone.
         match turn.view.is_deleted_after(topic, position) {
             Some(true) => Ok(None),
             Some(false) if !self.tombstones.is_pending(turn, topic, position) => {

@@ -3,7 +3,7 @@
 //!
 //! 1. The changed metadata table is durable (`responses/`).
 //! 2. The consumer offsets and the topic table are in their files, or in the log of a DLedger group. The topic table
-//!    records which retry messages the operation has discarded (`Discard` in `filter/retry.rs`).
+//!    matters because it records which retry messages the operation has discarded (`Discard` in `filter/retry.rs`).
 //! 3. The broker appends acks for the affected in-flight messages to the commit log, so that they are not redelivered.
 //! 4. The commit log is flushed and replicated.
 //!

@@ -3,8 +3,7 @@
 //! records. Responses that depend on those changes wait for the append.
 //!
 //! A Java broker may later use this store, and expects checkpoints and acks to reach the revive topic as timer
-//! messages. Those with a long invisible time are therefore also written in that form. `can_write` is false on an
-//! acting master, which is a slave and so writes no records.
+//! messages. Those with a long invisible time are therefore also written in that form.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -55,6 +54,7 @@ pub(super) struct AckOptions {
     pub counts_in_metrics: bool,
 }
 
+/// The revive records that the current turn has yet to append, and the responses that wait for revive records.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     /// The queues whose offsets were reset.
@@ -62,7 +62,7 @@ pub(super) struct Journal {
     /// The checkpoints to write, each with a flag that is true if it is written for the first time.
     checkpoints: BTreeMap<CheckpointId, bool>,
     /// The acks to write, for the leases that have ended.
-    ended: Vec<PendingAck>,
+    acks: Vec<PendingAck>,
     /// The responses produced in this turn.
     pub responses: Vec<(RequestId, Command)>,
     /// The commit log offset at which the last appended record ends.
@@ -77,7 +77,7 @@ pub(super) struct Journal {
 
 impl Journal {
     pub fn is_empty(&self) -> bool {
-        self.resets.is_empty() && self.checkpoints.is_empty() && self.ended.is_empty()
+        self.resets.is_empty() && self.checkpoints.is_empty() && self.acks.is_empty()
     }
 
     pub fn queue_offset_reset(&mut self, queue: &GroupQueue) {
@@ -89,15 +89,14 @@ impl Journal {
     pub fn queue_ack(&mut self, key: CheckpointKey, offset: QueueOffset, options: AckOptions) {
         // In an ordered queue, merge only with the queue's latest ack. The acks then stay in order, so a truncated
         // commit log never has a later ack without the earlier ones.
-        let is_candidate = |ended: &&mut PendingAck| match key.is_ordered {
-            true => ended.key.queue == key.queue,
-            false => ended.key == key && ended.options == options,
+        let is_candidate = |ack: &&mut PendingAck| match key.is_ordered {
+            true => ack.key.queue == key.queue,
+            false => ack.key == key && ack.options == options,
         };
-        let candidate = self.ended.iter_mut().rev().take(ACK_MERGE_WINDOW).find(is_candidate);
-        match candidate.filter(|ended| ended.key == key && ended.options == options && ended.offsets.len() < BATCH_MAX)
-        {
-            Some(ended) => ended.offsets.push(offset),
-            None => self.ended.push(PendingAck { key, offsets: smallvec![offset], options }),
+        let candidate = self.acks.iter_mut().rev().take(ACK_MERGE_WINDOW).find(is_candidate);
+        match candidate.filter(|ack| ack.key == key && ack.options == options && ack.offsets.len() < BATCH_MAX) {
+            Some(ack) => ack.offsets.push(offset),
+            None => self.acks.push(PendingAck { key, offsets: smallvec![offset], options }),
         }
     }
 
@@ -125,8 +124,8 @@ impl PopService {
         checkpoint.leases.iter().for_each(|lease| self.release(&checkpoint.key.queue, lease.offset));
         match self.can_write {
             true => checkpoint.set_revive_position(self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)),
-            // No checkpoint record is written, so the messages are redelivered after a crash only if the committed
-            // consumer offset does not advance past them.
+            // An acting master is a slave and writes no checkpoint record. The messages are therefore redelivered after
+            // a crash only if the committed consumer offset does not advance past them.
             false => checkpoint.pins_offset = true,
         }
         let id = self.leases.insert(checkpoint);
@@ -161,11 +160,11 @@ impl PopService {
     /// (see `REPLAY_RECORDS_BASE`).
     pub fn rewrite_old_checkpoints(&mut self) {
         let live_checkpoints = self.leases.checkpoints().len() as i64;
-        let before = self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)
+        let cutoff = self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)
             + -(REPLAY_RECORDS_BASE + RECORDS_PER_CHECKPOINT * live_checkpoints);
         for _ in 0..REWRITES_MAX {
             match self.leases.oldest_in_revive_queue(DEFAULT_REVIVE_QUEUE) {
-                Some((offset, id)) if self.can_write && offset < before => self.rewrite_checkpoint(id),
+                Some((offset, id)) if self.can_write && offset < cutoff => self.rewrite_checkpoint(id),
                 _ => break,
             }
         }
@@ -180,7 +179,7 @@ impl PopService {
         let mut records = if self.can_write { self.build_records(cx) } else { Vec::new() }.into_iter();
         self.journal.resets.clear();
         self.journal.checkpoints.clear();
-        self.journal.ended.clear();
+        self.journal.acks.clear();
         while let Some(record) = records.next() {
             let responses = if records.len() == 0 { std::mem::take(&mut self.journal.responses) } else { Vec::new() };
             let queue = (record.topic == *self.revive_log.topic()).then_some(record.queue);
@@ -191,24 +190,24 @@ impl PopService {
     /// Builds the journal's records, checkpoints before acks. A change of invisible time writes a new checkpoint and an
     /// ack for the old one. In this order, the message stays in flight even if a crash loses the second record.
     fn build_records(&self, cx: &mut Context<'_>) -> Vec<NewMessage> {
-        let writer = self.record_builder(cx.turn);
+        let builder = self.record_builder(cx.turn);
         let mut records: Vec<_> =
-            self.journal.resets.iter().map(|queue| writer.reset(DEFAULT_REVIVE_QUEUE, queue)).collect();
+            self.journal.resets.iter().map(|queue| builder.reset(DEFAULT_REVIVE_QUEUE, queue)).collect();
         for (checkpoint, is_new, resume_at) in self.unwritten_checkpoints().into_iter().rev() {
-            records.push(writer.checkpoint(checkpoint, resume_at));
+            records.push(builder.checkpoint(checkpoint, resume_at));
             // A checkpoint that only records an out-of-order ack of an ordered message is not a new delivery.
             if !checkpoint.is_ack_deferred {
                 cx.stats.record_checkpoint(cx.turn.time.steady, &checkpoint.key.queue.topic_group);
             }
             if is_new && records::has_long_invisible_time(&checkpoint.key) {
-                records.extend(to_timer_message(cx.turn, &checkpoint.key, writer.timed_checkpoint(checkpoint)));
+                records.extend(to_timer_message(cx.turn, &checkpoint.key, builder.timed_checkpoint(checkpoint)));
             }
         }
-        for PendingAck { key, offsets, options } in &self.journal.ended {
+        for PendingAck { key, offsets, options } in &self.journal.acks {
             if options.needs_timer_ack {
-                records.extend(to_timer_message(cx.turn, key, writer.timed_ack(key, offsets)));
+                records.extend(to_timer_message(cx.turn, key, builder.timed_ack(key, offsets)));
             }
-            records.push(writer.ack(key, offsets));
+            records.push(builder.ack(key, offsets));
             // Leases that end because their topic or group was deleted do not count as acks.
             if options.counts_in_metrics && self.leases.cursor(&key.queue).is_some() {
                 cx.stats.record_acks(cx.turn.time.steady, &key.queue.topic_group, offsets.len() as u64);

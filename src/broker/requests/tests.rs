@@ -1,8 +1,7 @@
 //! Tests of requests that identify a message by its commit log offset. Access control *binds* such a request to the
 //! topic that it names (`bind_to_named_topic`), and the broker must then reject it if the message is in another topic.
 //!
-//! Response code 0 is SUCCESS. `bodies` concatenates the message bodies of a topic. A `delayLevel` of -1 sends a
-//! message to the dead letter topic.
+//! Response code 0 is SUCCESS.
 
 use crate::auth::{ACCESS_KEY_FIELD, Credentials, SIGNATURE_FIELD, bind_to_named_topic};
 use crate::broker::engine::action::Action;
@@ -60,6 +59,7 @@ fn a_consumer_sends_back_only_messages_of_the_named_topic() {
     let scanned = view.scan_queue("%RETRY%g", QueueId(0), QueueOffset(0), limit, ReadMode::Blocking).unwrap();
     let record = scanned.entries[0].record.clone().unwrap();
     let offset = RecordView::parse(&record, BodyCrc::Trust).unwrap().physical_offset.to_string();
+    // Delay level -1 sends the message to the dead letter topic.
     assert_eq!(["other", "t"].map(|topic| send_back(&mut broker, &offset, "-1", topic)), [false, true]);
     assert_eq!(bodies(&broker, "%DLQ%g"), "a");
 }

@@ -7,8 +7,7 @@
 //!   the slaves and on disk.
 //! - `BestEffort`: it waits for the commit log only, and a flush or replication timeout does not make it fail.
 //!
-//! In a DLedger group (`ha.log.member` is set), a topic or group change is itself a log record, and only its commit is
-//! awaited.
+//! In a DLedger group, a topic or group change is itself a log record, and only its commit is awaited.
 //!
 //! A send waits for the topic table because it may have created its topic. A promoted slave, or this broker after a
 //! crash, could not deliver a message without its topic (Java: `createTopicInSendMessageMethod` persists before it
@@ -148,11 +147,11 @@ impl Core {
 
     /// Responds to the requests whose records did not become durable in time.
     pub(crate) fn respond_to_timed_out(&mut self, actions: &mut Vec<Action>) {
-        let steady = self.turn.time.steady;
+        let now = self.turn.time.steady;
         for (timeout, AwaitingDurability { to, response, appended_at, is_best_effort, .. }) in
-            self.responses.waiters.take_expired(steady)
+            self.responses.waiters.take_expired(now)
         {
-            self.stats.record_put_latency_millis(steady.since(appended_at));
+            self.stats.record_put_latency_millis(now.since(appended_at));
             let response = match timeout {
                 DurabilityTimeout::Flush | DurabilityTimeout::Replicas if is_best_effort => response,
                 DurabilityTimeout::Flush => responses::flush_timeout_response(response),
@@ -192,7 +191,8 @@ impl Core {
         response: Command,
         actions: &mut Vec<Action>,
     ) {
-        if self.ha.log.member.is_some() {
+        let is_dledger_member = self.ha.log.member.is_some();
+        if is_dledger_member {
             return match change {
                 ChangeKind::Message(_) => actions.push(Action::Reply { to, response }),
                 ChangeKind::Metadata(ConfigFile::Topics | ConfigFile::Groups) => {
@@ -204,7 +204,7 @@ impl Core {
         let options = &self.turn.config.replication;
         let slaves = required_slaves(&self.turn, change);
         let revisions = match change {
-            ChangeKind::Message(Some(topics)) => Revisions { topics, ..Revisions::default() },
+            ChangeKind::Message(Some(revision)) => Revisions { topics: revision, ..Revisions::default() },
             _ => self.revisions(),
         };
         if self.responses.slave_sync.is_synced(self.turn.time.steady, slaves, revisions) {

@@ -38,6 +38,7 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
         }
     }
     check_capacity(turn, lmq::elements(list))?;
+    // A "light queue" is any LMQ that is not the queue of a lite topic.
     let has_light_queue = lmq::elements(list).any(lmq::is_light_queue);
     let size = properties.len() + lmq::offsets_bytes_max(list) + BROKER_PROPERTIES_BYTES;
     if has_light_queue && size > properties::LENGTH_MAX {

@@ -4,8 +4,7 @@
 //! A transaction is *given up* after too many check-backs; an operator can *resume* its checks. A request is *parked*
 //! (queued for later) while the table of open transactions is still being loaded, or if it repeats a decision that may
 //! not be written yet. Each check-back copies the half message, and a *fingerprint* is a hash that all those copies
-//! share. A half message is *inherited* if it was stored before this broker became the master. `destination` resolves
-//! the queue in which a committed message is stored, or returns `None` if its topic was deleted.
+//! share.
 
 use std::sync::Arc;
 
@@ -94,7 +93,8 @@ impl Request {
 }
 
 impl Transactions {
-    /// Handles a request. The response is sent after an append or a read completes.
+    /// Handles a request. The response is sent after an append or a read completes. `resolve_queue` returns the queue
+    /// in which to store a committed message, or `None` if its topic was deleted.
     ///
     /// # Errors
     /// Fails if the request does not match the half message that it refers to.
@@ -102,14 +102,14 @@ impl Transactions {
         &mut self,
         turn: &Turn,
         request: Request,
-        destination: ResolveDestination<'_>,
+        resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
         let open_offset = request.end_request.as_ref().and_then(|end| self.open_half_at(end.offset, request.physical));
         let cached = open_offset.and_then(|offset| self.table.take_cached(offset));
         if let (Some(end), Some(half)) = (&request.end_request, cached) {
             validate_end(turn, end, &half)?;
-            self.end_transaction(turn, (&request, end), *half, (open_offset, None), destination, effects)?;
+            self.end_transaction(turn, (&request, end), *half, (open_offset, None), resolve_queue, effects)?;
         } else {
             effects.push(self.read_requested_half(request));
         }
@@ -124,6 +124,8 @@ impl Transactions {
         let open_half = request.end_request.as_ref().and_then(|end| self.table.get(end.offset));
         let lookup = HalfLookup {
             physical: request.physical,
+            // Look up whether the transaction has already ended, unless it is certainly open. A copy that is inherited
+            // (stored before this broker became the master) may have been made after the commit.
             needs_outcome: open_half.is_none_or(|half| half.is_inherited && half.is_copy),
         };
         self.read_effect(ReadTarget::RequestedHalf(Box::new(request), lookup))
@@ -157,7 +159,7 @@ impl Transactions {
         turn: &Turn,
         request: Request,
         stored: Result<Option<Box<StoredHalf>>, String>,
-        destination: ResolveDestination<'_>,
+        resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Option<Request> {
         let is_in_scope = |message: &NewMessage| {
@@ -165,7 +167,7 @@ impl Transactions {
         };
         let result = match stored {
             Ok(Some(stored)) if is_in_scope(&stored.message) => {
-                self.apply_request(turn, &request, *stored, destination, effects)
+                self.apply_request(turn, &request, *stored, resolve_queue, effects)
             }
             Ok(_) => Err(invalid_request(&format!(
                 "Find prepared transaction message failed, none is at {}",
@@ -193,7 +195,7 @@ impl Transactions {
         turn: &Turn,
         request: &Request,
         stored: StoredHalf,
-        destination: ResolveDestination<'_>,
+        resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<Disposition, Error> {
         let StoredHalf { offset, message, fingerprint, outcome } = stored;
@@ -220,7 +222,7 @@ impl Transactions {
                 return Err(already_ended_error(outcome));
             }
             let props = TransactionProperties::parse(&message.properties);
-            destination(props.topic, props.queue(), request.physical)?.ok_or(TOPIC_DELETED)?;
+            resolve_queue(props.topic, props.queue(), request.physical)?.ok_or(TOPIC_DELETED)?;
             let copy = self.record_builder.copy_half(turn, message, 0);
             let write_kind = WriteKind::Copy { copy: Box::new(copy.clone()), fingerprint, sends_check: false };
             let closed_half = open_offset.and_then(|offset| self.table.remove(offset));
@@ -233,7 +235,7 @@ impl Transactions {
         let half = PendingMessage::from_half(turn, message);
         validate_end(turn, end, &half)?;
         if is_undecided {
-            self.end_transaction(turn, (request, end), half, (open_offset, Some(fingerprint)), destination, effects)?;
+            self.end_transaction(turn, (request, end), half, (open_offset, Some(fingerprint)), resolve_queue, effects)?;
             return Ok(Disposition::Appending);
         }
         let is_same_decision = (end.decision == Decision::Commit) == (outcome == TransactionOutcome::Committed);
@@ -248,12 +250,12 @@ impl Transactions {
         (request, end): (&Request, &EndRequest),
         mut half: PendingMessage,
         (open_offset, fingerprint): (Option<QueueOffset>, Option<Fingerprint>),
-        destination: ResolveDestination<'_>,
+        resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
         if end.decision == Decision::Commit {
             let message = &mut half.message;
-            message.queue = destination(&message.topic, message.queue, request.physical)?.ok_or(TOPIC_DELETED)?;
+            message.queue = resolve_queue(&message.topic, message.queue, request.physical)?.ok_or(TOPIC_DELETED)?;
         }
         let closed_half = open_offset.and_then(|offset| self.table.remove(offset));
         let (topic, ended) = (Arc::clone(&half.message.topic), |outcome| EndedTransaction {

@@ -75,8 +75,9 @@ impl Config {
     /// every rule that depends on the client's address.
     pub(crate) fn restricts_proxy_headers(&self) -> bool {
         let Security { namesrv, controller, admin, ha, raft, http, trusted_proxies, .. } = &self.security;
+        let requires_credentials = |port: &PortAccess| port.is_required;
         !trusted_proxies.is_empty()
-            || [namesrv, controller, admin, ha, raft, http].iter().any(|port| port.is_required)
+            || [namesrv, controller, admin, ha, raft, http].into_iter().any(requires_credentials)
             || self.brokers.iter().any(|broker| broker.access.is_enabled())
             || self.proxy.as_ref().is_some_and(|proxy| proxy.access.is_enabled())
     }

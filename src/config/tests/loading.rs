@@ -81,7 +81,8 @@ fn a_stock_java_file_loads_unchanged() {
     assert_eq!(broker.store.commit_log, PathBuf::from("/data/b/commitlog"));
     assert_eq!(broker.store.retention.delete_when, [4]);
     assert_eq!(broker.store.retention.file_reserved, Duration::from_hours(72));
-    assert_eq!(broker.origin, Some(PathBuf::from("broker-b.conf")));
+    let conf_file = broker.origin;
+    assert_eq!(conf_file, Some(PathBuf::from("broker-b.conf")));
 }
 
 #[test]
@@ -427,11 +428,13 @@ fn replication_keys_are_read() {
     let java_defaults = Replication {
         master_ha_address: None,
         heartbeat: Duration::from_secs(5),
+        // `haHousekeepingInterval`: the idle time after which a replication connection is closed.
         housekeeping: Duration::from_secs(20),
         batch_bytes: 32 << 10,
         max_gap_not_in_sync: 256 << 20,
         flow_limit: None,
         slave_timeout: Duration::from_secs(3),
+        // `inSyncReplicas`, `minInSyncReplicas` and `totalReplicas`.
         in_sync: 1,
         min_in_sync: 1,
         total: 1,

@@ -43,7 +43,8 @@ impl DledgerMember {
         let Some(dledger) = &config.dledger else {
             return (Listener::Port(port), watch::channel(LocalLinks::default()).1, None);
         };
-        let group_member = GroupMember { group: dledger.group.as_str().into(), member: MemberId(dledger.me) };
+        let own_id = MemberId(dledger.me);
+        let group_member = GroupMember { group: dledger.group.as_str().into(), member: own_id };
         let (handoff_sender, handoff_receiver) = handoff();
         let (local_links, local_links_receiver) = watch::channel(transport.local_peers(&group_member));
         let transport = transport.clone();
@@ -107,7 +108,7 @@ impl MemberSink for Handle {
 pub(crate) fn no_leader_reason(raft_status: Option<&RaftStatus>) -> Option<Arc<str>> {
     let raft_status = raft_status.filter(|raft_status| raft_status.leader.is_none())?;
     let (role, term) = (crate::container::supervisor::status::raft_role_name(raft_status.role), raft_status.term);
-    let others =
+    let advice =
         if raft_status.needs_all_voters { ": the running members may lack messages, start the others too" } else { "" };
-    Some(format!("its DLedger group has no leader, {role} in term {term}{others}").into())
+    Some(format!("its DLedger group has no leader, {role} in term {term}{advice}").into())
 }

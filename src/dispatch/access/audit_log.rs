@@ -62,7 +62,7 @@ impl AuditLog {
             let pool_share = env.pool.share(1, 1);
             // The job only waits for the writer thread. If the I/O pool is full or hung, that thread still writes the
             // lines until the process exits.
-            let _failure_is_ignored =
+            let _flush_result =
                 tokio::time::timeout(2 * FLUSH_TIMEOUT, pool_share.run(move || file.flush(FLUSH_TIMEOUT))).await;
         }
     }

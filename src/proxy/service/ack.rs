@@ -1,8 +1,7 @@
 //! The calls with which a consumer reports the outcome of a message: AckMessage, ChangeInvisibleDuration and
 //! ForwardMessageToDeadLetterQueue.
 //!
-//! A `Delivery` is a popped message as identified by its receipt handle. A lease is the Proxy's record of such a
-//! message, whose invisible time the Proxy keeps renewing for a push consumer.
+//! A `Delivery` is a popped message as identified by its receipt handle.
 
 use std::time::Duration;
 
@@ -74,7 +73,8 @@ pub(in crate::proxy) async fn dead_letter(
     Ok(api::ForwardMessageToDeadLetterQueueResponse::default())
 }
 
-/// Resolves a receipt handle to its delivery, and stops renewing the message because the consumer has finished with it.
+/// Resolves a receipt handle to its delivery, and stops renewing the message's invisible time because the consumer has
+/// finished with the message.
 async fn take_delivery<'a>(
     caller: &'a Caller,
     topic: &'a str,
@@ -93,6 +93,7 @@ async fn take_delivery<'a>(
     let delivery =
         Delivery { group, topic, lite_topic: is_lite.then_some(lite_topic), receipt, requester: &caller.requester };
     if let Some(session) = caller.existing_session()? {
+        // The lease is the record by which the Proxy keeps renewing the invisible time for a push consumer.
         session.remove_lease(&delivery);
     }
     Ok(delivery)

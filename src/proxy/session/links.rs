@@ -1,5 +1,5 @@
-//! Links: the broker connections dedicated to one gRPC client. Brokers identify a client by its connection, and use it
-//! for admin queries and transaction check-backs.
+//! Links: the broker connections dedicated to one gRPC client. A broker identifies a client by its connection, and
+//! sends admin queries and transaction check-backs over that connection.
 //!
 //! A `Session` is the Proxy's state for that client. The Proxy registers the client with its brokers by sending
 //! heartbeats over the links.

@@ -6,7 +6,6 @@
 //!
 //! In the handshake, the slave sends a *hello*, and the master responds with a *welcome* that lists its epochs. An
 //! epoch is the range of the log that one master wrote, and it is empty if that master wrote nothing.
-//! `FrameError::Greeting` is returned for any frame of an unexpected kind.
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -28,7 +27,7 @@ const READ_BYTES: usize = 64 * 1024;
 
 /// Maximum number of empty epochs that are announced to a Java slave before the log's first epoch. `epochs_for_java`
 /// explains why.
-const EMPTY_EPOCHS: i32 = 64;
+const EMPTY_EPOCHS_MAX: i32 = 64;
 
 /// Returns whether a connecting slave speaks AutoSwitchHA. It does unless its first byte matches `GREETING`, the magic
 /// number that starts a native handshake. Consumes no input.
@@ -46,9 +45,10 @@ pub async fn handshake(
     controller_mode: ControllerModeState,
     term: Term,
 ) -> Result<(Welcome, FrameSource, ReportSink), LinkError> {
-    // A native welcome has the master's term and remoting address (`reign`), but Java's has neither. The address given
-    // here (`requests`) is only a placeholder, because the broker gets the real one from the Controller.
-    let leader_info = Some(LeaderInfo { term, requests: stream.remote() });
+    // A native welcome states the master's term and remoting address in its field `reign`, but Java's states neither.
+    // The address given here is only a placeholder, because the broker gets the real one from the Controller.
+    let remoting_address = stream.remote();
+    let leader_info = Some(LeaderInfo { term, requests: remoting_address });
     let (reader, writer) = stream.into_split();
     let (mut reader, mut reports) = (Reader::new(reader), ReportSink { writer, bytes: Vec::new() });
     reports
@@ -160,7 +160,7 @@ impl FrameSink {
 fn epochs_for_java(epochs: &Epochs) -> Vec<Epoch> {
     let first = epochs.list().first().filter(|first| first.start.0 == 0).map_or(0, |first| first.number);
     let empty =
-        (first.saturating_sub(EMPTY_EPOCHS).max(1)..first).map(|number| Epoch { number, start: PhysicalOffset(0) });
+        (first.saturating_sub(EMPTY_EPOCHS_MAX).max(1)..first).map(|number| Epoch { number, start: PhysicalOffset(0) });
     empty.chain(epochs.list().iter().copied()).collect()
 }
 
@@ -180,6 +180,7 @@ impl FrameSource {
             return Ok(Frame { header: TransferHeader::confirming(self.forwarded), body: bytes::Bytes::new() });
         }
         let MasterFrame::Transfer { at, epoch, confirmed, bytes } = self.reader.next(MasterFrame::decode).await? else {
+            // `Greeting` is the error for any frame of an unexpected kind, even after the handshake.
             return Err(FrameError::Greeting.into());
         };
         let at = at.max(PhysicalOffset(0));

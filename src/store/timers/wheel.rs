@@ -110,7 +110,7 @@ pub(super) struct Wheel {
 pub(super) struct TimerRetentionPin {
     /// The wheel needs no record below this position.
     pub(super) from: PhysicalOffset,
-    /// Set if no timer is pending. `from` then applies only once the timer topic has grown beyond this offset.
+    /// If no timer is pending, the timer topic's end offset. Nothing is pinned until the topic grows beyond it.
     pub(super) unneeded_at_queue_end: Option<QueueOffset>,
 }
 
@@ -208,8 +208,8 @@ impl Wheel {
     }
 
     /// Returns whether a unit is a recall that counts as done but must be kept. The timer that it cancels may have been
-    /// copied forward to a position after the recall. That copy is still pending, and would be delivered without the
-    /// recall.
+    /// copied forward to a position after the recall. That copy is still pending, and would be delivered if the recall
+    /// were removed.
     pub(super) fn must_keep_recall(&self, unit: &TimerUnit) -> bool {
         let slot_has_pending =
             || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));

@@ -1,5 +1,5 @@
-//! Consumer workers: each owns one connection to a broker, and keeps one long poll open for each of its queues. It
-//! records its results in `Recorders`, the shared statistics of the current one-second interval.
+//! Consumer workers: each owns one connection to a broker, and keeps one long poll open for each of its queues. A
+//! worker records its results in `Recorders`, the shared statistics of the current one-second interval.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ const ERROR_PAUSE: Duration = Duration::from_millis(100);
 struct Worker {
     env: Env,
     /// The task group of all workers, which is cancelled when the run ends.
-    workers: Tasks,
+    worker_tasks: Tasks,
     /// The connection. Each pull on it is tagged with the index of its queue in `queues`.
     pipeline: Pipeline<usize>,
     /// The broker index and the connection index, which select this worker's statistics in `recorders`.
@@ -79,7 +79,7 @@ pub(super) async fn start(arguments: &ConsumeArguments, env: &Env) -> Result<Run
             }
             workers.push(Worker {
                 env: env.clone(),
-                workers: cluster.worker_tasks.clone(),
+                worker_tasks: cluster.worker_tasks.clone(),
                 pipeline,
                 recorder_key: (broker, connection),
                 queues,
@@ -158,9 +158,9 @@ fn decode_offset(operation: &'static str, target: &TargetQueue, response: &Comma
 impl Worker {
     /// Pulls until the run ends, then commits the consumer offsets and returns the connection.
     async fn run(mut self) -> Pipeline<usize> {
-        let workers = self.workers.clone();
+        let worker_tasks = self.worker_tasks.clone();
         tokio::select! {
-            () = workers.cancelled() => {}
+            () = worker_tasks.cancelled() => {}
             () = self.pull_loop() => {}
         }
         for queue in &self.queues {
@@ -186,6 +186,7 @@ impl Worker {
             {
                 let queue = &mut self.queues[index];
                 if queue.drain_until.take_if(|drain_until| queue.next_offset >= *drain_until).is_some() {
+                    // This queue is drained. The run ends once all queues are.
                     self.completion.finish_part();
                 }
                 command.ext.clear();

@@ -31,7 +31,8 @@ pub(super) struct UpdateArguments {
 pub(super) async fn get(arguments: GetArguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let brokers = arguments.brokers.masters_and_slaves(admin).await?;
     for (broker, config) in brokers::on_each(&brokers, out, async |broker| admin.broker_config(broker).await).await? {
-        let title = if arguments.brokers.address.is_some() { broker.address.clone() } else { role(broker, &brokers) };
+        let title =
+            if arguments.brokers.address.is_some() { broker.address.clone() } else { role_title(broker, &brokers) };
         out.line(format!("============{title}============"))?;
         config.iter().try_for_each(|(key, value)| out.line(format!("{key:50}=  {value}")))?;
         out.line("")?;
@@ -40,7 +41,7 @@ pub(super) async fn get(arguments: GetArguments, admin: &AdminClient, out: &mut 
 }
 
 /// Describes `broker` as a master, or as the slave of another broker in `cluster`.
-fn role(broker: &Broker, cluster: &[Broker]) -> String {
+fn role_title(broker: &Broker, cluster: &[Broker]) -> String {
     if broker.is_master() {
         return format!("Master: {}", broker.address);
     }

@@ -1,9 +1,7 @@
 //! LOCK_BATCH_MQ (41) and UNLOCK_BATCH_MQ (42), with which ordered consumers lock queues.
 //!
 //! A lock is granted by this broker alone or, with `lockInStrictMode`, by a majority of its broker group: each broker
-//! votes by granting or refusing the lock. A `to: RequestId` parameter is the client's request, which waits for the
-//! response. `leadership` is the broker's replication state, which knows the other brokers of the group, and `turn`
-//! holds the time and the configuration.
+//! votes by granting or refusing the lock.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +24,7 @@ use crate::broker::requests::body::decode_body;
 const VOTE_TIMEOUT_MILLIS: u64 = 1_000;
 
 /// Handles LOCK_BATCH_MQ: locks the available queues and responds with the requested queues that the client now holds.
+/// `to` is the request to respond to.
 pub(crate) fn lock_queues(
     clients: &mut Clients,
     ha: &HaState,

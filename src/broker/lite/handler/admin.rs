@@ -1,8 +1,7 @@
 //! Admin operations on lite topics: deleting a topic or group, and resetting or cloning offsets.
 //!
 //! The *journal* is an internal topic that records deletions and evictions (a client losing a lite topic to another
-//! client). A *lease* records a delivered batch that is not fully acknowledged. *Inherited* receipt handles are those
-//! issued before the last restart or failover.
+//! client). A *lease* records a delivered batch that is not fully acknowledged.
 
 use std::sync::Arc;
 
@@ -61,8 +60,9 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
     lite.leases.revoke_matching(|topic_group| *topic_group.group == *group);
     lite.evictions.clear_group(group);
     journal::write(context, LITE_EVICTIONS, lite.evictions.take_pending_lines());
-    // If the group consumes lite topics, stop accepting inherited receipt handles, so that an old handle cannot
-    // acknowledge a message for a recreated group. This invalidates the inherited handles of all other groups too.
+    // If the group consumes lite topics, stop accepting inherited receipt handles (those issued before the last restart
+    // or failover), so that an old handle cannot acknowledge a message for a recreated group. This invalidates the
+    // inherited handles of all other groups too.
     if context.catalogue.groups.get(group).is_some_and(|(_, config)| attributes::bound_topic(config).is_some()) {
         lite.inherited_handles = InheritedHandles::default();
     }

@@ -97,6 +97,7 @@ fn subscribe(broker: &mut TestBroker, client: &str, action: &str, names: &str, e
         .code
 }
 
+/// Sends a POP request for lite topics and returns its id, without taking the response.
 fn poll(broker: &mut TestBroker, client: &str, extra: &[(&str, &str)]) -> RequestId {
     let fields =
         [("clientId", client), ("consumerGroup", "g"), ("topic", "t"), ("maxMsgNum", "32"), ("invisibleTime", "5000")];

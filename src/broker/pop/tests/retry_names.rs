@@ -1,9 +1,7 @@
 //! Tests of POP retry topic names (`%RETRY%<group>_<topic>`) that are too long, or that are the same for different
 //! groups.
 //!
-//! Expected results list message bodies, and each apostrophe marks one earlier delivery. The boolean argument of
-//! `delete_group` says whether the group's offsets are deleted too. `send_back` produces a message that a pull consumer
-//! then returns for a retry.
+//! Expected results list message bodies, and each apostrophe marks one earlier delivery.
 
 use super::admin::{RETRY_DELAY_MILLIS, call_ok, delete_group, delete_topic, pull, send_back};
 use super::*;
@@ -25,6 +23,7 @@ fn with_shared_retry_topic() -> TestBroker {
         pop_as(&mut test_broker, group, topic);
     }
     test_broker.advance_millis(INVISIBLE_MILLIS);
+    // Produce a message that the pull consumer then returns for a retry.
     send_back(&mut test_broker, "a_b_d", ("t", 0), "t");
     test_broker.advance_millis(RETRY_DELAY_MILLIS);
     assert_eq!(test_broker.machine.store.view().queue_range(SHARED_RETRY_TOPIC, QueueId(0)).max.0, 3);
@@ -34,7 +33,8 @@ fn with_shared_retry_topic() -> TestBroker {
 #[test]
 fn a_shared_retry_topic_delivers_and_deletes_each_groups_retries_separately() {
     type Operation = fn(&mut TestBroker);
-    // Each operation is listed with what the groups `a`, `a_b` and `a_b_d` receive after it.
+    // Each operation is listed with what the groups `a`, `a_b` and `a_b_d` receive after it. The last argument of
+    // `delete_group` says whether the group's offsets are deleted too.
     let operations: [(Operation, [&str; 3]); 5] = [
         (|_| (), ["b_d'", "d'", "t"]),
         (
@@ -110,7 +110,7 @@ fn too_long_retry_topic_name_causes_redelivery_from_the_original_queue() {
 }
 
 #[test]
-fn a_too_long_name_in_an_older_store_is_not_registered() {
+fn an_existing_topic_with_too_long_a_name_is_not_registered_with_name_servers() {
     let test_broker = &mut broker("", &[]);
     let topic_name = format!("%RETRY%{}", "x".repeat(251));
     test_broker

@@ -1,8 +1,7 @@
 //! Special handling of individual messages in a batch: delayed messages, messages for a lite topic or light message
 //! queues, and messages that a consumer received and sends again.
 //!
-//! `Directives` are the message properties that affect how the broker handles a message. `turn` is the handlers' shared
-//! context (time and configuration), and `schedule` holds the delay levels.
+//! `Directives` are the message properties that affect how the broker handles a message.
 
 use std::sync::Arc;
 
@@ -21,8 +20,8 @@ use crate::store::{Appended, NewMessage};
 pub(super) fn can_store_unchanged(properties: &[u8]) -> bool {
     let text = String::from_utf8_lossy(properties);
     let directives = Directives::parse(&text);
-    let names_lmqs = text.contains(key::LITE_TOPIC) || text.contains(key::INNER_MULTI_DISPATCH);
-    !(is_deferred(&directives) || directives.has_broker_properties || names_lmqs)
+    let targets_lmqs = text.contains(key::LITE_TOPIC) || text.contains(key::INNER_MULTI_DISPATCH);
+    !(is_deferred(&directives) || directives.has_broker_properties || targets_lmqs)
 }
 
 /// Returns whether delivery is deferred by a transaction, a timer or a delay level.

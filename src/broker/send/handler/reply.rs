@@ -9,8 +9,7 @@
 //! not depend on it. A stored reply is as durable as any other message by the time the replier receives a success
 //! response.
 //!
-//! `Action::Reply` is unrelated to reply messages: it sends the ordinary response to a request. `turn` is the handlers'
-//! shared context, and `leadership` is the broker's replication state.
+//! `Action::Reply` is unrelated to reply messages: it sends the ordinary response to a request.
 
 use std::time::Duration;
 

@@ -231,7 +231,8 @@ pub(in crate::broker) fn append_metadata_changes(
     insert_at: usize,
     actions: &mut Vec<Action>,
 ) {
-    if ha.log.member.is_none() {
+    let is_dledger_member = ha.log.member.is_some();
+    if !is_dledger_member {
         return;
     }
     let (topics, groups) = (catalogue.topics.take_unwritten(), catalogue.groups.take_unwritten());

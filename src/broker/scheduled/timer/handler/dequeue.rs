@@ -3,8 +3,7 @@
 //! A master appends the messages to its commit log between two *progress records*, which say which timers have been
 //! delivered before and after the batch. A slave acting as master forwards the messages to other masters, which
 //! RocketMQ calls an *escape*. A timer is *requeued* if it is appended to the timer topic again to keep waiting, so
-//! that retention can delete the commit log file with its old record. `leadership` is the broker's replication state,
-//! and `turn` is the context that all handlers share.
+//! that retention can delete the commit log file with its old record.
 
 use std::sync::Arc;
 
