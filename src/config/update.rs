@@ -8,8 +8,6 @@
 //! preserved. A change to a key set in `container.toml` is not saved, so it lasts only until the process exits. That
 //! file belongs to the operator and is never rewritten, and saving the change in a separate file would silently
 //! override the operator's value.
-//!
-//! A broker's `origin` is its `.conf` file. An "idle" key is a Java key that is accepted in files but has no effect.
 
 use std::path::{Path, PathBuf};
 
@@ -59,6 +57,7 @@ impl Broker {
         let (values, mut changes) = update(&self.values, text, self.own_file())?;
         let mut errors = Errors::default();
         check_broker(&values, &mut errors);
+        // `origin` is the path of the broker's `.conf` file.
         let mut new = Broker::from_values(values, self.origin.clone()).with_addresses(self.addresses);
         // The bound ports stay as they are. A new `listenPort` changes only the advertised port.
         new.keep_sockets_of(self, &mut changes, &mut errors);
@@ -222,6 +221,7 @@ fn validate_change(
         return Ok(None);
     }
     let location = values.location(name);
+    // An "idle" key is a Java key that is accepted in files but has no effect.
     if let Some(reason) = key.idle {
         return Err(Error::NoEffect { key: key.name, why: reason });
     }

@@ -63,7 +63,8 @@ pub enum StoreDirError {
         /// The other broker.
         other: String,
     },
-    /// The broker would start with an empty store, although a directory that no broker uses holds its messages.
+    /// The configured directory is empty, while the broker's messages are in another directory that no broker uses. The
+    /// operator has probably overlooked that directory.
     #[error(
         "{} has no messages, but {} has some of {broker} and no broker uses it: set storePathRootDir = {full:?}, \
          or make {} yourself if the store is to begin empty", root.display(), full.display(), root.display()

@@ -56,7 +56,7 @@ impl RotatedFile {
         }
         for number in (1..self.max_files - 1).rev() {
             // Errors are ignored, because some of the rotated files may not exist yet.
-            let _missing = fs::rename(self.rotated_path(number), self.rotated_path(number + 1));
+            let _rename_result = fs::rename(self.rotated_path(number), self.rotated_path(number + 1));
         }
         fs::rename(&self.path, self.rotated_path(1))
     }

@@ -2,7 +2,7 @@
 //!
 //! An option has a short name of one or two letters and a long name. The long name may be abbreviated, and may be
 //! written with one dash or two. A value is the next word, follows `=`, or is attached to a one-letter name. Words that
-//! belong to no option are called loose words.
+//! belong to no option are positional.
 
 use std::fmt::Write;
 

@@ -115,7 +115,7 @@ impl Endpoint {
         for grant in work.granted_reads {
             // Backpressure delays message reads for this connection until the peer has received earlier responses. Each
             // grant lets one such read begin. The send fails only if the process is stopping.
-            let _gone = grant.send(());
+            let _send_result = grant.send(());
         }
         if work.drained {
             self.connection.close_with_reason(CloseReason::Stopped);

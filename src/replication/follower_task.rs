@@ -2,9 +2,7 @@
 //! broker's offset.
 //!
 //! Leader and follower mean master and slave in any HA mode. The hello is the follower's handshake, and the welcome is
-//! the leader's response. The welcome lists the leader's epochs (the ranges of the log that each leader wrote), and its
-//! field `reign` holds the leader's term and address. `Dialect` is the wire protocol: Java's, or mqcontainer's (`Ours`,
-//! also called native). `auto_switch` is Java's protocol in Controller mode (AutoSwitchHA).
+//! the leader's response. The welcome lists the leader's epochs (the ranges of the log that each leader wrote).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -210,6 +208,8 @@ impl<T> FollowerTask<T> {
             self.reconcile_log(follower, &accepted.welcome).await?;
             let link =
                 Link { frames: FrameSource::Local(accepted.frames), reports: ReportSink::Local(accepted.reports) };
+            // `Dialect::Ours` is mqcontainer's native wire protocol, as opposed to Java's. `reign` holds the leader's
+            // term and address.
             return Ok((link, Dialect::Ours, accepted.welcome.reign));
         }
         let address = leader.address.as_deref().ok_or(DisconnectReason::NoLeader)?;
@@ -219,6 +219,7 @@ impl<T> FollowerTask<T> {
         let state = self.log.borrow_and_update().clone();
         let hello = follower.on_connected(self.now(), &state);
         let idle_timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());
+        // In Controller mode, a Java master uses the AutoSwitchHA protocol.
         if let Some((controller_mode, term)) =
             state.controller_mode.filter(|controller_mode| controller_mode.master_is_java).zip(leader.term)
         {
@@ -270,7 +271,7 @@ impl<T> FollowerTask<T> {
         let Some(to) = result.truncate_to else { return self.finish_handshake(epochs, welcome).await };
         tracing::debug!(broker = %self.owner, from = %state.end, %to, leader = %welcome.end, "the local log has diverged from the leader's");
         self.notify_broker(LinkEvent::Truncate { to, term }).await?;
-        // Wait until the log is truncated, the broker reports a rejection, or the term changes.
+        // Wait until the log is truncated, the broker rejects the truncation, or the term changes.
         let is_done =
             |log: &LogState| log.end <= to || log.rejected_frames != state.rejected_frames || log.term != term;
         let log = self.log.wait_for(is_done).await.map_err(|_| DisconnectReason::BrokerStopped)?.clone();

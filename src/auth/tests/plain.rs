@@ -116,7 +116,7 @@ fn errors_locate_the_mistake_and_quote_no_secret() {
 }
 
 #[test]
-fn the_first_definition_of_an_account_counts() {
+fn the_first_definition_of_a_duplicate_account_wins() {
     let other = "accounts: [{accessKey: shipping, secretKey: 00000000}]";
     let acl = PlainAcl::parse([("a.yml", other), ("b.yml", FILE)]).unwrap();
     assert_eq!((acl.account_count(), acl.secret("shipping")), (2, Some(&"00000000".into())));

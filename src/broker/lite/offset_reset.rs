@@ -120,7 +120,6 @@ impl Lite {
                 self.move_offset_to(context, &pair(queue), offset);
             }
         }
-        // This effect starts the offset reset in the parent topic's own queues.
         context.effects.push(LiteEffect::ResetParentOffsets(Box::new(search)));
         Ok(())
     }

@@ -4,7 +4,6 @@
 //! A *poll* is a waiting pop, notification or peek request. A response with messages goes into the *journal*, which
 //! holds it until the checkpoints are written to the revive topic.
 //!
-//! A batch is a *duplicate* if its pop repeats an earlier one (the same `attemptId`) and gets the same messages again.
 //! An in-flight message is *lost* if the store no longer has it. `cx` holds the parts of the broker that POP borrows
 //! for a call.
 
@@ -95,6 +94,8 @@ impl PopService {
         let Some(cursor) = self.leases.cursor(&queue_batch.queue) else { return false };
         let checkpoint =
             |message: &PoppedMessage| self.leases.find(&queue_batch.queue, message.lease.offset).map(|(id, ..)| id);
+        // A duplicate batch belongs to a pop that repeats an earlier one (the same `attemptId`). It gets the same
+        // messages again, even though they block the ordered queue.
         cursor.next == queue_batch.scanned.start
             && (batch.is_duplicate || !(batch.poll.is_ordered && cursor.is_blocked()))
             && queue_batch.messages.iter().all(|message| {

@@ -7,10 +7,6 @@
 //!
 //! A checkpoint that was replayed from the revive topic may come from a Java broker, which sends its acks as timer
 //! messages. Such a checkpoint therefore expires only after those timers have fired and their acks have been read.
-//!
-//! The POP service restarts when the broker's role changes, so a scan carries the `service_id` of the instance that
-//! started it, and results for an earlier instance can be discarded. `can_write` is false at a slave that acts as
-//! master. `cx` holds the parts of the broker that POP borrows for a call.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -69,9 +65,9 @@ pub(super) struct ReviveState {
     /// that time have fired, so their acks lie before those positions. The value takes effect once the revive topic has
     /// been read up to them.
     pending_advance: Option<(Millis, Vec<RevivePosition>)>,
-    /// Checkpoints with messages in files that retention is about to delete. `next_search` is the time of the next
-    /// search for them.
+    /// Checkpoints with messages in files that retention is about to delete.
     near_retention: VecDeque<CheckpointId>,
+    /// The earliest time of the next search for checkpoints to add to `near_retention`.
     next_search: Moment,
 }
 
@@ -104,6 +100,7 @@ impl PopService {
             // have been set back. Wait only for the acks that are due now, so that a clock change does not delay the
             // expiry.
             let acks_due_by = acks_due_by.map(|until| until.min(cx.turn.time.wall));
+            // A slave that acts as master cannot write to the commit log, so it cannot copy to a retry topic.
             let stays_in_queue = key.is_ordered || !self.can_write;
             if self.can_write && acks_due_by.is_some_and(|until| !self.check_acks_read_until(until, progress)) {
                 self.leases.update(id, |checkpoint| checkpoint.phase = Phase::Invisible(now.plus(RECHECK_MILLIS)));
@@ -227,7 +224,7 @@ impl PopService {
         let (builder, topic) = (self.record_builder(cx.turn), Arc::clone(&copy.topic));
         let mut records: SmallVec<_> =
             smallvec![builder.revive_marker(key, lease.offset), copy, builder.ack(key, &[lease.offset])];
-        // Such a checkpoint was also written as a timer message, so its ack must be too.
+        // A checkpoint with a long invisible time was also written as a timer message, so its ack must be too.
         if records::has_long_invisible_time(key) {
             records.extend(to_timer_message(cx.turn, key, builder.timed_ack(key, &[lease.offset])));
         }
@@ -337,6 +334,8 @@ fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>
 
 #[derive(Debug)]
 struct ReadMessagesToCopy {
+    /// The instance of the POP service that started the scan. The result is discarded if the service has restarted
+    /// since, for example after a role change.
     service_id: u64,
     wanted: Vec<MessageToCopy>,
 }

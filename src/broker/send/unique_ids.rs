@@ -7,7 +7,7 @@ use crate::protocol::message_id::push_hex;
 
 /// The period, 31 days, after which the time in a key wraps around, so that it fits in 32 bits. Java instead counts
 /// milliseconds from the start of the calendar month.
-const MONTH_MILLIS: i64 = 31 * 24 * 3_600_000;
+const TIME_WRAP_MILLIS: i64 = 31 * 24 * 3_600_000;
 
 /// Generates hexadecimal keys from the IP address, a seed (in place of Java's process id and class loader hash), the
 /// time and a counter.
@@ -32,7 +32,7 @@ impl UniqueIds {
 
     /// Returns the next key. Keys are unique as long as fewer than 65,536 are generated per millisecond.
     pub fn next(&mut self, now: Millis) -> String {
-        let millis_into_period = u32::try_from(now.0.rem_euclid(MONTH_MILLIS)).unwrap_or(0);
+        let millis_into_period = u32::try_from(now.0.rem_euclid(TIME_WRAP_MILLIS)).unwrap_or(0);
         self.counter = self.counter.wrapping_add(1);
         let mut key = self.prefix.clone();
         push_hex(&millis_into_period.to_be_bytes(), &mut key);

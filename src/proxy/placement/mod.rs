@@ -73,7 +73,8 @@ pub(super) async fn queue_of<'r>(
     if let Some(broker_queues) = route.writable().find(|broker_queues| &*broker_queues.master.name == broker) {
         return Ok(Some((&broker_queues.master, queue)));
     }
-    let _route_cached_for_retry = shared.routes.topic_with_max_age(topic, ROUTE_MAX_AGE_WHILE_ABSENT).await;
+    // Refresh the cached route, so that the client's retry finds the broker if it has returned.
+    let _refresh_result = shared.routes.topic_with_max_age(topic, ROUTE_MAX_AGE_WHILE_ABSENT).await;
     let reason = format!(
         "{key:?} of {topic} belongs to the broker {broker}, which has no writable master, and another queue would \
          break its order: try again later; it moves after topics.broker_absence_timeout"
@@ -106,7 +107,8 @@ async fn update_watched(shared: &Arc<Shared>) {
                 let layout = shared.placements.layouts.peek(&topic).unwrap_or_default();
                 let absent: Vec<&str> = layout.absent_brokers().collect();
                 let deleted = brokers_without_topic(shared, &topic, &masters, &absent).await;
-                let _retried_on_error = cached_layout(shared, &topic, &route, Duration::ZERO, &deleted).await;
+                // An error is ignored, because the next periodic update tries again.
+                let _update_result = cached_layout(shared, &topic, &route, Duration::ZERO, &deleted).await;
             }
             Err(error) if error.is_not_found() => _ = locked(&shared.placements.watched).remove(&topic),
             Err(_) => return,

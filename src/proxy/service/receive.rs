@@ -255,8 +255,8 @@ impl<'a> ReceivePoll<'a> {
         // The broker rejects a pop that arrives after `born_time + poll_time`, which with a poll time of 0 could be any
         // pop. Such a pop is therefore sent with a `born_time` of 0, which means the current time on the broker's
         // clock. A lite pop still carries the real time, because Java brokers do not treat 0 specially in lite pops.
-        let omits_time = poll_time.is_zero() && self.group.lite_parent().is_none();
-        let mut born_time = if omits_time { 0 } else { self.caller.shared().wall_now().0 };
+        let omits_born_time = poll_time.is_zero() && self.group.lite_parent().is_none();
+        let mut born_time = if omits_born_time { 0 } else { self.caller.shared().wall_now().0 };
         loop {
             // `charges` counts the popped messages against the user's quotas once the response has arrived.
             let (charges, call) = {
@@ -466,6 +466,7 @@ async fn enforce_lease_limits(caller: &Caller, session: &Arc<Session>, is_lite: 
     let shared = caller.shared();
     let check = || {
         let held = session.lease_count();
+        // The limit is the setting `maxLiteRenewNumPerChannel`.
         let lite_leases_max = shared.options.lite_unacknowledged;
         require!(
             !is_lite || held <= lite_leases_max,

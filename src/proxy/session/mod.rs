@@ -59,6 +59,7 @@ pub(super) struct Session {
     /// The access control identity of the user whose call created the session.
     owner: Requester,
     remote: SocketAddr,
+    /// The client's programming language, as a remoting language code.
     language: u8,
     state: Mutex<State>,
 }

@@ -45,7 +45,8 @@ pub(crate) struct StaleEntries {
 impl StaleEntries {
     /// Returns whether the queue has since received new entries at all these offsets. The next write of the queue then
     /// overwrites the stale ones, so they need not be erased. The caller must not rely on this after a power loss:
-    /// `end` may then be just a page that never reached the disk, with more stale entries after it.
+    /// `end` may then only mark the start of a page that never reached the disk, and more stale entries may follow that
+    /// page.
     pub(crate) fn are_superseded(&self) -> bool {
         self.queue.truncations() == 0 && self.queue.range().max.0 >= self.end
     }

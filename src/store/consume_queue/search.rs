@@ -24,7 +24,8 @@ pub(crate) enum Search {
 impl Search {
     /// Finds the boundary between the entries for which `is_before` is true and the later ones, ignoring blanks. The
     /// result starts after the last entry of the first kind and ends at the first entry of the second kind, so it is
-    /// empty unless there are blanks at the boundary. A deleted entry (`None`) counts as before the boundary.
+    /// empty unless there are blanks at the boundary. A deleted entry (`read` returns `None`) counts as before the
+    /// boundary.
     pub(crate) fn boundary<E>(
         self,
         mut offsets: Range<i64>,

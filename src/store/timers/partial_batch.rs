@@ -56,8 +56,8 @@ impl Wheel {
             // Check that the backlink points to a timer. Messages with a delay level, which are not timers, also use
             // that field to link the delivered copy to the original.
             let record = RecordView::parse(&record, BodyCrc::Trust).ok().filter(|record| record.topic == WHEEL_TIMER);
-            // A tick is the time interval in which the timer is due. Its timers are delivered in the order of their
-            // queue offsets, so all earlier ones of that tick are done too.
+            // A tick is one time slot of the wheel. The timers of a tick are delivered in the order of their queue
+            // offsets, so those before this timer are done too.
             if let Some(unit) = record.and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
             {
                 self.done.mark_done_below(unit.tick..unit.tick.next(), unit.offset + 1);

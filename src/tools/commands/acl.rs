@@ -176,7 +176,6 @@ async fn explain(arguments: Explain, admin: &AdminClient, out: &mut Output) -> R
     };
     let explanations = out.warn_and_unwrap(admin.explain_access(&query, &arguments.scope.into()).await?);
     if explanations.iter().any(|explanation| !explanation.is_allowed) {
-        // This makes the command exit with a non-zero code.
         out.set_failure_exit_code();
     }
     let mut table = Table::new(&["BROKER", "DECISION", "SOURCE IP", "REASON"]);

@@ -3,9 +3,6 @@
 //! A connection's heartbeats and UNREGISTER_CLIENT requests take effect in order of arrival. While a large heartbeat is
 //! decoded outside the actor, the connection's later requests of these two kinds therefore wait in
 //! `DeferredClientRequests`.
-//!
-//! `Core` is the state of the whole broker. `catalogue` holds the topic and group tables, and `turn` is the context
-//! that all handlers share: time, configuration and role.
 
 use std::sync::Arc;
 

@@ -9,8 +9,7 @@
 //! - With a Java Controller, the replica queries the master after each heartbeat (1004), and requests an election if
 //!   there is none (1002).
 //!
-//! A `Term` is a master epoch. Methods push the requests to send and the files to save onto `effects`. `elects_unclean`
-//! is the Controller's `enableElectUncleanMaster`.
+//! A `Term` is a master epoch. Methods push the requests to send and the files to save onto `effects`.
 
 use std::sync::Arc;
 
@@ -50,6 +49,7 @@ pub(super) struct Assignment {
     pub lease: (Moment, i64),
     /// Whether the Controller asks the master to hand its role over to another replica.
     pub requests_handover: bool,
+    /// Whether the Controller may elect a replica outside the SyncStateSet (`enableElectUncleanMaster`).
     pub elects_unclean: bool,
     /// The replicas whose heartbeats reach the Controller. The Java Controller does not report them.
     pub alive_replicas: Option<ReplicaIds>,

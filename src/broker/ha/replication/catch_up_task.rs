@@ -62,7 +62,7 @@ impl MasterOffsetPoller {
             let pause = if let Some(master) = master {
                 let status = query_master(&self.client, &master).await;
                 // Sending fails only if the slave's actor has ended.
-                let _ended = self.actor_mailbox.send(Inbound::Event(Event::MasterStatus(status))).await;
+                let _send_result = self.actor_mailbox.send(Inbound::Event(Event::MasterStatus(status))).await;
                 POLL_INTERVAL
             } else {
                 Duration::MAX

@@ -150,7 +150,7 @@ impl SyncPlan {
     }
 
     /// Handles the response to a watch request, or `None` if it failed. If the master reports that it is handing over
-    /// its role, all tables are due at once, because this is the last chance to fetch them.
+    /// its role (`is_last`), all tables are due at once, because this is the last chance to fetch them.
     pub(super) fn on_watch_response(&mut self, now: Duration, response: Option<Command>) {
         let was_active = self.watch.is_active();
         if response
@@ -324,11 +324,11 @@ fn build_request(table: Table, pages: &Pages) -> Command {
     };
     let mut command = Command { code, ..Command::default() };
     let received = pages.len(table);
-    let first = i32::try_from(received).unwrap_or(i32::MAX);
+    let first_index = i32::try_from(received).unwrap_or(i32::MAX);
     let size = if received == 0 { 1 } else { PAGE_SIZE };
     let version = if received > 0 { json::to_java(&pages.version(table)) } else { Vec::new() };
     let version = String::from_utf8_lossy(&version);
-    let (seq, size, version) = (Some(first), Some(size), Some(&*version));
+    let (seq, size, version) = (Some(first_index), Some(size), Some(&*version));
     match table {
         Table::Topics => AllTopicConfigRequest { topic_seq: seq, data_version: version, max_topic_num: size }
             .encode(&mut command.ext),

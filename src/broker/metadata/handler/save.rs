@@ -30,7 +30,7 @@ impl Core {
             actions.push(Action::Persist { file, content });
         }
         // Before retention deletes a commit log file, the delayed messages that still wait in it are appended again as
-        // copies. The saved delay offsets tell a restarted broker which messages it has already copied. It also
+        // copies. The saved delay offsets tell a restarted broker which messages it has already copied. The broker also
         // searches the log for copies, but finds only the most recent ones (`scheduled/delay/copies.rs`). To avoid
         // duplicates after a crash, the offsets are therefore saved without delay while copying is in progress.
         let is_reappending = self.turn.view.expiring_before().is_some();

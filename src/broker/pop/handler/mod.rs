@@ -4,8 +4,7 @@
 //! A *turn* is one batch of events processed by the broker's actor, and a *scan* is a store read that runs outside it.
 //! The service's `journal` collects the revive records and responses of a turn. Each start of the service is a new
 //! *run* with its own id, and the service is *loaded* once it has replayed the revive topic. A *lease* is the record of
-//! one in-flight message. A response is held until the commit log is durable up to an offset called `end`; an `end` of
-//! 0 means that it need not wait.
+//! one in-flight message.
 
 pub(crate) mod admin;
 pub mod assignment;
@@ -114,6 +113,7 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     // duplicate ack writes no record, but must not succeed before the record of the first ack is durable.
     let (responses, is_already_durable) =
         (std::mem::take(&mut service.journal.responses), service.journal.end <= broker_progress.respondable_end);
+    // The responses are held until the commit log is durable up to `end`, so 0 releases them at once.
     let end = if is_already_durable { PhysicalOffset(0) } else { core.turn.view.log_range().1 };
     respond_after_durable(core, responses, end, actions);
     // POP may have created groups or retry topics, which a DLedger leader must append to its log.

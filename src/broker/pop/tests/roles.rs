@@ -91,7 +91,7 @@ fn messages_acked_at_a_slave_are_not_redelivered_by_its_master() {
 }
 
 #[test]
-fn an_ordered_queue_stays_blocked_at_the_master() {
+fn an_unacked_ordered_message_still_blocks_its_queue_after_the_handover() {
     let (test_broker, ordered) = (&mut broker("enableSlaveActingMaster = true", &["a", "b", "c"]), ("order", "true"));
     become_slave(test_broker, &[1]);
     let popped_at_slave = pop(test_broker, &[ordered, ("maxMsgNums", "2")]);

@@ -43,7 +43,7 @@ impl ActorHost {
                 None => Err("the broker's request address is not known yet".to_owned()),
             };
             // The send fails only if the actor has ended and no longer needs the result.
-            let _actor_ended = results.send(Inbound::Event(Event::CallCompleted { then, response })).await;
+            let _send_result = results.send(Inbound::Event(Event::CallCompleted { then, response })).await;
         };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
     }
@@ -69,7 +69,7 @@ impl ActorHost {
                     .await
                     .unwrap_or_else(|_| Err("the task that forwards messages to other masters has stopped".to_owned())),
             };
-            let _actor_ended = results.send(Inbound::Event(Event::Escaped { then, result })).await;
+            let _send_result = results.send(Inbound::Event(Event::Escaped { then, result })).await;
         };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
     }

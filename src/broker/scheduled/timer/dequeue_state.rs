@@ -34,10 +34,11 @@ pub struct TimerDelivery {
     paused_until: Option<Moment>,
     /// When this leader began to wait for a member with an intact log to take over (`SUCCESSOR_WAIT_MILLIS`).
     successor_wait_start: Option<Moment>,
-    /// The progress to report once the current batch has been forwarded. `unsent` holds its messages that still have to
-    /// be sent, and `escapes_in_flight` counts those awaiting a response.
+    /// The progress to report once the current batch has been forwarded.
     progress_after_escape: Option<TimerProgress>,
+    /// The messages of the current batch that still have to be forwarded.
     unsent: Vec<NewMessage>,
+    /// The number of forwarded messages that await a response.
     escapes_in_flight: usize,
     /// Deliveries that left no progress record in this commit log, and that the timer wheel has not been told about.
     pending_progress: Vec<ExternalProgress>,

@@ -9,9 +9,7 @@
 //!
 //! A send qualifies if it is stored unchanged in the queue that it names. Everything else (rejections, new topics,
 //! delays, retries, transactions, priorities, lite topics, light message queues) takes the general path in `mod.rs`,
-//! which can handle any send. A property test checks that both paths give the same result. `Directives` are the message
-//! properties that affect how the broker handles a message. `turn` is the handlers' shared context, and
-//! `catalogue` holds the topic table.
+//! which can handle any send. A property test checks that both paths give the same result.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -82,6 +80,7 @@ impl FastPathSend {
         // Check the properties (field `i` in the compact V2 header) before decoding the header, so that sends that take
         // the general path are not decoded twice.
         let client_properties = command.ext.get(properties_field).unwrap_or_default();
+        // Directives are the properties that affect how the broker handles a message, such as its delay level.
         let directives = Some(Directives::parse(client_properties))
             .filter(|directives| needs_no_special_handling(directives, client_properties))?;
         let header = SendRequest::decode(&command.ext).ok()?;
