@@ -52,12 +52,13 @@ impl Config {
         let (container, security) = (&self.container, &self.security);
         let container_address = |is_used: bool| is_used.then_some((container.bind, &container.values));
         // `has_broker(true)` looks for a DLedger member, which has a Raft port, and `has_broker(false)` for any other
-        // broker, which has an HA port. In the table below, `container.ports` are the container's own admin ports.
+        // broker, which has an HA port.
         let has_broker = |is_dledger| self.brokers.iter().any(|broker| broker.dledger.is_some() == is_dledger);
         let controller = self.controller.as_ref().map(|it| (it.bind, &it.values));
         let ports = [
             ("namesrv", &security.namesrv, self.namesrv.as_ref().map(|it| (it.bind, &it.values))),
             ("controller", &security.controller, controller),
+            // `container.ports` are the container's own admin ports.
             ("admin", &security.admin, container_address(container.ports.are_enabled())),
             ("ha", &security.ha, container_address(has_broker(false))),
             ("raft", &security.raft, container_address(has_broker(true)).or(controller)),

@@ -1,7 +1,4 @@
 //! The summary that `mqcontainer check` prints for a valid configuration.
-//!
-//! The fast port is `listenPort` - 2 (RocketMQ's VIP channel). The role `CONTROLLED` means that a Controller elects the
-//! master.
 
 use std::fmt::Write;
 
@@ -11,6 +8,7 @@ use super::checked::{Broker, Config, FlushDiskType};
 #[must_use]
 pub fn summary(config: &Config) -> String {
     let container = &config.container;
+    // A fast port is `listenPort` - 2 (RocketMQ's VIP channel).
     let (main, fast) = (container.ports.main, container.ports.fast);
     let mut out = String::new();
     if container.ports.are_enabled() {
@@ -66,18 +64,19 @@ fn write_labeled_line(out: &mut String, name: &str, value: &str) {
 }
 
 fn row(broker: &Broker) -> [String; 8] {
-    let flush = match broker.store.flush.disk {
+    let flush_disk_type = match broker.store.flush.disk {
         FlushDiskType::Async => "async",
         FlushDiskType::Sync => "sync",
     };
     [
         broker.display_name(),
         broker.identity.cluster.clone(),
+        // `CONTROLLED` means that a Controller elects the master.
         if broker.controller_mode.is_some() { "CONTROLLED" } else { broker.role.as_str() }.to_owned(),
         broker.client_endpoint(),
         broker.ports.fast.to_string(),
         broker.ports.ha.to_string(),
-        flush.to_owned(),
+        flush_disk_type.to_owned(),
         broker.store.root.display().to_string(),
     ]
 }

@@ -1,7 +1,4 @@
 //! API for embedding a container in another program. The crate root re-exports it.
-//!
-//! `host_env()` returns access to the host's files, environment variables and address. `environment()` creates the
-//! clock, disk access and I/O threads that the container uses.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -99,6 +96,7 @@ impl Container {
     pub async fn launch(configuration: Configuration) -> Result<Container, StartError> {
         let config = configuration.config;
         fd_budget::raise_limit(config.brokers.len(), config.container.limits.connections);
+        // Create the clock, disk access and I/O threads that the container uses.
         let env = environment(&config.container).map_err(StartError::Threads)?;
         Container::start(config, host_env(), &env).await
     }

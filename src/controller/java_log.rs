@@ -1,9 +1,9 @@
 //! Replay of the log left by a Java Controller, so that brokers keep their ids and master epochs keep increasing.
 //!
 //! The log is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. The constants
-//! below are the values of `kind` (Java: `EventType`). Uncommitted entries are replayed too. That is safe, because the
-//! Controllers' first Raft election then compares the same log ends, and so keeps the same entries, as the next
-//! election of the Java Controllers would have.
+//! below are the values of `kind` (Java: `EventType`). Uncommitted entries are replayed too. That is safe: the first
+//! Raft election then compares the same log ends as the Java Controllers' next election would have, so the same entries
+//! survive.
 
 use std::io;
 use std::path::Path;
@@ -65,7 +65,7 @@ pub(super) fn replay(disk: &dyn Disk, data_dir: &Path) -> io::Result<Snapshot> {
                 ParsedEntry::Incomplete { needed } => {
                     return Err(io::Error::other(format!("at {position}: an entry of {needed} bytes")));
                 }
-                ParsedEntry::Corrupt(damage) => return Err(io::Error::other(format!("at {position}: {damage}"))),
+                ParsedEntry::Corrupt(corruption) => return Err(io::Error::other(format!("at {position}: {corruption}"))),
             };
             if let Some((kind, json)) = entry.body.split_first_chunk() {
                 apply(&mut groups, u16::from_be_bytes(*kind), from_java(json).map_err(io::Error::other)?);

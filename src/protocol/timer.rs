@@ -27,9 +27,9 @@ pub struct Properties<'p> {
 impl<'p> Properties<'p> {
     /// Extracts the timer properties from a record's stored properties.
     #[must_use]
-    pub fn parse(stored: &'p [u8]) -> Properties<'p> {
+    pub fn parse(encoded: &'p [u8]) -> Properties<'p> {
         let mut parsed = Properties::default();
-        for (name, value) in properties::pairs(stored) {
+        for (name, value) in properties::pairs(encoded) {
             let field = match std::str::from_utf8(name).unwrap_or_default() {
                 key::TIMER_DELAY_SEC => &mut parsed.delay_seconds,
                 key::TIMER_DELAY_MS => &mut parsed.delay_millis,
@@ -49,8 +49,8 @@ impl<'p> Properties<'p> {
     /// Former name of [`Self::parse`].
     #[deprecated(note = "renamed to `parse`")]
     #[must_use]
-    pub fn of(stored: &'p [u8]) -> Properties<'p> {
-        Self::parse(stored)
+    pub fn of(encoded: &'p [u8]) -> Properties<'p> {
+        Self::parse(encoded)
     }
 
     /// Returns whether the producer has set a delay or a delivery time.
@@ -66,13 +66,13 @@ impl<'p> Properties<'p> {
         self.has_delivery_time()
     }
 
-    /// Returns the requested delivery time of a message with the store time `stored`, or `None` if the property is
-    /// absent or not a number.
+    /// Returns the requested delivery time of a message stored at `store_time`, or `None` if the property is absent or
+    /// not a number.
     #[must_use]
-    pub fn delivery_time(&self, stored: Millis) -> Option<Millis> {
+    pub fn delivery_time(&self, store_time: Millis) -> Option<Millis> {
         Some(match (self.delay_seconds, self.delay_millis) {
-            (Some(seconds), _) => stored.plus(seconds.parse::<i64>().ok()?.saturating_mul(1_000)),
-            (None, Some(millis)) => stored.plus(millis.parse().ok()?),
+            (Some(seconds), _) => store_time.plus(seconds.parse::<i64>().ok()?.saturating_mul(1_000)),
+            (None, Some(millis)) => store_time.plus(millis.parse().ok()?),
             (None, None) => Millis(self.deliver_at_millis?.parse().ok()?),
         })
     }
@@ -80,8 +80,8 @@ impl<'p> Properties<'p> {
     /// Former name of [`Self::delivery_time`].
     #[deprecated(note = "renamed to `delivery_time`")]
     #[must_use]
-    pub fn time(&self, stored: Millis) -> Option<Millis> {
-        self.delivery_time(stored)
+    pub fn time(&self, store_time: Millis) -> Option<Millis> {
+        self.delivery_time(store_time)
     }
 }
 

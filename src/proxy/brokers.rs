@@ -153,8 +153,8 @@ impl Brokers {
         if permits.len() >= BROKER_NAMES_MAX {
             permits.retain(|_, pools| Arc::strong_count(pools) > 1);
         }
-        let empty = || Arc::new(new_pools(&|| Semaphore::new(CALLS_PER_CONNECTION)));
-        Arc::clone(permits.entry(Arc::clone(&master.name)).or_insert_with(empty))
+        let new_permits = || Arc::new(new_pools(&|| Semaphore::new(CALLS_PER_CONNECTION)));
+        Arc::clone(permits.entry(Arc::clone(&master.name)).or_insert_with(new_permits))
     }
 
     async fn call(

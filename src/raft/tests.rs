@@ -157,9 +157,9 @@ fn a_sole_voter_leads_at_once() {
     let follow = Action::Follow { term: Term(3), leader: None };
     assert_eq!(actions, [follow, Action::Save { hard_state: elected.clone() }]);
     // A new leader saves the membership again, stamped with its own term.
-    let mut restamped = elected.clone();
-    restamped.membership.id.term = Term(3);
-    let lead = [Action::Lead { term: Term(3) }, Action::Save { hard_state: restamped }];
+    let mut with_new_membership_term = elected.clone();
+    with_new_membership_term.membership.id.term = Term(3);
+    let lead = [Action::Lead { term: Term(3) }, Action::Save { hard_state: with_new_membership_term }];
     assert_eq!(handle(&mut raft, 50, Event::Saved { hard_state: elected }), lead);
     assert!(!raft.may_accept_writes(Moment(50)));
     handle(&mut raft, 50, Event::TermOpened { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
@@ -349,11 +349,11 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
     let durable = |end| Event::Durable { end: PhysicalOffset(end) };
     responses(&mut raft, 0, 1, heartbeat(2, 0));
     let mut clears_log_loss = |event: Event| {
-        let saves = handle(&mut raft, 0, event).into_iter().find_map(|action| match action {
+        let saved_state = handle(&mut raft, 0, event).into_iter().find_map(|action| match action {
             Action::Save { hard_state } => Some(hard_state),
             _ => None,
         });
-        saves.is_some_and(|hard_state| hard_state.suspected_log_loss.is_none())
+        saved_state.is_some_and(|hard_state| hard_state.suspected_log_loss.is_none())
     };
     assert!(
         !clears_log_loss(durable(100)) && !clears_log_loss(matched(100)),

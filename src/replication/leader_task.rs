@@ -149,11 +149,11 @@ impl LeaderTask {
                         self.spawn_session(permit, Arc::clone(&self).serve_local(connect_request));
                     }
                 }
-                arrived = acceptor.next() => match (arrived, &handshakes) {
+                accept_result = acceptor.next() => match (accept_result, &handshakes) {
                     (Ok(AcceptedConnection { stream, permit }), Some(handshakes)) => {
                         self.spawn_session(permit, Arc::clone(&self).authenticate(stream, Arc::clone(handshakes)));
                     }
-                    (Ok(arrival), None) => self.on_accepted(arrival),
+                    (Ok(connection), None) => self.on_accepted(connection),
                     (Err(_), _) => {}
                 },
             }
@@ -300,7 +300,7 @@ impl LeaderTask {
             let address = (hello.port > 0).then(|| SocketAddr::new(host, hello.port).to_string());
             let event = LinkEvent::SlaveConnected { slave: hello.broker, address, end: hello.end };
             // The event does not matter if the broker has stopped.
-            let _broker_stopped = self.broker.send(event).await;
+            let _send_result = self.broker.send(event).await;
         }
     }
 
@@ -365,7 +365,7 @@ impl LeaderTask {
         }
         if was_announced {
             // The event does not matter if the broker has stopped.
-            let _broker_stopped = self.broker.send(LinkEvent::FollowerClosed { session: id }).await;
+            let _send_result = self.broker.send(LinkEvent::FollowerClosed { session: id }).await;
         }
     }
 

@@ -1,9 +1,7 @@
 //! Tests that SQL92 filtering is divided into short steps. They count reads and turns (batches of requests) instead of
 //! measuring time.
 //!
-//! Each message has a property `shop`, and the filters compare it with `SHOPS` different values. The `true` passed to
-//! `send_together` allows the send fast path. A "held" request is a long poll that was suspended before the messages
-//! arrived. Response code 23 is SUBSCRIPTION_PARSE_FAILED.
+//! Each message has a property `shop`, and the filters compare it with `SHOPS` different values.
 
 use crate::broker::engine::request::RequestId;
 use crate::broker::filter::budget::FilterBudget;
@@ -15,6 +13,8 @@ use crate::protocol::record::{BodyCrc, RecordView, records};
 use crate::protocol::sql92::Filter;
 use crate::store::{ReadError, ReadMode};
 
+const SUBSCRIPTION_PARSE_FAILED: i32 = 23;
+const ALLOW_FAST_PATH: bool = true;
 const SHOPS: usize = 3_000;
 const NON_MATCHING_MESSAGES: usize = 200;
 /// The maximum number of comparisons that a read may evaluate on average.
@@ -35,7 +35,7 @@ fn broker_with_sql_enabled() -> TestBroker {
 /// Stores one message for each name, with that name as its `shop` property, all in a single turn.
 fn produce<'s>(broker: &mut TestBroker, shop_names: impl Iterator<Item = &'s str>) {
     let send = |shop| command(SEND_MESSAGE_V2, &send_fields("t", "0", &format!("shop\u{1}{shop}\u{2}")), "m");
-    broker.send_together(&shop_names.map(send).collect::<Vec<_>>(), true);
+    broker.send_together(&shop_names.map(send).collect::<Vec<_>>(), ALLOW_FAST_PATH);
     assert!(broker.replies.iter().all(|(_, response)| response.code == 0));
 }
 
@@ -72,6 +72,7 @@ fn offsets(response: &Command) -> Vec<i64> {
 #[test]
 fn a_long_expression_is_evaluated_in_many_short_reads() {
     for code in [PULL_MESSAGE, POP_MESSAGE, NOTIFICATION] {
+        // A held request is a long poll that was suspended before the messages arrived.
         for is_held in [false, true] {
             let mut broker = broker_with_sql_enabled();
             let held: Option<RequestId> = is_held.then(|| broker.send(consume_request(code, 0, &shops_expression(0))));
@@ -134,12 +135,12 @@ fn turn_parses_one_long_expression_and_defers_other_requests_in_order() {
         // An invalid expression is never cached, and is rejected in the turn that parses it.
         let invalid: Vec<_> =
             (0..REQUESTS).map(|first| consume_request(code, 0, &(shops_expression(first) + " OR"))).collect();
-        broker.send_together(&invalid, true);
+        broker.send_together(&invalid, ALLOW_FAST_PATH);
         assert_eq!(broker.yields, REQUESTS);
-        assert_eq!(broker.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [23; REQUESTS]);
+        assert_eq!(broker.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [SUBSCRIPTION_PARSE_FAILED; REQUESTS]);
         assert!(broker.replies.is_sorted_by_key(|(id, _)| *id));
 
-        broker.send_together(&vec![consume_request(code, 0, &shops_expression(0)); REQUESTS], true);
+        broker.send_together(&vec![consume_request(code, 0, &shops_expression(0)); REQUESTS], ALLOW_FAST_PATH);
         assert_eq!(broker.yields, REQUESTS + 1, "a cached expression is not parsed again");
     }
 }

@@ -194,15 +194,15 @@ impl Groups {
     /// Replaces this table with the master's and returns the groups that were removed. An empty table is ignored,
     /// because every broker has at least the system groups.
     ///
-    /// If the differences between the two tables have already been computed, passing them as `known` avoids comparing
-    /// every group again.
-    pub fn adopt_from_master(&mut self, master: &SubscriptionGroupTable, known: Option<Differences>) -> Vec<Arc<str>> {
+    /// If the differences between the two tables have already been computed, passing them avoids comparing every group
+    /// again.
+    pub fn adopt_from_master(&mut self, master: &SubscriptionGroupTable, differences: Option<Differences>) -> Vec<Arc<str>> {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = master;
         if subscription_group_table.is_empty() {
             return Vec::new();
         }
         let mut removed = Vec::new();
-        for name in self.snapshot().differing_names(subscription_group_table, known) {
+        for name in self.snapshot().differing_names(subscription_group_table, differences) {
             if let Some(group) = subscription_group_table.get(&*name) {
                 let group = SubscriptionGroupConfig { group_name: name.to_string(), ..group.clone() };
                 self.table.insert_mut(name, Arc::new(group));

@@ -110,22 +110,22 @@ impl Handle {
     async fn collect(&self, slots: &mut SeriesSlots) -> Option<Arc<Snapshot>> {
         let (sender, started) = oneshot::channel();
         self.send_control(Control::Snapshot(sender)).await?;
-        let SnapshotStart { snapshot, cursor, pair_count: pairs, readers } = started.await.ok()?;
+        let SnapshotStart { snapshot, cursor, pair_count, readers } = started.await.ok()?;
         let now = snapshot.taken_at;
-        let (mut builder, mut next) = (SnapshotBuilder::new(snapshot, pairs, slots), Some(cursor));
+        let (mut builder, mut next) = (SnapshotBuilder::new(snapshot, pair_count, slots), Some(cursor));
         while let Some(cursor) = next {
             let (sender, receiver) = oneshot::channel();
             self.send_control(Control::NextMetricsChunk(cursor, sender)).await?;
-            let (chunk, rest) = receiver.await.ok()?;
-            next = rest;
+            let (chunk, next_cursor) = receiver.await.ok()?;
+            next = next_cursor;
             builder.add(chunk, readers.view(), ReadMode::CacheOnly);
         }
-        let (mut snapshot, cold) = builder.finish();
+        let (mut snapshot, cold_pairs) = builder.finish();
         let is_oldest_message_cold = snapshot.store.earliest_store_time.is_none() && snapshot.store.log_bytes > 0;
-        if !cold.is_empty() || is_oldest_message_cold {
+        if !cold_pairs.is_empty() || is_oldest_message_cold {
             // Reading the missing times from disk may be slow, so publish the snapshot without them first.
             self.collector.latest.send_modify(|latest| latest.snapshot = Some(Arc::new(snapshot.clone())));
-            read_message_ages(&mut snapshot.lags, cold, now, &readers).await;
+            read_message_ages(&mut snapshot.lags, cold_pairs, now, &readers).await;
         }
         if is_oldest_message_cold {
             let read = readers.read_cold(|view| view.earliest_store_time(ReadMode::Blocking)).await;

@@ -117,7 +117,7 @@ impl PollQueue {
 pub(super) struct Polls {
     poll_queues: BTreeMap<TopicGroup, PollQueue>,
     /// For each topic or retry topic, the keys of the poll queues that read it.
-    readers: BTreeMap<Arc<str>, Vec<TopicGroup>>,
+    keys_by_physical_topic: BTreeMap<Arc<str>, Vec<TopicGroup>>,
     deadlines: BTreeMap<(Moment, RequestId), TopicGroup>,
     /// The key of the poll queue of each poll, by the poll's connection.
     by_connection: BTreeMap<(ConnectionId, RequestId), TopicGroup>,
@@ -152,7 +152,7 @@ impl Polls {
             let retry_topics = [Source::RetryV1, Source::RetryV2]
                 .map(|source| source.topic(&topic_group.topic, &topic_group.group).into());
             for topic in retry_topics.iter().chain([&topic_group.topic]) {
-                self.readers.entry(Arc::clone(topic)).or_default().push(topic_group.clone());
+                self.keys_by_physical_topic.entry(Arc::clone(topic)).or_default().push(topic_group.clone());
             }
             // Seed `pops_served` from the request id, so that a group that rarely pops does not always start with the
             // same queue.
@@ -231,7 +231,7 @@ impl Polls {
     pub fn remove_idle(&mut self) {
         self.poll_queues
             .retain(|_, poll_queue| !poll_queue.waiting.is_empty() || poll_queue.read_state != ReadState::Idle);
-        self.readers.retain(|_, topic_groups| {
+        self.keys_by_physical_topic.retain(|_, topic_groups| {
             topic_groups.retain(|topic_group| self.poll_queues.contains_key(topic_group));
             !topic_groups.is_empty()
         });
@@ -240,7 +240,7 @@ impl Polls {
     /// Wakes each group that has a poll matching the new message, and moves the first such poll to the front. Other
     /// groups are not woken.
     pub fn on_arrival(&mut self, arrival: &Arrival) {
-        for topic_group in self.readers.get(&arrival.topic).into_iter().flatten() {
+        for topic_group in self.keys_by_physical_topic.get(&arrival.topic).into_iter().flatten() {
             let Some(PollQueue { waiting, .. }) = self.poll_queues.get_mut(topic_group) else { continue };
             let is_retry = topic_group.topic != arrival.topic;
             let wants = |WaitingPoll { poll, .. }: &WaitingPoll| {

@@ -2,10 +2,9 @@
 //! replay*). Afterwards it reads the checkpoints and acks that timers deliver to the topic, because Java writes them as
 //! timer messages (`timer_records.rs`). The records rebuild the table of *leases*, one per in-flight message.
 //!
-//! A *run* is the time from one start of the POP service until it stops, and a *cursor* holds a group's next offset to
-//! pop in one queue. When an unacknowledged message is copied to the retry topic, a *revive marker* is appended just
-//! before the copy. The marker counts as the original's ack, but only if the copy was stored too. An *early ack* is one
-//! that a timer delivered before its checkpoint. `cx` holds the parts of the broker that POP borrows for a call.
+//! A *cursor* holds a group's next offset to pop in one queue. When an unacknowledged message is copied to the retry
+//! topic, a *revive marker* is appended just before the copy. The marker counts as the original's ack, but only if the
+//! copy was stored too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -225,8 +224,8 @@ impl PopService {
     fn apply(&mut self, record: ReviveRecord, timer_origin: Option<TimerOrigin>, cx: &mut Context<'_>) {
         match record {
             // Java writes neither reset records nor a checkpoint's `next` (the offset at which the group resumes). Any
-            // such record that is read after the initial replay was therefore written by this run of the service, which
-            // has already applied it.
+            // such record that is read after the initial replay was therefore written since the service started, and
+            // has already been applied.
             ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. }
                 if self.is_loaded && self.can_write => {}
             // A slave that acts as master cannot write. It too applies resets only during the initial replay.
@@ -251,6 +250,7 @@ impl PopService {
                     {
                         self.leases.release(&queue, offset);
                     } else if let Some(timer_origin) = timer_origin {
+                        // A timer may deliver an ack before its checkpoint.
                         self.keep_early_ack((queue.clone(), pop_time, offset), timer_origin, cx.turn);
                     }
                 }

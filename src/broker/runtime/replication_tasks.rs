@@ -141,6 +141,7 @@ pub fn link_options(config: &Broker) -> LinkOptions {
     let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     LinkOptions {
         heartbeat_millis: millis(options.heartbeat),
+        // As in Java, `haHousekeepingInterval` is the time after which a silent link is closed.
         idle_timeout_millis: millis(options.housekeeping),
         batch_bytes: options.batch_bytes,
         bytes_per_second_max: options.flow_limit,

@@ -7,10 +7,6 @@
 //! In a snapshot, `incoming` counts stored messages by topic, and `outgoing` counts delivered messages by topic and
 //! group. Only a limited number of topics and groups get series of their own, and the rest are summed under the label
 //! value `OTHERS`. Held pulls are suspended long polls.
-//!
-//! A Java broker has several POP revive queues. mqcontainer reports all revive metrics under the `queue_id` label "0".
-//! The POP labels "CK" and "ACK" stand for checkpoint and acknowledgement, and "PUT_OK" is Java's status of a
-//! successful write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -253,6 +249,8 @@ fn add_clients(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
     }
 }
 
+/// Adds the POP gauges. A Java broker has several revive queues, but mqcontainer reports all revive metrics under the
+/// `queue_id` label "0".
 fn add_pop_gauges(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
     let Some(pop_gauges) = snapshot.pops else { return };
     out.add(&series::POP_UNCOMMITTED_OFFSETS, Some(owner), &[], to_sample(pop_gauges.uncommitted_offsets as u64));
@@ -261,6 +259,8 @@ fn add_pop_gauges(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot
     out.add(&series::POP_REVIVE_LATENCY, Some(owner), &["0"], to_sample(pop_gauges.overdue_millis));
 }
 
+/// Adds the counters of the revive topic. In the labels, "CK" is a checkpoint, "ACK" an acknowledgement, "0" the revive
+/// queue id, and "PUT_OK" Java's status of a successful write.
 fn add_revive_counters(out: &mut Exposition, owner: &OwnerLabels, pairs: &[GroupCounts]) {
     if !out.wants(&[&series::POP_REVIVE_IN, &series::POP_REVIVE_OUT, &series::POP_REVIVE_RETRY]) {
         return;

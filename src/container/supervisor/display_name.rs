@@ -1,8 +1,8 @@
 //! Broker names shown to operators, and lookup of the broker that an operator's request refers to.
 //!
-//! A member of a DLedger group has three identifiers: its member name, such as `n1`; the id in its `BrokerIdentity`,
-//! here 1; and the broker id that clients see. The last is 0 for the leader, and otherwise the member number plus one,
-//! here 2.
+//! A member of a DLedger group has three identifiers: its member name, such as `n1`; the id in its `BrokerIdentity` (1
+//! for `n1`); and the broker id that clients see. The last is 0 for the leader, and otherwise the member number plus
+//! one (2 for `n1`).
 
 use crate::config;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
@@ -22,6 +22,7 @@ pub(crate) fn format_name(identity: &BrokerIdentity, member: Option<MemberId>) -
 
 /// Returns the broker's member id in its DLedger group, if it has one.
 pub(crate) fn dledger_member_id(broker: &config::Broker) -> Option<MemberId> {
+    // `me` is the number in this broker's `dLegerSelfId`.
     broker.dledger.as_ref().map(|dledger| MemberId(dledger.me))
 }
 

@@ -1,8 +1,5 @@
 //! Tests that a broker keeps the same state for in-process clients as for socket clients (group membership and held
 //! pulls), and releases it when their connections close.
-//!
-//! The one-letter fields of a send are those of `SEND_MESSAGE_V2`: a = producer group, b = topic, c = default topic, d
-//! = its queue count, e = queue id, f = sysFlag, g = born time, h = flag. Held pulls are suspended long polls.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -54,6 +51,8 @@ fn heartbeat(client: &str) -> Command {
 }
 
 fn send_request(body: &str) -> Command {
+    // a = producer group, b = topic, c = default topic, d = its queue count, e = queue id, f = sysFlag, g = born time,
+    // h = flag.
     let fields = [("a", "p"), ("b", "T"), ("c", "TBW102"), ("d", "4"), ("e", "0"), ("f", "0"), ("g", "1"), ("h", "0")];
     command(request::SEND_MESSAGE_V2, &fields, body.into())
 }
@@ -76,6 +75,7 @@ async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> bool)
     assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting until {description}");
 }
 
+/// Returns the number of suspended long polls.
 async fn held_pulls(fixture: &Fixture) -> usize {
     let State::Serving(serving) = fixture.lifecycles[0].state() else { panic!("the broker is not serving") };
     serving.handle.snapshot().await.unwrap().held_pulls

@@ -21,15 +21,15 @@ fn log() -> impl Strategy<Value = LogEnd> {
     (0..i32::MAX, 0..i64::MAX).prop_map(|(epoch, end)| LogEnd { epoch: Term(epoch), end: PhysicalOffset(end) })
 }
 
-/// Generates any Raft message. `asked` is the term that a pre-vote requested, `takes_over` marks a leadership transfer,
-/// `sent` is the time at which a heartbeat was sent, and `has_room` says whether the follower has disk space.
+/// Generates any Raft message. `takes_over` marks a leadership transfer, `sent` is the time at which a heartbeat was
+/// sent, and `has_room` says whether the follower has disk space.
 fn message() -> impl Strategy<Value = Message> {
     let term = || (0..=i32::MAX).prop_map(Term);
     let membership = || membership();
     prop_oneof![
         (term(), log(), membership()).prop_map(|(term, log, membership)| Message::PreVote { term, log, membership }),
-        (term(), term(), any::<bool>(), membership()).prop_map(|(term, asked, granted, membership)| {
-            Message::PreVoteAnswer { term, asked, granted, membership }
+        (term(), term(), any::<bool>(), membership()).prop_map(|(term, requested_term, granted, membership)| {
+            Message::PreVoteAnswer { term, asked: requested_term, granted, membership }
         }),
         (term(), log(), membership(), any::<bool>()).prop_map(|(term, log, membership, takes_over)| Message::Vote {
             term,
@@ -164,6 +164,7 @@ fn invalid_fields_member_lists_and_frame_lengths_are_rejected() {
 
 #[test]
 fn greetings_round_trip() {
+    // A greeting opens a stream. `container` identifies the sender's container.
     let greeting = Greeting { container: 0x0102 << 100 };
     let bytes = greeting.encode();
     assert_eq!(Greeting::decode(&bytes), Ok(greeting));

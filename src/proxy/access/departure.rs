@@ -1,6 +1,6 @@
 //! Access checks, quotas and signing for a request that the Proxy is about to send to one broker.
 //!
-//! A broker or Proxy is "closed" if it requires credentials. A local broker is one that runs in this process, and
+//! A broker or Proxy is "protected" if it requires credentials. A local broker is one that runs in this process, and
 //! `master` is the destination broker.
 
 use super::decision::{Denial, decide};
@@ -75,8 +75,8 @@ impl Access {
         let policy = local.as_deref().and_then(LocalBroker::enforced_policy);
         let mut charges = Charges::default();
         if !matches!(requester, Requester::Proxy) {
-            // Apply the Proxy's quotas and those of a closed local broker. That broker cannot apply its own, because it
-            // does not know which user a request of the Proxy is for.
+            // Apply the Proxy's quotas and those of a protected local broker. That broker cannot apply its own, because
+            // it does not know which user a request of the Proxy is for.
             for quotas in [Some(&self.quotas), policy.map(BrokerPolicy::quotas)].into_iter().flatten() {
                 let exceeded = |refusal: Box<Command>| {
                     Error::Refused(Code::TooManyRequests, format!("flow limit; {}", refusal.remark.unwrap_or_default()))
@@ -108,7 +108,7 @@ impl Access {
         Ok(Charges(Vec::from_iter(self.quotas.admit(requester.quota_user(), command)?)))
     }
 
-    /// Decides how the requests of a remoting client are signed for `master`. For a closed local broker, they are
+    /// Decides how the requests of a remoting client are signed for `master`. For a protected local broker, they are
     /// signed with the client's credentials and sent over a connection that reports the client's address, so that the
     /// broker can apply its own access control to that client.
     pub(in crate::proxy) fn signing(&self, requester: &Requester, master: &Master) -> Signing {
@@ -153,13 +153,14 @@ impl Access {
     }
 
     /// Returns whether [`Access::check`] would succeed, but does no I/O and does not write a refusal to the audit log.
-    /// An `Unchecked` requester names no user, so it passes only if neither the Proxy nor a local `master` is closed.
+    /// An `Unchecked` requester names no user, so it passes only if neither the Proxy nor a local `master` is
+    /// protected.
     pub(in crate::proxy) fn allows(&self, requester: &Requester, master: &Master) -> bool {
-        let is_closed_broker = || self.local_broker(master).is_some_and(|broker| broker.enforced_policy().is_some());
+        let is_protected_broker = || self.local_broker(master).is_some_and(|broker| broker.enforced_policy().is_some());
         match requester {
             Requester::Proxy => true,
             Requester::Unchecked => {
-                !(self.requires_credentials() || self.any_requires_credentials() && is_closed_broker())
+                !(self.requires_credentials() || self.any_requires_credentials() && is_protected_broker())
             }
             Requester::Client(client) => self.decide_by_broker(client, master).is_ok(),
         }
@@ -177,7 +178,7 @@ impl Access {
     }
 
     /// Decides on a client's request using the users of `master`. The request must pass under the Proxy's access
-    /// settings, and also under the broker's if that is a closed local broker.
+    /// settings, and also under the broker's if that is a protected local broker.
     pub(super) fn decide_by_broker(&self, client: &ClientRequester, master: &Master) -> Result<(), Denial> {
         let ClientRequester { identity, request, rights, .. } = client;
         let local = self.local_broker(master);

@@ -36,7 +36,7 @@ impl Access {
                 Err(denial) => return self.refuse(client, denial),
             }
             // This cannot fail, because `self` holds the sender.
-            let _changed = changes.changed().await;
+            let _wait_result = changes.changed().await;
         }
     }
 

@@ -41,9 +41,9 @@ use relay::Relay;
 const HTTP2_PREFACE_START: &[u8] = b"PRI ";
 
 /// Opens the Proxy's remoting port.
-pub(super) fn open(shared: &Arc<Shared>, outgoing: Client, dispatch: &Dispatch) -> Result<OpenPort, dispatch::Error> {
+pub(super) fn open(shared: &Arc<Shared>, link_client: Client, dispatch: &Dispatch) -> Result<OpenPort, dispatch::Error> {
     let address = SocketAddr::new(shared.options.bind, shared.options.remoting_port);
-    let service = Arc::new(RemotingService { shared: Arc::clone(shared), outgoing, relays: Mutex::default() });
+    let service = Arc::new(RemotingService { shared: Arc::clone(shared), link_client, relays: Mutex::default() });
     let admission = Admission::new(requests::Port::Broker, AdmissionLimits::default(), Arc::clone(&shared.env.clock));
     dispatch.with_greeter(service.clone()).open(&shared.owner, address, Some(&admission), service)
 }
@@ -51,7 +51,7 @@ pub(super) fn open(shared: &Arc<Shared>, outgoing: Client, dispatch: &Dispatch) 
 struct RemotingService {
     shared: Arc<Shared>,
     /// The remoting client that opens the connections of all links, and expires their timed-out calls.
-    outgoing: Client,
+    link_client: Client,
     /// The Proxy's state for each connected client.
     relays: Mutex<HashMap<ConnectionId, Arc<Relay>>>,
 }
@@ -60,7 +60,7 @@ impl Service for RemotingService {
     fn request(&self, Request { command, reply, connection }: Request) {
         let mut relays = locked(&self.relays);
         let relay = relays.entry(connection.id());
-        let relay = Arc::clone(relay.or_insert_with(|| Relay::new(&self.shared, &self.outgoing, connection)));
+        let relay = Arc::clone(relay.or_insert_with(|| Relay::new(&self.shared, &self.link_client, connection)));
         drop(relays);
         relay.handle_request(command, reply);
     }

@@ -79,6 +79,7 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
         }
     }
     state.pending_requests.retain(|pending| now < pending.deadline);
+    // `renew_max` limits the total time for which a lease is renewed.
     let due = state.leases.begin_due_renewals(now, options.lease_time, options.renew_max);
     start_changes(shared, session, due, VisibilityChange::renewal(millis(options.lease_time)));
     drop(state);
@@ -135,7 +136,7 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
         );
         shared.env.tasks.spawn(TaskKind::Proxy, &shared.owner, task)
     });
-    let _timed_out = tokio::time::timeout(LEASE_CHECK_TIME, join_all(renewals)).await;
+    let _timeout_result = tokio::time::timeout(LEASE_CHECK_TIME, join_all(renewals)).await;
     if session.lease_count() < leases_before {
         session.state().next_lease_check = Duration::ZERO;
     }

@@ -25,7 +25,7 @@ impl Connection {
     /// Installs `filter`, which checks every later push and call. A rejected push is dropped, and a rejected call fails
     /// as if the connection were closed. Only the first filter is kept.
     pub(crate) fn set_push_filter(&self, filter: Arc<dyn PushFilter>) {
-        let _already_set = self.shared.push_filter.set(filter);
+        let _set_result = self.shared.push_filter.set(filter);
     }
 
     /// Returns whether the push filter, if there is one, lets the peer receive `command`.

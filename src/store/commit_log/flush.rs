@@ -110,6 +110,7 @@ impl FlushState {
 
     /// Applies a new policy.
     pub(crate) fn reconfigure(&mut self, policy: Policy) {
+        // `disk` is the setting `flushDiskType`.
         if policy.disk != self.policy.disk {
             // On a change to SYNC_FLUSH, unflushed records must stay readable. On a change to ASYNC_FLUSH, producers
             // that already wait for an fsync must still get it at once.
@@ -196,11 +197,11 @@ impl FlushState {
         if self.is_sync_requested || self.policy.disk == FlushDiskType::Sync || dirty >= DIRTY_BYTES_MAX {
             return Some(Moment(0));
         }
-        let thorough = self.thorough_interval_start.plus(millis(self.policy.commit_log_thorough_interval));
+        let thorough_deadline = self.thorough_interval_start.plus(millis(self.policy.commit_log_thorough_interval));
         if dirty >= i64::from(self.policy.commit_log_least_pages) * PAGE_BYTES {
-            return Some(thorough.min(self.last_sync_started_at.plus(millis(self.policy.commit_log_interval))));
+            return Some(thorough_deadline.min(self.last_sync_started_at.plus(millis(self.policy.commit_log_interval))));
         }
-        Some(thorough)
+        Some(thorough_deadline)
     }
 
     /// Records the start of an fsync. Returns whether it must also save `upto` in the `durable` file.

@@ -5,9 +5,9 @@
 //!        | i32 topic hash | i64 reserved
 //! ```
 //!
-//! A slot of the timer wheel groups the timers that are due in the same interval. The fields `time` and `delay` add up
-//! to the start time of the timer's slot. The reserved bytes, which Java never reads, hold the queue offset (44 bits),
-//! four flags and a checksum. Each half of a slot is called a tick.
+//! A slot of the timer wheel groups the timers that are due in the same interval, and each half of that interval is
+//! called a tick. The fields `time` and `delay` add up to the start time of the timer's slot. The reserved bytes, which
+//! Java never reads, hold the queue offset (44 bits), four flags and a checksum.
 
 use bytes::{Buf, BufMut};
 

@@ -1,8 +1,7 @@
 //! `mqcontainer dlq`: lists, shows and resends dead letters.
 //!
 //! A dead letter is a message that a consumer group has failed to consume after all retries. It is resent through one
-//! of the group's retry topics, so that no other group receives it. In table titles, a leading `>` aligns the column to
-//! the right.
+//! of the group's retry topics, so that no other group receives it.
 
 use std::time::Duration;
 
@@ -90,6 +89,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             let mut queues = out.warn_and_unwrap(admin.dead_letter_queues().await?);
             queues.retain(|queue| group.as_ref().is_none_or(|group| *group == queue.group));
             out.show(&queues, |out| {
+                // A leading `>` aligns the column to the right.
                 let mut table = Table::new(&["GROUP", ">DEAD LETTERS", ">NOT RESENT", "NEWEST"]);
                 for queue in &queues {
                     let newest = format::optional(queue.last_stored_at.map(format::time));

@@ -23,7 +23,7 @@ pub fn escape(text: &(impl AsRef<[u8]> + ?Sized)) -> Cow<'_, str> {
             if is_unsafe(character) { escaped.extend(character.escape_default()) } else { escaped.push(character) }
         }
         for byte in chunk.invalid() {
-            let _infallible = write!(escaped, "\\x{byte:02x}");
+            let _write_result = write!(escaped, "\\x{byte:02x}");
         }
     }
     Cow::Owned(escaped)

@@ -163,6 +163,7 @@ impl Target {
 /// hands out its disk work as jobs, which are run here on the calling thread.
 fn shut_down(store: &mut Store, disk: &dyn Disk, now: Now) -> Result<(), ImportError> {
     let mut events = Vec::new();
+    // Stop accepting writes and begin the last fsync.
     store.drain();
     while !store.is_drained() {
         // Dispatch the remaining records to the consume queues and the index.

@@ -84,7 +84,8 @@ fn load_row(broker: &Broker, info: &RuntimeInfo, now: Millis) -> String {
         format!("{},{}ms", value("Size"), value("HeadWaitTimeMills"))
     };
     let inbound = format!("{:9.2}({})", number("putTps"), backlog("send", ""));
-    let outbound = format!("{:9.2}({}|{})", info.get_rate().unwrap_or(0.0), backlog("pull", ""), backlog("ack", "N"));
+    let delivery_rate = info.get_rate().unwrap_or(0.0);
+    let outbound = format!("{delivery_rate:9.2}({}|{})", backlog("pull", ""), backlog("ack", "N"));
     // As in Java's output, the suffix "w" (Chinese "wan") stands for ten thousand.
     let timer = format!(
         "{}-{}({:.1}w, {:.1}, {:.1})",

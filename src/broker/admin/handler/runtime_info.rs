@@ -3,8 +3,7 @@
 //!
 //! The table has every key that a Java 5.5.0 broker reports. Java thread pools that this broker does not have are
 //! reported with an empty queue, and other values without an equivalent here are constants. In key and metric names,
-//! "put" means storing a message, as in Java. `turn` is the context that all handlers share: time, configuration and a
-//! view of the store.
+//! "put" means storing a message, as in Java.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -1,10 +1,9 @@
 //! Handlers of the topic admin requests (Java: `AdminBrokerProcessor`, `TopicConfigManager`).
 //!
 //! A handler that changes a topic returns a `GatedResponse`, which is held back until the change is durable. A
-//! tombstone is the commit log record that marks the deletion of a topic (`tombstone.rs`). `Catalogue` holds the topic
-//! and group tables, and `Turn` is the context of the broker's current batch of requests. `ha.log.member` is set only
-//! on a member of a DLedger group. These handlers append no tombstone in such a group, because its leader appends one
-//! together with the change of the topic table (`broker/ha/dledger/handler/metadata.rs`).
+//! tombstone is the commit log record that marks the deletion of a topic (`tombstone.rs`). These handlers append no
+//! tombstone in a DLedger group, because its leader appends one together with the change of the topic table
+//! (`broker/ha/dledger/handler/metadata.rs`).
 
 use std::sync::Arc;
 
@@ -76,7 +75,7 @@ impl Core {
         // retry topic.
         let topics = RetryTopics::new(self).before_topic_deletion(&name.into());
         let (requested_topics, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
-        let needs_tombstone = self.ha.log.member.is_none() && !requested_topics.is_empty();
+        let needs_tombstone = self.ha.dledger_member().is_none() && !requested_topics.is_empty();
         remove_topics(self, now, requested_topics, actions);
         remove_retry_topics(self, now, retry_topics, actions);
         if needs_tombstone
@@ -115,7 +114,7 @@ impl Core {
 
 /// Deletes the retry topics of a deleted topic or group. Their tombstones delete the queues on the slaves.
 pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
-    let needs_tombstone = |topic: &&Arc<str>| core.ha.log.member.is_none() && core.metadata.topics.get(topic).is_some();
+    let needs_tombstone = |topic: &&Arc<str>| core.ha.dledger_member().is_none() && core.metadata.topics.get(topic).is_some();
     let existing: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
     remove_topics(core, now, topics, actions);
     actions.extend(existing.iter().filter_map(|topic| tombstone::append(&mut core.metadata, &core.turn, None, topic)));
@@ -126,7 +125,7 @@ fn remove_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &
     for topic in topics {
         core.metadata.topics.remove(now, &topic);
         // In a DLedger group, the queues and offsets are deleted only when the deletion is committed.
-        if core.ha.log.member.is_none() {
+        if core.ha.dledger_member().is_none() {
             tracing::info!(broker = %core.turn.identity, %topic, "topic deleted");
             core.purge_topic(now, topic, actions);
         }

@@ -3,8 +3,7 @@
 //!
 //! The POP service tracks in-flight messages, and gets a new id each time it starts. Success is reported only if the
 //! service that applied the operation is still running, because a stopped one may not have written its records. The
-//! service's *journal* writes its checkpoints and acks to the revive topic. *Unlogged* consumer offsets are those that
-//! a DLedger leader has not appended to its log yet. A *tombstone* is the record of a topic's deletion.
+//! service's *journal* writes its checkpoints and acks to the revive topic.
 
 use super::durable_offset_for;
 use super::respond_with_durability;
@@ -63,15 +62,15 @@ pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Optio
             return None;
         }
     }
-    let since = core.turn.time.steady;
+    let now = core.turn.time.steady;
     // Make a DLedger leader append the changed consumer offsets to its log at once.
-    core.ha.next_offsets_record_at = since;
+    core.ha.next_offsets_record_at = now;
     core.pop.admin_responses.hold(HeldResponse {
         request_id: to,
         response,
         service_id,
-        held_since: since,
-        recheck_at: since,
+        held_since: now,
+        recheck_at: now,
     });
     None
 }
@@ -80,15 +79,18 @@ pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Optio
 /// the broker's actor), after its last append.
 pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     for held in core.pop.admin_responses.take_held() {
+        // "Unlogged" consumer offsets are those that a DLedger leader has not appended to its log yet. `hold_response`
+        // set `next_offsets_record_at` to `held_since`, and the leader advances it when it next appends
+        // offsets.
         let are_offsets_logged =
             !core.consumption.offsets.has_unlogged() || core.ha.next_offsets_record_at > held.held_since;
         let service = core.pop.service.as_ref().filter(|service| service.id == held.service_id && service.is_loaded);
-        let applied = service.filter(|_| core.pop.admin_changes.is_empty() && are_offsets_logged);
-        let due = held.held_since.plus(APPEND_TIMEOUT_MILLIS);
-        match applied.map(|service| service.journal.end) {
+        let service_if_applied = service.filter(|_| core.pop.admin_changes.is_empty() && are_offsets_logged);
+        let deadline = held.held_since.plus(APPEND_TIMEOUT_MILLIS);
+        match service_if_applied.map(|service| service.journal.end) {
             Some(journal_end) => respond_when_durable(core, held, journal_end, actions),
-            None if core.turn.time.steady < due => {
-                core.pop.admin_responses.hold(HeldResponse { recheck_at: due, ..held })
+            None if core.turn.time.steady < deadline => {
+                core.pop.admin_responses.hold(HeldResponse { recheck_at: deadline, ..held })
             }
             None => {
                 let reason = "the change may not apply to messages in flight yet, repeat the request".to_owned();

@@ -2,7 +2,7 @@
 //!
 //! Expected results list message bodies, and each apostrophe marks one earlier delivery: `a''` is the third delivery of
 //! `a`. A reset to time -1 skips to the end. The flag of `restart_keeping_offsets_if` says whether the saved consumer
-//! offsets survive. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
+//! offsets survive.
 //!
 //! `broker(config_lines, bodies)` creates a broker and sends the bodies to queue 0 of topic `t`. `reset` resets the
 //! offset of group `g` in that queue.
@@ -285,6 +285,7 @@ fn a_handle_from_before_a_deletion_or_a_reset_has_no_effect() {
             // The operation and both pops happen within the same millisecond.
             operation(test_broker);
             assert_eq!(pop(test_broker, &[("order", order)]).len(), 1);
+            // 208 is NO_MESSAGE, which rejects a stale receipt handle.
             assert_eq!(change_invisible_time(test_broker, &old[0], 1_000_000, &[]), 208);
             ack(test_broker, &old[0]);
             wait(test_broker, 2 * INVISIBLE_MILLIS);

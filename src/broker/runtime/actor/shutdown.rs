@@ -56,8 +56,8 @@ impl Actor {
             errors.extend(save_file(&self.host.resources.io_share, disk, dir, (file.file_name(), content)).await.err());
         }
         let disk = Arc::clone(&self.host.resources.env.disk);
-        let done = match self.host.resources.io_share.run(move || final_job.run(&*disk)).await {
-            Ok(done) => Some(done),
+        let job_result = match self.host.resources.io_share.run(move || final_job.run(&*disk)).await {
+            Ok(job_result) => Some(job_result),
             Err(pool_full) => {
                 errors.push(pool_full.to_string());
                 None
@@ -67,7 +67,7 @@ impl Actor {
         // appear successful.
         errors.extend(self.machine.store.write_failure().map(str::to_owned));
         let now = self.host.now();
-        for event in done.map(|done| self.machine.store.complete(done, now.wall)).unwrap_or_default() {
+        for event in job_result.map(|job_result| self.machine.store.complete(job_result, now.wall)).unwrap_or_default() {
             match event {
                 crate::store::Event::Failed(error) => errors.push(error.to_string()),
                 crate::store::Event::Flushed(flushed) => {

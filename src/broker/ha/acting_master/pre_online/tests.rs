@@ -8,26 +8,27 @@ fn members(ids: &[i64]) -> Members {
     Members(ids.iter().map(|id| (BrokerId(*id), format!("h{id}"))).collect())
 }
 
-/// An input to the state machine:
-/// - `At`: the clock is set to this many milliseconds.
-/// - `Leads`: the master's new epoch is saved.
-/// - `Members` (imported as `Known`): the NameServers report these broker ids.
-/// - `Linked`: replication links to these brokers are open.
-/// - `Response` and `Failure`: the last query succeeds or fails.
+/// An input to the state machine.
 enum Event {
+    /// The clock is set to this many milliseconds.
     At(i64),
     /// The local log has grown to this offset.
     LogEnd(i64),
     /// The member responded to the `Log` query (GET_BROKER_EPOCH_CACHE) with a longer log, which ends at this offset.
     LongerLog(i64),
+    /// The master's new epoch is saved.
     Leads,
-    Members(&'static [i64]),
+    /// The NameServers report these broker ids.
+    MemberList(&'static [i64]),
+    /// Replication links to these brokers are open.
     Linked(&'static [i64]),
+    /// The last query succeeds.
     Response,
+    /// The last query fails.
     Failure,
 }
 
-use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, Members as Known, Response};
+use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, MemberList, Response};
 
 /// Runs the pre-online phase of the broker `own_id`. After each event, compares the next step with the expected text:
 /// - `Log 1 h1`: the `PreOnlineQuery` of that name is sent to broker 1 at the address `h1`. `Log` fetches the epochs
@@ -36,11 +37,11 @@ use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, Members as Known, Res
 /// - `lead` and `online`: the steps of those names.
 fn check(own_id: i64, events: &[(Event, &str)]) {
     let mut pre_online = PreOnline::new(BrokerId(own_id), AwaitedSlaves::default());
-    let (mut now, mut known, mut links, mut log) = (Moment(0), None, &[][..], PhysicalOffset(100));
+    let (mut now, mut member_list, mut links, mut log) = (Moment(0), None, &[][..], PhysicalOffset(100));
     for (event, expected) in events {
         match event {
             At(at) => now = Moment(*at),
-            Known(ids) => known = Some(members(ids)),
+            MemberList(ids) => member_list = Some(members(ids)),
             Linked(ids) => links = ids,
             Response => pre_online.on_response(now, Ok(None)),
             LongerLog(end) => pre_online.on_response(now, Ok(Some(PhysicalOffset(*end)))),
@@ -48,7 +49,7 @@ fn check(own_id: i64, events: &[(Event, &str)]) {
             Leads => pre_online.on_started_leading(),
             Failure => pre_online.on_response(now, Err("refused".to_owned())),
         }
-        let step = pre_online.step(now, known.as_ref(), log, |id, _| links.contains(&id.0));
+        let step = pre_online.step(now, member_list.as_ref(), log, |id, _| links.contains(&id.0));
         let actual = match step {
             Step::Query { member, address, query } => format!("{query:?} {member} {address}"),
             Step::Wait { until, waits_for } => format!("{} {waits_for}", until.map_or(-1, |until| until.0)),
@@ -65,7 +66,7 @@ fn a_master_takes_over_the_state_of_each_slave() {
         0,
         &[
             (At(0), "-1 a NameServer to report the members of the group"),
-            (Known(&[0, 1, 2]), "Log 1 h1"),
+            (MemberList(&[0, 1, 2]), "Log 1 h1"),
             (Response, "Log 2 h2"),
             (Response, "lead"),
             (At(0), "-1 its epoch to be saved to disk"),
@@ -81,17 +82,17 @@ fn a_master_takes_over_the_state_of_each_slave() {
             (Failure, "1001 broker 2 at h2 (refused)"),
             (At(1_001), "ExchangeHaInfo 2 h2"),
             // Broker 2 has died in the meantime.
-            (Known(&[1]), "online"),
+            (MemberList(&[1]), "online"),
         ],
     );
 }
 
 #[test]
 fn a_master_that_cannot_come_online_limits_its_step_down_requests() {
-    let (mut pre_online, known, mut step_downs) =
+    let (mut pre_online, member_list, mut step_downs) =
         (PreOnline::new(BrokerId::MASTER, AwaitedSlaves::default()), members(&[0, 1]), 0);
     for now in (0..500).map(|second| Moment(1_000 * second)) {
-        match pre_online.step(now, Some(&known), PhysicalOffset(100), |_, _| true) {
+        match pre_online.step(now, Some(&member_list), PhysicalOffset(100), |_, _| true) {
             Step::Lead => pre_online.on_started_leading(),
             Step::Query { query: PreOnlineQuery::ConsumerOffsets, .. } => {
                 pre_online.on_response(now, Err("late".to_owned()))
@@ -111,7 +112,7 @@ fn a_slave_waits_only_for_its_master() {
     check(
         2,
         &[
-            (Known(&[0, 1]), "ExchangeHaInfo 0 h0"),
+            (MemberList(&[0, 1]), "ExchangeHaInfo 0 h0"),
             (Response, "10000 a replication link between this broker and broker 0 at h0"),
             (At(10_000), "11000 broker 0 at h0 (no replication link after 10 s)"),
             (At(11_000), "ExchangeHaInfo 0 h0"),
@@ -122,7 +123,7 @@ fn a_slave_waits_only_for_its_master() {
             (Linked(&[0]), "online"),
         ],
     );
-    check(2, &[(Known(&[1]), "online")]);
+    check(2, &[(MemberList(&[1]), "online")]);
 }
 
 /// Creates a master that gets no member list from the NameServers. `file` is the content of its `slaves` file: one
@@ -234,9 +235,9 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
 #[test]
 fn progress_resets_the_stall_count() {
     let mut pre_online = PreOnline::new(BrokerId::MASTER, AwaitedSlaves::default());
-    let known = members(&[1]);
+    let member_list = members(&[1]);
     let step = |pre_online: &mut PreOnline, now: i64, end: i64| {
-        pre_online.step(Moment(now), Some(&known), PhysicalOffset(end), |_, _| false)
+        pre_online.step(Moment(now), Some(&member_list), PhysicalOffset(end), |_, _| false)
     };
     let mut now = 0;
     // The master gives up on a slave's log after three consecutive stalls. In the first three rounds, the master's log
@@ -244,10 +245,10 @@ fn progress_resets_the_stall_count() {
     for (round, end) in [10, 20, 30, 40, 40].into_iter().enumerate() {
         assert!(matches!(step(&mut pre_online, now, end), Step::Query { query: PreOnlineQuery::Log, .. }), "{round}");
         pre_online.on_response(Moment(now), Ok(Some(PhysicalOffset(100))));
-        let _waits = step(&mut pre_online, now, end);
+        let _wait_step = step(&mut pre_online, now, end);
         let grown = if round < 3 { end + 1 } else { end };
-        let _waits = step(&mut pre_online, now, grown);
-        let _stalls = step(&mut pre_online, now + LINK_TIMEOUT_MILLIS, grown);
+        let _wait_step = step(&mut pre_online, now, grown);
+        let _step_after_stall = step(&mut pre_online, now + LINK_TIMEOUT_MILLIS, grown);
         now += LINK_TIMEOUT_MILLIS + RETRY_MILLIS;
     }
     assert_eq!(step(&mut pre_online, now, 40), Step::Lead);
@@ -255,9 +256,9 @@ fn progress_resets_the_stall_count() {
 
 #[test]
 fn a_master_without_other_members_leads_at_once() {
-    check(0, &[(Known(&[]), "lead"), (Leads, "online")]);
+    check(0, &[(MemberList(&[]), "lead"), (Leads, "online")]);
     // The only reported member is the master's own registration from before the restart.
-    check(0, &[(Known(&[0]), "lead"), (Leads, "online")]);
+    check(0, &[(MemberList(&[0]), "lead"), (Leads, "online")]);
 }
 
 #[test]
@@ -265,7 +266,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
     check(
         0,
         &[
-            (Known(&[1, 2]), "Log 1 h1"),
+            (MemberList(&[1, 2]), "Log 1 h1"),
             (LongerLog(300), "10000 the missing part of the commit log from broker 1 at h1, 200 bytes"),
             (At(9_000), "10000 the missing part of the commit log from broker 1 at h1, 200 bytes"),
             (LogEnd(200), "19000 the missing part of the commit log from broker 1 at h1, 100 bytes"),

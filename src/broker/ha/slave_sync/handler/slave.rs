@@ -1,7 +1,4 @@
 //! The slave side of metadata sync: adopts the tables fetched from the master.
-//!
-//! `Core` is the state of the whole broker. A table's `state_version` is a commit log offset in DLedger mode
-//! (`log.member` is set), and the master epoch in Controller mode.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
@@ -70,6 +67,7 @@ impl Core {
         differences: Option<Differences>,
         actions: &mut Vec<Action>,
     ) {
+        // A table's state version is a commit log offset in DLedger mode, and the master epoch in Controller mode.
         let state_version = table.data_version.state_version;
         // In DLedger mode, a table is discarded if it is older than the local one, or if this member is not a follower.
         if !self.ha.may_adopt_table(state_version, self.metadata.topics.committed_position()) {
@@ -78,7 +76,7 @@ impl Core {
         let keeps_messages = master_may_have_missed_topics(&self.metadata, &self.ha, state_version);
         let removed = self.metadata.topics.adopt_from_master(table, differences);
         // In DLedger mode, a deleted topic's queues are removed when its tombstone is dispatched, not here.
-        if self.ha.log.member.is_some() {
+        if self.ha.dledger_member().is_some() {
             return self.metadata.uncommitted.record_copied_from_leader(ConfigFile::Topics);
         }
         for topic in removed {
@@ -108,11 +106,11 @@ impl Core {
     }
 }
 
-/// Frees the table that a computation owns: at once if it is small, and otherwise outside the broker's actor.
-fn free(table: Computation<()>, actions: &mut Vec<Action>) {
-    match table.is_short() {
-        true => table.run(),
-        false => actions.push(Action::Free(table)),
+/// Runs a computation that drops a table: at once if the table is small, and otherwise outside the broker's actor.
+fn free(drop_table: Computation<()>, actions: &mut Vec<Action>) {
+    match drop_table.is_short() {
+        true => drop_table.run(),
+        false => actions.push(Action::Free(drop_table)),
     }
 }
 
