@@ -47,6 +47,7 @@ impl Config {
     pub(super) fn record_update_constraints(&mut self) {
         let ports = process_port_numbers(self);
         let proxy_has_own_name_servers = self.proxy.as_ref().is_some_and(|proxy| !proxy.namesrv_addrs.is_empty());
+        // `origin` is the path of the broker's `.conf` file.
         let file_of = |broker: &Broker| Some(normalize(&self.current_dir.join(broker.origin.as_ref()?)));
         let files: Vec<_> = self.brokers.iter().map(file_of).collect();
         for (broker, file) in self.brokers.iter_mut().zip(&files) {
@@ -95,6 +96,7 @@ impl Broker {
     pub(super) fn keep_sockets_of(&mut self, running: &Broker, changes: &mut [Change], errors: &mut Errors) {
         let listen_port: u16 = self.values.number("listenPort");
         self.advertised_port = (listen_port != running.ports.main).then_some(listen_port);
+        // `fast` is the VIP port.
         (self.ports.main, self.ports.fast) = (running.ports.main, running.ports.fast);
         (self.is_standalone, self.is_only_broker) = (running.is_standalone, running.is_only_broker);
         self.update_constraints.clone_from(&running.update_constraints);

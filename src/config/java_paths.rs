@@ -46,9 +46,9 @@ pub(super) fn use_java_paths_that_hold_data<'a>(
             (*path, is_any_replaced) = (java_path, true);
         }
     }
-    let derived =
+    let derived_path_keys =
         values.section.keys().filter(|key| key.kind == Kind::Path && matches!(key.default, Default::Computed(_)));
-    for key in derived.filter(|_| is_any_replaced) {
+    for key in derived_path_keys.filter(|_| is_any_replaced) {
         if let Some(value) = computed_default(key.name, values).filter(|_| !values.is_set(key.name)) {
             values.entries.insert(key.name, Entry { value, location: None });
         }

@@ -218,6 +218,7 @@ impl Admission {
 
     /// Records a request that got the response code `response` before it reached admission control.
     pub(super) fn record_unadmitted(&self, request: &Command, response: i32) {
+        // `given_up` would mean that the request was dropped without a response.
         let outcome = RequestOutcome { response, oneway: request.is_oneway(), given_up: false, suspended: false };
         self.latencies.record(RpcLabels::new(request.code, outcome), Duration::ZERO);
     }
@@ -283,7 +284,8 @@ impl Gate for Admission {
         if ticket.lane == Lane::Send as usize {
             self.large_requests.notify_released();
         }
-        let latency = self.clock.monotonic().saturating_sub(ticket.entered);
+        let admitted_at = ticket.entered;
+        let latency = self.clock.monotonic().saturating_sub(admitted_at);
         let rpc = RpcLabels::new(ticket.code, outcome);
         match &self.observer {
             Some(observer) => observer(rpc, latency),
@@ -326,7 +328,8 @@ impl Service for AdmissionService {
         if lane == Lane::Fetch {
             request.reply.count_as_poll();
         }
-        let ticket = Ticket { lane: lane as usize, bytes, code, entered: self.admission.clock.monotonic() };
+        let admitted_at = self.admission.clock.monotonic();
+        let ticket = Ticket { lane: lane as usize, bytes, code, entered: admitted_at };
         // Attach the ticket, so that the capacity is released when the request is finished.
         request.reply.attach_ticket(Arc::clone(&self.admission) as Arc<dyn Gate>, ticket);
         self.service.request(request);

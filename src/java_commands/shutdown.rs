@@ -19,8 +19,8 @@ pub(super) fn run(arguments: &[String]) -> Result<String, Error> {
     let mut output = String::new();
     for server in ServerProcess::find_all()?.iter().filter(|server| server.roles.iter().any(|name| name == role)) {
         server.terminate()?;
-        let wrote = writeln!(output, "Send shutdown request to {command}({}) OK", server.pid);
-        debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+        let write_result = writeln!(output, "Send shutdown request to {command}({}) OK", server.pid);
+        debug_assert!(write_result.is_ok(), "writing into a String does not fail");
     }
     if output.is_empty() { Err(Error::NotRunning(command)) } else { Ok(output) }
 }

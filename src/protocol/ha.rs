@@ -7,7 +7,7 @@
 //!   slave  -> master   offset i64                        the first requests a start offset; later ones acknowledge
 //!   master -> slave    offset i64 | length i32 | bytes   length 0 is a heartbeat
 //! Between mqcontainer brokers (the handshake starts with a negative number, which a Java slave never sends):
-//!   slave  -> master   GREETING i32 | version u16 | remoting port u16 (or 0) | broker id i64 | max offset i64
+//!   slave  -> master   GREETING i32 | version u16 | remoting port u16 (or 0) | broker id i64 | start offset i64
 //!   master -> slave    GREETING i32 | version u16 | count u16 | max offset i64 | count x (epoch i32 | start i64)
 //!   afterwards as above, with an epoch before each offset:
 //!   slave  -> master   epoch i32 | offset i64
@@ -118,7 +118,9 @@ pub struct Epoch {
 pub struct Hello {
     /// The slave's broker id.
     pub broker: BrokerId,
-    /// The max offset of the slave's commit log.
+    /// The max offset of the slave's commit log if the handshake has a term. Without a term, the offset is slightly
+    /// lower: the master may be a Java broker, which starts sending at this offset, and the slave compares the overlap
+    /// with its own log.
     pub end: PhysicalOffset,
     /// The slave's remoting port; 0 if the slave does not report it.
     pub port: u16,
@@ -290,13 +292,14 @@ impl Welcome {
 
 impl LeaderInfo {
     fn encode(self) -> [u8; WELCOME_TERM_BYTES] {
-        let ip = match self.requests.ip() {
+        let remoting_address = self.requests;
+        let ip = match remoting_address.ip() {
             IpAddr::V4(ip) => ip.to_ipv6_mapped(),
             IpAddr::V6(ip) => ip,
         };
         let mut bytes = [0; WELCOME_TERM_BYTES];
         bytes[..4].copy_from_slice(&self.term.0.to_be_bytes());
-        bytes[4..6].copy_from_slice(&self.requests.port().to_be_bytes());
+        bytes[4..6].copy_from_slice(&remoting_address.port().to_be_bytes());
         bytes[6..].copy_from_slice(&ip.octets());
         bytes
     }

@@ -10,8 +10,7 @@
 //! value in `asked`, the field that otherwise repeats the requested term. The value is 0 for a conditional pre-vote,
 //! and the message's own term for a conditional vote.
 //!
-//! `hard_state` is the member's current term, vote and membership, and `saved` is the copy of them on disk. A `logs`
-//! parameter holds the end of the candidate's log, then the end of this member's log.
+//! `hard_state` is the member's current term, vote and membership, and `saved` is the copy of them on disk.
 
 use std::collections::BTreeSet;
 
@@ -222,14 +221,15 @@ impl Raft {
         now: Moment,
         from: MemberId,
         term: Term,
-        logs: (LogEnd, LogEnd),
+        (candidate_log, own_log): (LogEnd, LogEnd),
         membership: Membership,
     ) {
         let is_leader = matches!(self.state, State::Leader(_));
         let granted = term > self.hard_state.term
             && !is_leader
             && !self.has_recent_leader_contact(now)
-            && self.is_eligible_candidate(from, logs, &membership);
+            && self.is_eligible_candidate(from, (candidate_log, own_log), &membership);
+        // Term 0 marks the grant as conditional (see the module comment).
         let requested_term = if granted && !self.is_vote_trusted(now) { Term(0) } else { term };
         self.adopt_membership(now, membership);
         let membership = self.hard_state.membership.clone();
@@ -273,7 +273,7 @@ impl Raft {
         now: Moment,
         from: MemberId,
         (term, is_transfer): (Term, bool),
-        logs: (LogEnd, LogEnd),
+        (candidate_log, own_log): (LogEnd, LogEnd),
         membership: Membership,
     ) {
         if term < self.hard_state.term {
@@ -289,7 +289,7 @@ impl Raft {
             self.adopt_term(now, term);
         }
         let can_vote = self.leader.is_none() && self.hard_state.voted_for.is_none_or(|voted| voted == from);
-        let granted = can_vote && self.is_eligible_candidate(from, logs, &membership);
+        let granted = can_vote && self.is_eligible_candidate(from, (candidate_log, own_log), &membership);
         let is_trusted = self.is_vote_trusted(now);
         self.adopt_membership(now, membership);
         if granted {

@@ -9,7 +9,7 @@ use super::{LogEnd, MemberId, Membership, Message, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
 impl Raft {
-    /// Handles [`Message::Heartbeat`].
+    /// Handles [`Message::Heartbeat`]. `sent` is the time at which the leader sent it, which the response echoes.
     pub(super) fn on_heartbeat(
         &mut self,
         now: Moment,

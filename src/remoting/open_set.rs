@@ -55,6 +55,7 @@ struct ActivitySample {
 #[derive(Clone, Copy, Debug)]
 struct SweepRules {
     idle_sweeps: u32,
+    /// The shorter timeout that applies to a partial frame or a blocked write while memory is low.
     slow_frame_sweeps: u32,
     partial_frame_memory_low: bool,
     outbound_memory_exhausted: bool,
@@ -68,7 +69,7 @@ fn evaluate(history: SweepHistory, sample: ActivitySample, rules: SweepRules) ->
     let idle_count = if is_idle { history.idle_count + 1 } else { 0 };
     let same_frame = sample.has_partial_frame && sample.frames_received == history.frames_received;
     let same_frame_count = if same_frame { history.same_frame_count + 1 } else { 0 };
-    let after = SweepHistory {
+    let new_history = SweepHistory {
         io_count: sample.io_count,
         frames_received: sample.frames_received,
         idle_count,
@@ -85,7 +86,7 @@ fn evaluate(history: SweepHistory, sample: ActivitySample, rules: SweepRules) ->
     } else {
         None
     };
-    (after, reason)
+    (new_history, reason)
 }
 
 impl SweepRules {
@@ -233,8 +234,8 @@ mod tests {
         let mut history = SweepHistory::default();
         let mut closed = None;
         for (number, sample) in samples.into_iter().enumerate() {
-            let (after, reason) = evaluate(history, sample, rules);
-            history = after;
+            let (new_history, reason) = evaluate(history, sample, rules);
+            history = new_history;
             if closed.is_none() {
                 closed = reason.map(|reason| (number + 1, reason));
             }

@@ -86,8 +86,8 @@ mod tests {
     /// `expected` is the number of acknowledgements, or the error's (replicas in sync, replicas needed). The options
     /// come from `options(inSyncReplicas, minInSyncReplicas, enableAutoInSyncReplicas)`.
     fn check(options: &Replication, group: Option<(usize, usize)>, expected: Result<usize, (usize, usize)>) {
-        let known = group.map(|(alive, in_sync)| ReplicaCounts { alive, in_sync });
-        let actual = required_slave_acks(Role::SyncMaster, options, known, true);
+        let counts = group.map(|(alive, in_sync)| ReplicaCounts { alive, in_sync });
+        let actual = required_slave_acks(Role::SyncMaster, options, counts, true);
         assert_eq!(
             actual,
             expected.map_err(|(in_sync, needed)| NotEnoughReplicas { in_sync, needed }),

@@ -59,7 +59,7 @@ pub enum LinkEvent {
         slave: BrokerId,
         /// The address on which the slave serves requests, if it sent one.
         address: Option<String>,
-        /// End offset of the slave's log.
+        /// The offset in the slave's handshake: the end of its log, or slightly less for a static slave.
         end: PhysicalOffset,
     },
     /// A follower has reported its start offset, which opens its session: the leader's record of that link.

@@ -31,7 +31,7 @@ pub(super) fn apply(
     let caller = Caller::identify(command, table, container_credentials);
     let is_super = caller.may_manage_super_users(table, container_credentials);
     let (stamp, mut edited) = (ledger.next_stamp(now), table.clone());
-    let (name, named) = match command.code {
+    let (name, explicit_values) = match command.code {
         request::AUTH_CREATE_USER => {
             let info = user_info(command)?;
             match edited.create_user(&info, is_super) {
@@ -75,8 +75,8 @@ pub(super) fn apply(
         }
     };
     ledger.put(stamp, edited.user(&name).ok_or(EditError::UnknownUser)?);
-    if let Some(named) = named {
-        ledger.stamp_explicit_values(stamp, &name, &named);
+    if let Some(explicit_values) = explicit_values {
+        ledger.stamp_explicit_values(stamp, &name, &explicit_values);
     }
     Ok(())
 }
@@ -123,7 +123,8 @@ fn decode_body<T: DeserializeOwned>(command: &Command) -> Result<T, Error> {
 /// Returns whether the table has exactly the user that `info` would create, apart from policies.
 fn has_same_user(table: &AccessTable, info: &UserInfo) -> bool {
     let mut created = AccessTable::default();
-    let _error_leaves_table_empty = created.create_user(info, true);
+    // If `info` is invalid, `created` stays empty and the comparison below fails.
+    let _create_result = created.create_user(info, true);
     let fields = |table: &AccessTable| {
         table.user(&info.username).map(|user| (user.secret.clone(), user.is_super, user.is_enabled))
     };

@@ -55,8 +55,8 @@ impl<K: Ord + Copy> LockVotes<K> {
         others: usize,
         quorum: usize,
     ) -> Option<VoteOutcome> {
-        let granted = local_grants.into_iter().map(|queue| (queue, 1)).collect();
-        let vote = LockVote { request, votes_by_queue: granted, responses_pending: others, quorum };
+        let votes_by_queue = local_grants.into_iter().map(|queue| (queue, 1)).collect();
+        let vote = LockVote { request, votes_by_queue, responses_pending: others, quorum };
         if others == 0 {
             return Some(vote.into_outcome());
         }

@@ -50,8 +50,8 @@ impl Clients {
     pub fn on_connection_closed(&mut self, connection: ConnectionId, now: Moment) {
         self.producers.on_connection_closed(connection);
         self.notifier.on_changed(self.consumers.on_connection_closed(connection), now);
-        if let Some(queue) = self.deferred_requests.get_mut(&connection) {
-            queue.is_closed = true;
+        if let Some(deferred) = self.deferred_requests.get_mut(&connection) {
+            deferred.is_closed = true;
         }
     }
 }

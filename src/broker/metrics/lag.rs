@@ -95,7 +95,7 @@ impl GroupProgress {
             lag_millis: Some(0),
             queueing_millis: Some(0),
         };
-        let mut is_cold = false;
+        let mut needs_disk_read = false;
         for queue in (0..self.queue_count).map(QueueId) {
             let range = view.queue_range(topic, queue);
             let delivered = self.delivered.get(&queue).copied();
@@ -120,7 +120,7 @@ impl GroupProgress {
                 if first < range.max {
                     match view.store_time(topic, queue, first, read_mode) {
                         Ok(Some(stored)) => *age = age.map(|age| age.max(now.since(stored))),
-                        Err(ReadError::WouldBlock) => (*age, is_cold) = (None, true),
+                        Err(ReadError::WouldBlock) => (*age, needs_disk_read) = (None, true),
                         // The message was just deleted or is corrupt. Use the ages from the other queues.
                         Ok(None) | Err(ReadError::Failed(_)) => {}
                     }
@@ -129,7 +129,7 @@ impl GroupProgress {
             update_age(&mut lag.lag_millis, consumed_offset);
             update_age(&mut lag.queueing_millis, delivered_offset);
         }
-        (lag, is_cold)
+        (lag, needs_disk_read)
     }
 }
 

@@ -129,9 +129,9 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
         let databases = dirs.iter().filter(|dir| disk.exists(&store.root.join(dir).join("IDENTITY")));
         findings.push((databases.map(|dir| format!("{dir}/")).collect(), description));
     }
-    let format_warning = |(names, meaning): (Vec<String>, &str)| {
+    let format_warning = |(names, description): (Vec<String>, &str)| {
         let more = if names.len() > LISTED_NAMES_MAX { ", ..." } else { "" };
-        format!("this store holds {meaning} ({}{more})", names[..names.len().min(LISTED_NAMES_MAX)].join(", "))
+        format!("this store holds {description} ({}{more})", names[..names.len().min(LISTED_NAMES_MAX)].join(", "))
     };
     findings.into_iter().filter(|(names, _)| !names.is_empty()).map(format_warning).collect()
 }

@@ -134,6 +134,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
         }
     };
     let mut reporter = Reporter::new(&container, env, status_file.ok(), options.announcer);
+    // `settled` completes when the first start attempt of every broker has succeeded or failed.
     let early_signal = async {
         tokio::select! {
             () = container.settled() => None,

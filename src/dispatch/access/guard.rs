@@ -2,8 +2,6 @@
 //!
 //! A session holds the guard's state for one connection. Its grants are the rights on which a long poll or a client
 //! registration still relies after the request was checked. If such a right is revoked, the connection is closed.
-//! `port().policy(code)` is unrelated to `Policy`: it is the entry of a request code in the port's table of supported
-//! requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +17,7 @@ use crate::auth::{ACCESS_KEY_FIELD, AuthenticationError, bind_to_named_topic};
 use crate::dispatch::{Admission, not_supported};
 use crate::observe::catalogue as series;
 use crate::observe::exposition::{Exposition, OwnerLabels, to_sample};
-use crate::protocol::codes::{self, own};
+use crate::protocol::codes::{self, own as mqcontainer_request};
 use crate::protocol::command::Command;
 use crate::protocol::requests::Port;
 use crate::remoting::{Connection, PendingReservation, Request, Service};
@@ -118,7 +116,8 @@ impl Guard {
                 response
             });
         }
-        if self.port().policy(command.code).is_none() {
+        let is_supported_code = self.port().policy(command.code).is_some();
+        if !is_supported_code {
             return Err(Box::new(not_supported(command.code)));
         }
         // Remove an unverified access key, so that the service does not take it for the caller's identity.
@@ -131,7 +130,7 @@ impl Guard {
             bind_to_named_topic(command);
         }
         let Some(broker) = self.broker() else { return Ok(()) };
-        if command.code == own::EXPLAIN_ACCESS {
+        if command.code == mqcontainer_request::EXPLAIN_ACCESS {
             return Err(Box::new(explain::explain(broker, &allowed.caller, command, connection.remote().ip())));
         }
         // If the request comes from the Proxy, the Proxy has already applied the quotas.

@@ -110,7 +110,7 @@ impl<'t> Lexer<'t> {
     /// Creates a syntax error at the byte `position` of the expression.
     pub(super) fn error(&self, position: usize, reason: &'static str) -> SyntaxError {
         SyntaxError {
-            // The position in characters rather than bytes.
+            // `place` is the position in characters rather than bytes.
             place: self.text[..position].chars().count(),
             found: self.text[position..].chars().take(ERROR_CONTEXT_CHARS).collect(),
             reason,
@@ -190,6 +190,6 @@ fn is_identifier_byte(byte: u8) -> bool {
 fn lex_word(rest: &str) -> (Token<'_>, usize) {
     let length = rest.bytes().take_while(|byte| is_identifier_byte(*byte)).count();
     let name = &rest[..length];
-    let keyword = KEYWORDS.iter().find(|(token, _)| token.eq_ignore_ascii_case(name));
+    let keyword = KEYWORDS.iter().find(|(word, _)| word.eq_ignore_ascii_case(name));
     (keyword.map_or(Token::Identifier(name), |(_, token)| *token), length)
 }

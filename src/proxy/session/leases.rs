@@ -1,9 +1,5 @@
 //! Leases. A lease is the Proxy's record of a message that a push consumer has received and not yet acknowledged. This
 //! module schedules the renewal of each such message's invisible time, and does no I/O.
-//!
-//! The tests write receipt handles as text, such as `0 0 60000 0 0 a 0 0 7 r`. The fields that matter are the second
-//! (pop time), the third (invisible time in milliseconds), the sixth (broker name) and the ninth (commit log offset). A
-//! final `r` means that the Proxy renews the message.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -177,6 +173,9 @@ mod tests {
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
+    /// Builds a delivery from a receipt handle such as `0 0 60000 0 0 a 0 0 7 r`. The fields that matter are the second
+    /// (pop time), the third (invisible time in milliseconds), the sixth (broker name) and the ninth (commit log
+    /// offset). A final `r` means that the Proxy renews the message.
     fn delivery(receipt: &str) -> Delivery<'_> {
         Delivery {
             group: "g",

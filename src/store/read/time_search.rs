@@ -36,10 +36,12 @@ impl View {
             }))
         };
         let mut reader = UnitReader::new(&self.shared.queues, &queue);
-        let blanks = Search::Binary.boundary(range.min.0..range.max.0, |at| reader.read(at, read_mode), is_before)?;
+        // The range starts after the last message for which `is_before` holds, and ends at the next message. It is
+        // empty unless blank entries (placeholders without a message) lie between the two.
+        let between = Search::Binary.boundary(range.min.0..range.max.0, |at| reader.read(at, read_mode), is_before)?;
         let found = match boundary {
-            Boundary::Lower => blanks.end,
-            Boundary::Upper => (blanks.start - 1).max(range.min.0),
+            Boundary::Lower => between.end,
+            Boundary::Upper => (between.start - 1).max(range.min.0),
         };
         Ok(QueueOffset(found))
     }

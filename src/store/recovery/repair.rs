@@ -95,7 +95,8 @@ impl Recovery<'_> {
     fn is_bit_flip(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let (differing_bits, lost_messages_path) =
             (gap.found.0 ^ gap.expected, self.shared.options.store.lost_messages());
-        let is_possible = self.committed.is_some() && differing_bits.count_ones() == 1 && differing_bits != 1;
+        let is_dledger_log = self.committed.is_some();
+        let is_possible = is_dledger_log && differing_bits.count_ones() == 1 && differing_bits != 1;
         Ok(is_possible
             && !lost_messages::has_loss_at_or_after(self.disk, &lost_messages_path, PhysicalOffset(0))?
             && !self.has_filler_record(gap, position)?)

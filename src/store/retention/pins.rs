@@ -107,6 +107,7 @@ impl RetentionPins {
         pressure: DiskPressure,
         now: Moment,
     ) -> Option<PhysicalOffset> {
+        // `from` is the log position at which the pending work begins.
         let from = self.oldest_pinned?;
         let unpinned_count = to_delete.iter().position(|base| from.0 < base + file_bytes)?;
         // If this follower has already deleted the pinned record, waiting for its copy would only fill the disk again.

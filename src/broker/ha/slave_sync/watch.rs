@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::plan::Table;
-use crate::protocol::codes::{own, response};
+use crate::protocol::codes::{own as mqcontainer_request, response};
 use crate::protocol::command::Command;
 use crate::protocol::headers::slave::{WatchTablesRequest, WatchTablesResponse};
 use crate::protocol::ids::{BrokerId, Millis};
@@ -70,7 +70,7 @@ impl TableWatch {
     }
 
     pub(super) fn request(&self) -> Command {
-        let mut command = Command { code: own::WATCH_TABLES, ..Command::default() };
+        let mut command = Command { code: mqcontainer_request::WATCH_TABLES, ..Command::default() };
         WatchTablesRequest {
             broker_id: self.own_id,
             life: self.incarnation,

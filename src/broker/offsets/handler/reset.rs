@@ -6,7 +6,7 @@
 //! held pull (one suspended by long polling).
 //!
 //! `Core` is the state of the whole broker, and its `turn` holds the time, the configuration and a view of the store.
-//! `to` is the request to respond to. `Outcome::Deferred` means that a separate action sends the response.
+//! `Outcome::Deferred` means that a separate action sends the response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

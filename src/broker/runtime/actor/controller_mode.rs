@@ -40,7 +40,7 @@ impl ActorHost {
         if let Some(done) =
             self.handover_waiter.take_if(|_| core.ha.controller_replica().is_none_or(Replica::is_ready_to_stop))
         {
-            let _waiter_gone = done.send(());
+            let _send_result = done.send(());
         }
         let Some(status) = core.ha.controller_replica().map(Replica::status) else { return };
         if self.resources.controller_mode_status.borrow().as_ref() != Some(&status) {

@@ -1,7 +1,6 @@
 //! Jobs for the I/O pool: store jobs and writes of the broker's files.
 //!
-//! Every job reports back to the actor, either with its result or, if it panicked, as lost. A `then` parameter converts
-//! the result of a write into the event that the actor receives.
+//! Every job reports back to the actor, either with its result or, if it panicked, as lost.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -37,7 +36,7 @@ impl ActorHost {
             let encoded = AssertUnwindSafe(pool.run(content)).catch_unwind().await;
             let inbound =
                 encoded.map_or(Inbound::JobLost, |content| Inbound::FileEncoded { file, content, pre_persist });
-            let _ended = results.send(inbound).await;
+            let _send_result = results.send(inbound).await;
         };
         drop(tasks.spawn(TaskKind::Compute, &self.resources.owner, encode));
     }
@@ -88,23 +87,23 @@ impl ActorHost {
         path: PathBuf,
         content: Vec<u8>,
         backup: Option<PathBuf>,
-        then: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
+        to_event: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
     ) {
         let write = move |disk: &dyn Disk| disk.replace(&path, &content, backup.as_deref());
-        self.queue_write(move |disk| write(disk).map_err(|error| error.to_string()), then);
+        self.queue_write(move |disk| write(disk).map_err(|error| error.to_string()), to_event);
     }
 
-    /// Queues a file write for the I/O pool.
+    /// Queues a file write for the I/O pool. `to_event` converts its result into the event that the actor receives.
     pub(super) fn queue_write(
         &mut self,
         write: impl FnOnce(&dyn Disk) -> Result<(), String> + Send + 'static,
-        then: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
+        to_event: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
     ) {
         let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
         self.unsubmitted_jobs.push_back(Box::new(move || {
             let mut guard = CompletionGuard::new(results);
             let result = write(&*disk);
-            guard.send(Inbound::Event(then(result)));
+            guard.send(Inbound::Event(to_event(result)));
         }));
     }
 
@@ -166,7 +165,7 @@ impl CompletionGuard {
     fn send(&mut self, inbound: Inbound) {
         if let Some(results) = self.results.take() {
             // The actor waits for its jobs before it ends, so the receiver still exists.
-            let _ended = results.blocking_send(inbound);
+            let _send_result = results.blocking_send(inbound);
         }
     }
 }

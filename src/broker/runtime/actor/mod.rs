@@ -313,7 +313,7 @@ impl Actor {
             }
             if let Some(done) = stop_waiter.take_if(|_| self.machine.core.may_stop()) {
                 let exit = self.stop().await;
-                let _waiter_gone = done.send(());
+                let _send_result = done.send(());
                 return exit;
             }
         }
@@ -341,7 +341,7 @@ impl Actor {
         let request_count = requests.len();
         self.host.time_slice.record_requests(request_count);
         self.host.low_load.begin_turn(request_count, self.host.recent_connections.has_many());
-        let send_wait = self.machine.core.turn.config.requests.send_wait;
+        let max_send_wait = self.machine.core.turn.config.requests.send_wait;
         let mut bytes = 0;
         for mailbox_request in requests.drain(..) {
             if bytes >= TURN_BYTES_MAX && !self.inputs.must_yield() {
@@ -352,7 +352,7 @@ impl Actor {
             if let Some(received_at) = mailbox_request.request.reply.admitted_at() {
                 self.host.resources.stage_metrics.queue.record_duration(dequeued_at.saturating_sub(received_at));
             }
-            self.host.accept_request(mailbox_request, send_wait, &mut self.inputs);
+            self.host.accept_request(mailbox_request, max_send_wait, &mut self.inputs);
         }
         let is_idle = request_count == 0 && self.inputs.is_empty();
         self.run_turn();
@@ -387,11 +387,11 @@ impl Actor {
         self.host.publish_raft_status(&self.machine.core);
         self.host.publish_replica_status(&self.machine.core);
         if let Some(done) = self.host.metadata_save_waiter.take_if(|_| !self.machine.core.is_persisting_tables()) {
-            let _waiter_gone = done.send(());
+            let _send_result = done.send(());
         }
         if let Some(waiter) = self.host.snapshot_waiter.take() {
             let tables = &self.machine.core.metadata;
-            let _waiter_gone = waiter.send((tables.topics.snapshot(), tables.groups.snapshot()));
+            let _send_result = waiter.send((tables.topics.snapshot(), tables.groups.snapshot()));
         }
         self.host.backpressure.end_turn();
         self.host.low_load.end_turn();
@@ -408,7 +408,7 @@ impl Actor {
                 let (snapshot, cursor) = self.machine.core.begin_snapshot(self.host.now());
                 let (pair_count, readers) =
                     (topic_group_count(&self.machine.core.consumption), self.host.resources.readers.clone());
-                let _waiter_gone = response.send(SnapshotStart { snapshot, cursor, pair_count, readers });
+                let _send_result = response.send(SnapshotStart { snapshot, cursor, pair_count, readers });
             }
             Control::NextMetricsChunk(cursor, response) => drop(response.send(self.machine.core.next_chunk(cursor))),
             Control::GroupView(response) => drop(response.send(group_view(&self.machine.core))),
@@ -452,14 +452,14 @@ impl ActorHost {
     }
 
     /// Adds a request to the next turn's inputs. A send is rejected instead if stalled commit log writes have delayed
-    /// it by at least `send_wait` (`waitTimeMillsInSendQueue`).
+    /// it by at least `max_send_wait` (`waitTimeMillsInSendQueue`).
     fn accept_request(
         &mut self,
         MailboxRequest { request, fast_path }: MailboxRequest,
-        send_wait: Duration,
+        max_send_wait: Duration,
         inputs: &mut Inputs,
     ) {
-        if let Some(rejection) = self.fast_failure_response(&request, send_wait) {
+        if let Some(rejection) = self.fast_failure_response(&request, max_send_wait) {
             return request.reply.respond(rejection);
         }
         let id = RequestId(self.next_request_id);

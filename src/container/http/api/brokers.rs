@@ -144,10 +144,11 @@ pub(super) fn find_problem(
 fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(Health, String)> {
     let is_master_unreachable =
         broker.replication_progress().is_some_and(|progress| progress.upstream == UpstreamStatus::Unreachable);
+    let raft_status = broker.standing;
     let health = match &broker.state {
         State::Failed { .. } => Health::Error,
         state if state.is_stalled(now) || state.has_diverged() => Health::Error,
-        State::Serving(_) if broker.standing.is_some_and(|raft_status| raft_status.leader.is_none()) => Health::Error,
+        State::Serving(_) if raft_status.is_some_and(|status| status.leader.is_none()) => Health::Error,
         _ if is_master_unreachable || !broker.is_ready(now) => Health::Warning,
         _ => return None,
     };

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::env::{ChildProcess, Env, OpenMode, TemporaryDir, claim_port};
 use crate::protocol::body::route::ClusterInfo;
 use crate::protocol::codes::request;
-use crate::protocol::command::Command as Request;
+use crate::protocol::command::Command as RemotingCommand;
 use crate::protocol::json;
 use crate::remoting::{Client, Limits, Transport};
 use crate::tools::bench::{Error, deployment};
@@ -225,7 +225,7 @@ impl Brokers {
 
     /// Returns the number of registered brokers, or `None` if the NameServer does not respond.
     async fn registered_count(&self) -> Option<usize> {
-        let command = Request { code: request::GET_BROKER_CLUSTER_INFO, ..Request::default() };
+        let command = RemotingCommand { code: request::GET_BROKER_CLUSTER_INFO, ..RemotingCommand::default() };
         let response = call_once(&self.env, &self.namesrv, command).await?;
         let cluster_info: ClusterInfo = json::from_java(&response.body.to_bytes()).ok()?;
         Some(cluster_info.broker_addr_table.len())
@@ -233,7 +233,7 @@ impl Brokers {
 }
 
 /// Sends one request with a new client, because a reused client would back off after a failed connection attempt.
-pub(super) async fn call_once(env: &Env, address: &str, command: Request) -> Option<Request> {
+pub(super) async fn call_once(env: &Env, address: &str, command: RemotingCommand) -> Option<RemotingCommand> {
     let tasks = env.tasks.child();
     let client = Client::new(&"bench".into(), &Transport::new(Limits::default()), Arc::clone(&env.clock), &tasks, None);
     let response = client.call(address, command, CALL_TIMEOUT).await.ok();

@@ -362,9 +362,9 @@ mod tests {
             local(0, None),
             ReplicationDecision::Append,
         );
-        let unknown = ReplicationRequest::Append { epoch: 7, at: PhysicalOffset(900) };
+        let unknown_epoch = ReplicationRequest::Append { epoch: 7, at: PhysicalOffset(900) };
         assert!(matches!(
-            slave.machine.core.decide_replication(unknown, &local(0, None)),
+            slave.machine.core.decide_replication(unknown_epoch, &local(0, None)),
             ReplicationDecision::Refuse(_)
         ));
     }

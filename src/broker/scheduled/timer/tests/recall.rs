@@ -32,7 +32,7 @@ fn a_repeated_recall_is_not_stored_or_counted_again() {
     let mut broker = broker_with_topic(ENABLE_RECALL);
     let [recall, ..] = ["a", "b", "c"].map(|body| send_timer(&mut broker, body, "20000"));
     assert_eq!(response_codes(&mut broker, &[&recall, &recall]), [0, 0]);
-    let end = broker.machine.store.written();
+    let log_end = broker.machine.store.written();
     for restarts in [false, true] {
         if restarts {
             broker = broker.crash_and_reopen();
@@ -41,7 +41,7 @@ fn a_repeated_recall_is_not_stored_or_counted_again() {
         advance_seconds(&mut broker, 3);
         assert_eq!(
             (broker.machine.store.view().timer_metrics().unwrap().all.waiting, broker.machine.store.written()),
-            (2, end)
+            (2, log_end)
         );
     }
     advance_seconds(&mut broker, 15);
