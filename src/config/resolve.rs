@@ -1,9 +1,6 @@
 //! Merging of configuration layers into the values of one table. The layers of a broker are `[defaults]`, its included
 //! file and its own table. Later layers override earlier ones, `${...}` is substituted, unset keys get their defaults,
 //! and every problem is reported.
-//!
-//! An "idle" key is a Java key that is accepted but has no effect. A "refused" key configures an unsupported feature,
-//! so any value other than Java's default is an error.
 
 use std::collections::BTreeMap;
 
@@ -83,10 +80,12 @@ fn select_implemented_entries<'a>(
         if let Some(key) = section.key(name) {
             explicit_entries.insert(key.name, entry);
             let is_default = matches!(key.default, Default::Value(text) if is_written_as(&entry.value, text));
+            // `idle` is set for a Java key that is accepted but has no effect, and gives the reason.
             if let Some(reason) = key.idle.filter(|_| !is_default) {
                 diagnostics.warnings.push(&entry.location, name, reason);
             }
         } else if let Some(refused) = section.refused().iter().find(|key| key.name == name) {
+            // The key configures an unsupported feature, so any value other than Java's default is an error.
             if !equals_keyword(&entry.value, refused.allowed) {
                 diagnostics.errors.push(Error::Unsupported {
                     place: entry.location.clone(),
@@ -171,7 +170,8 @@ fn resolve_entry(
         }
         other => other,
     };
-    let clamped = key.kind.clamped(raw).filter(|_| key.clamped);
+    let allows_clamping = key.clamped;
+    let clamped = key.kind.clamped(raw).filter(|_| allows_clamping);
     let value = clamped.clone().or_else(|| key.kind.read(raw)).ok_or_else(|| Error::BadValue {
         place: Some(entry.location.clone()),
         key: entry.key.clone(),

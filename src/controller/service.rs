@@ -1,8 +1,7 @@
 //! The Controller's I/O layer: one task runs the state machine and carries out its outputs. Each run, called a turn,
 //! handles one batch of inputs.
 //!
-//! A probe is a connection attempt that checks whether a disconnected process has ended. A `PoolShare` is a quota of
-//! the thread pool for blocking disk I/O, and `owner` is the name under which tasks and connections are reported.
+//! A probe is a connection attempt that checks whether a disconnected process has ended.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -150,17 +149,19 @@ impl Service for Handle {
         self.peer_access.on_closed(connection);
         // A closed connection only speeds up failover. If the mailbox is full and this input is dropped, a dead master
         // is still replaced when its lease (its time-limited permission to write) expires.
-        let _full = self.mailbox.try_send(Input::Closed { connection: connection.id().0 });
+        let _send_result = self.mailbox.try_send(Input::Closed { connection: connection.id().0 });
     }
 }
 
 struct ControllerTask {
     handle: Handle,
+    /// The name under which tasks and connections are reported.
     owner: Arc<str>,
     client: Client,
     /// Send queues of the other Controllers, keyed by address.
     peers: BTreeMap<String, Sender<Command>>,
     reachable: ReachableBrokers,
+    /// The Controller's quota of the I/O pool.
     pool_share: PoolShare,
     state_file: PathBuf,
     dir_lock: Arc<dyn LockGuard>,
@@ -186,7 +187,7 @@ impl ControllerTask {
         loop {
             let mut inputs = Vec::new();
             while let Ok(delay) = catch_unwind(AssertUnwindSafe(|| self.turn(std::mem::take(&mut inputs)))) {
-                let _timed_out = tokio::time::timeout(delay, receiver.recv_many(&mut inputs, BATCH_MAX)).await;
+                let _wait_result = tokio::time::timeout(delay, receiver.recv_many(&mut inputs, BATCH_MAX)).await;
             }
             tracing::error!("the Controller panicked and restarts from its state file");
             self.handle.has_failed.store(true, Ordering::Relaxed);
@@ -246,7 +247,7 @@ impl ControllerTask {
             Output::Respond { reply, command } => reply.respond(command),
             Output::SendToPeer { address, command } => {
                 if let Some(peer) = self.peers.get(&address) {
-                    let _full = peer.try_send(command);
+                    let _send_result = peer.try_send(command);
                 }
             }
             Output::Notify { address, command } => {
@@ -265,7 +266,7 @@ impl ControllerTask {
                 let mailbox = self.handle.mailbox.clone();
                 self.spawn(Box::pin(async move {
                     if outbound::is_connection_refused(&address).await {
-                        let _stopped = mailbox.send(Input::ProbeRefused { probe }).await;
+                        let _send_result = mailbox.send(Input::ProbeRefused { probe }).await;
                     }
                 }));
             }
@@ -291,7 +292,7 @@ impl ControllerTask {
         };
         drop(self.handle.env.tasks.spawn(TaskKind::Controller, &self.owner, async move {
             let result = share.run(write).await.map_err(|pool_full| pool_full.to_string()).flatten();
-            let _stopped = mailbox.send(Input::Saved(result)).await;
+            let _send_result = mailbox.send(Input::Saved(result)).await;
         }));
     }
 

@@ -153,6 +153,7 @@ mod tests {
             let event = match action {
                 Action::Save { hard_state } => Event::Saved { hard_state },
                 Action::Send { to: from, message: Message::PreVote { term, membership, .. } } => {
+                    // `term` is the voter's own term, and `asked` is the term that the candidate proposes.
                     let message = Message::PreVoteAnswer { term: Term(0), asked: term, granted: true, membership };
                     Event::Message { from, message }
                 }

@@ -2,8 +2,7 @@
 //!
 //! Leader and follower mean master and slave in any HA mode. The follower's handshake is the hello, and the leader's
 //! response is the welcome. The welcome lists the leader's epochs (the ranges of the log that each leader wrote). An
-//! elected leader also sends its term and address, as the `LeaderInfo` in `Welcome::reign`. A term is a Raft term or,
-//! in Controller mode, a master epoch.
+//! elected leader also sends its term and address. A term is a Raft term or, in Controller mode, a master epoch.
 //!
 //! `Dialect` is the wire protocol: Java's, or mqcontainer's (`Ours`). A frame is a chunk of the leader's log, and a
 //! report tells the leader how far the follower's log extends.
@@ -86,9 +85,9 @@ pub struct Follower {
     /// The epoch of the newest frame.
     epoch: i32,
     reported_offset: Option<PhysicalOffset>,
-    /// The number of frames that the local log had failed to append when this link was opened. An increase closes the
-    /// link.
-    rejected_frames: u64,
+    /// The number of appends and truncations that the local log had rejected when this link was opened. An increase
+    /// closes the link.
+    rejected_writes_at_open: u64,
     last_sent: Moment,
     last_received: Moment,
 }
@@ -108,7 +107,7 @@ impl Follower {
             has_received_frame: false,
             epoch: 0,
             reported_offset: None,
-            rejected_frames: 0,
+            rejected_writes_at_open: 0,
             last_sent: now,
             last_received: now,
         }
@@ -139,18 +138,18 @@ impl Follower {
         (self.last_sent, self.last_received) = (now, now);
         (self.reported_offset, self.has_received_frame) = (None, false);
         self.overlap_end = None;
-        self.rejected_frames = log.rejected_frames;
+        self.rejected_writes_at_open = log.rejected_frames;
         self.next_frame_offset = (log.end.0 > 0).then_some(log.end);
         self.epoch = log.epochs.newest().map_or(0, |epoch| epoch.number);
         let broker = log.controller_mode.map_or(self.broker_id, |controller_mode| controller_mode.id);
-        Hello { broker, end: self.start_offset(log), port: self.options.request_port, term: self.term }
+        Hello { broker, end: self.advertised_end(log), port: self.options.request_port, term: self.term }
     }
 
-    /// Returns the offset to send in the hello. For an elected leader, this is the end of the local log. Any other
-    /// leader may be a Java broker, which starts sending at this offset. The offset then lies up to `COMPARED_BYTES`
-    /// before the end, so that the first frame overlaps the local log and can be compared with it. The offset stays
-    /// within the newest commit log file, because the leader may have deleted older files.
-    fn start_offset(&self, log: &LogState) -> PhysicalOffset {
+    /// Returns the offset that the hello advertises as the end of the log. For an elected leader, this is the real end
+    /// of the local log. Any other leader may be a Java broker, which starts sending at this offset. The offset then
+    /// lies up to `COMPARED_BYTES` before the end, so that the first frame overlaps the local log and can be compared
+    /// with it. The offset stays within the newest commit log file, because the leader may have deleted older files.
+    fn advertised_end(&self, log: &LogState) -> PhysicalOffset {
         if self.term.is_some() {
             return log.end;
         }
@@ -171,9 +170,9 @@ impl Follower {
         log: &LogState,
     ) -> Result<HandshakeResult, LinkCloseReason> {
         self.last_received = now;
-        let leader_term = welcome.reign.map(|info| info.term);
+        let elected_leader = welcome.reign;
+        let leader_term = elected_leader.map(|info| info.term);
         if leader_term != self.term {
-            // The error's field `now` holds the current term, not a time.
             return Err(LinkCloseReason::TermMismatch { link_term: self.term, current_term: leader_term });
         }
         self.state = State::Following { dialect: Dialect::Ours };
@@ -201,7 +200,7 @@ impl Follower {
     pub fn on_java_response(&mut self, now: Moment, log: &LogState) {
         self.last_received = now;
         self.state = State::Following { dialect: Dialect::Java };
-        let from = self.start_offset(log);
+        let from = self.advertised_end(log);
         self.next_frame_offset = self.next_frame_offset.map(|_| from);
         self.reported_offset = Some(from);
         self.overlap_end = Some(log.end);
@@ -264,8 +263,9 @@ impl Follower {
         if log.term != self.term {
             return Err(LinkCloseReason::TermMismatch { link_term: self.term, current_term: log.term });
         }
-        if log.rejected_frames != self.rejected_frames {
-            // The log rejected a frame. Delay the reconnect, because a new link would fail just as quickly.
+        if log.rejected_frames != self.rejected_writes_at_open {
+            // The log rejected an append or a truncation. Delay the reconnect, because a new link would fail just as
+            // quickly.
             self.consecutive_failures = self.consecutive_failures.max(1);
             return Err(LinkCloseReason::AppendRejected);
         }
@@ -331,6 +331,10 @@ mod tests {
         bytes_per_second_max: None,
         request_port: 10_921,
     };
+
+    fn leader_request_address() -> std::net::SocketAddr {
+        ([127, 0, 0, 1], 10_911).into()
+    }
 
     fn epochs(list: &[(i32, i64)]) -> Vec<Epoch> {
         list.iter().map(|&(number, start)| Epoch { number, start: PhysicalOffset(start) }).collect()
@@ -434,10 +438,12 @@ mod tests {
         let welcome = |term: Option<i32>| Welcome {
             end: PhysicalOffset(300),
             epochs: epochs(&[(1, 0)]),
-            reign: term.map(|term| LeaderInfo { term: Term(term), requests: ([127, 0, 0, 1], 10_911).into() }),
+            reign: term.map(|term| LeaderInfo { term: Term(term), requests: leader_request_address() }),
         };
-        let term_mismatch =
-            |now: Option<i32>| LinkCloseReason::TermMismatch { link_term: Some(Term(3)), current_term: now.map(Term) };
+        let term_mismatch = |current_term: Option<i32>| LinkCloseReason::TermMismatch {
+            link_term: Some(Term(3)),
+            current_term: current_term.map(Term),
+        };
         for other in [None, Some(2), Some(4)] {
             assert_eq!(
                 follower(&log_with(3)).on_welcome(Moment(1), &welcome(other), &log_with(3)),
@@ -461,7 +467,7 @@ mod tests {
         let welcome = |list: &[(i32, i64)]| Welcome {
             end: PhysicalOffset(9_000),
             epochs: epochs(list),
-            reign: Some(LeaderInfo { term: Term(3), requests: ([127, 0, 0, 1], 10_911).into() }),
+            reign: Some(LeaderInfo { term: Term(3), requests: leader_request_address() }),
         };
         let own = log_with(100, &[(1, 0)]);
         let mut member = follower(&own);

@@ -108,7 +108,7 @@ impl Storage {
         let mut state = State { content, is_saved, is_closed: false, disk, dir, table, snapshots: sender };
         state.publish();
         // A full disk must not prevent the start. The failure is logged, and the write is retried.
-        let _failure_is_retried_later = state.save();
+        let _save_result = state.save();
         Ok(Storage { state: Arc::new(Mutex::new(state)), snapshots, share, started_empty })
     }
 

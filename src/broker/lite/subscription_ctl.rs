@@ -8,8 +8,7 @@
 //! *journal*, an internal topic (`journal.rs`), so requests wait until the broker has restored the evictions by
 //! replaying the journal.
 //!
-//! A *wildcard* group receives all lite topics of its parent topic. A *lease* records a group's in-flight messages in
-//! one queue. A `Scan` is a store read that runs outside the broker's actor.
+//! A *wildcard* group receives all lite topics of its parent topic.
 
 use std::sync::Arc;
 
@@ -53,7 +52,7 @@ fn start_time(change: &LiteSubscription) -> Option<Millis> {
     (option.kind == OffsetKind::Timestamp).then_some(Millis(option.value))
 }
 
-/// Looks up the offsets for the requested start timestamps.
+/// Looks up the offsets for the requested start timestamps. This read runs outside the broker's actor.
 impl Scan for SubscriptionRequest {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         if read_mode == ReadMode::CacheOnly {
@@ -116,12 +115,12 @@ impl Lite {
         }
         let group = LiteGroup::find_bound_to(context.catalogue, &change.group, &change.topic)?;
         let mut queues = requested_queues(&group, change)?;
-        let pair = |queue: &Arc<str>| TopicGroup { topic: Arc::clone(queue), group: Arc::clone(group.name) };
+        let key_of = |queue: &Arc<str>| TopicGroup { topic: Arc::clone(queue), group: Arc::clone(group.name) };
         if change.action == LiteAction::PartialRemove {
             for queue in &queues {
                 self.evictions.clear(&consumer, queue);
                 if self.subscriptions.remove(&consumer, queue) && group.resets_offset_on_unsubscribe() {
-                    self.apply_offset_option(context, pair(queue), RESET_TO_FIRST, start_offsets);
+                    self.apply_offset_option(context, key_of(queue), RESET_TO_FIRST, start_offsets);
                 }
             }
             return Ok(());
@@ -156,12 +155,13 @@ impl Lite {
             self.evictions.clear(&consumer, queue);
             if group.is_exclusive() && !group.is_wildcard() && self.evict_others(context, &consumer, queue) {
                 match group.has_attribute_value("lite.sub.reset.offset.exclusive", "true") {
-                    true => self.apply_offset_option(context, pair(queue), RESET_TO_FIRST, start_offsets),
-                    false => self.leases.revoke_unless_held_by(&pair(queue), &consumer.client),
+                    true => self.apply_offset_option(context, key_of(queue), RESET_TO_FIRST, start_offsets),
+                    // Release the messages that are in flight to the evicted clients.
+                    false => self.leases.revoke_unless_held_by(&key_of(queue), &consumer.client),
                 }
             }
             if let Some(option) = change.offset_option.filter(|_| origin == SubscriptionOrigin::PartialAdd) {
-                self.apply_offset_option(context, pair(queue), option, start_offsets);
+                self.apply_offset_option(context, key_of(queue), option, start_offsets);
             }
             self.subscriptions.add(&consumer, queue, origin, (connection, context.turn.time));
         }

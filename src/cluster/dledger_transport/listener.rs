@@ -80,7 +80,7 @@ impl MemberListener {
         match container {
             Some(container) => {
                 // An error means that the process is ending.
-                let _stopped = self.events.send(Event::Accepted { container, stream }).await;
+                let _send_result = self.events.send(Event::Accepted { container, stream }).await;
             }
             None => {
                 if let Err(refused) = self.handoff.try_send(stream) {

@@ -18,13 +18,13 @@ pub(super) struct ServerPolicy {
     security: Arc<Security>,
     /// The guards of all ports of this container, used to look up the brokers' users. A guard controls access to a
     /// port.
-    brokers: Registry,
+    guards: Registry,
 }
 
 impl ServerPolicy {
-    pub(super) fn new(port: Port, access: &PortAccess, security: &Arc<Security>, brokers: &Registry) -> ServerPolicy {
+    pub(super) fn new(port: Port, access: &PortAccess, security: &Arc<Security>, guards: &Registry) -> ServerPolicy {
         let unsigned_addresses = access.unsigned_addresses.clone();
-        ServerPolicy { port, unsigned_addresses, security: Arc::clone(security), brokers: brokers.clone() }
+        ServerPolicy { port, unsigned_addresses, security: Arc::clone(security), guards: guards.clone() }
     }
 
     pub(super) fn decide(&self, command: &Command, source: IpAddr) -> Result<Caller, Box<Denial>> {
@@ -54,13 +54,13 @@ impl ServerPolicy {
     /// Returns whether `name` is an access key of the container or a user of one of its brokers.
     pub(super) fn knows_user(&self, name: &str) -> bool {
         self.security.accepted_credentials().any(|credentials| credentials.access_key == name)
-            || self.brokers.snapshot().iter().filter_map(|guard| guard.broker()).any(|broker| broker.knows_user(name))
+            || self.guards.snapshot().iter().filter_map(|guard| guard.broker()).any(|broker| broker.knows_user(name))
     }
 
     /// Accepts an enabled user of any broker in this container. Brokers may have different users with the same name.
     fn authenticate_user(&self, signature: &Signature<'_>) -> Result<Caller, AuthenticationError> {
         let name = signature.access_key();
-        let guards = self.brokers.snapshot();
+        let guards = self.guards.snapshot();
         let mut secrets: Vec<Secret> = guards.iter().filter_map(|guard| guard.broker()?.rules().secret(name)).collect();
         secrets.dedup();
         if secrets.is_empty() {

@@ -246,7 +246,7 @@ impl PoolShare {
             scheduler.push(self.registration.id, work);
         }
         // If the channel is full, enough wakeups are already pending.
-        let _full = queue.wake.try_send(());
+        let _send_result = queue.wake.try_send(());
         Ok(())
     }
 
@@ -262,7 +262,7 @@ impl PoolShare {
             // Release the permit before sending the result, because the caller may submit its next job immediately.
             drop(permit);
             // The caller may have stopped waiting for the result.
-            let _receiver_gone = sender.send(outcome);
+            let _send_result = sender.send(outcome);
         });
         self.enqueue(QueuedJob { job, permit: None }).map_err(|rejected| rejected.full)?;
         result.await.map_err(|_| PoolError::Panicked)

@@ -94,7 +94,8 @@ impl Relay {
 
     /// Checks a client request and forwards it to its destination.
     pub(super) fn handle_request(self: Arc<Self>, command: Command, reply: ReplySlot) {
-        // The Proxy is "closed" if it requires credentials. Otherwise the broker checks the request.
+        // A request may have to wait for its access check or for an update of the stored heartbeat. If the Proxy
+        // requires no credentials, it leaves the access check to the broker.
         let may_wait = self.shared.access.requires_credentials()
             || matches!(command.code, request::HEART_BEAT | request::UNREGISTER_CLIENT);
         match &mut *locked(&self.backlog) {
@@ -358,7 +359,8 @@ impl Relay {
         }
         let mut route: TopicRouteData = json::from_java(&response.body.to_bytes())
             .map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
-        let address = advertised_address(&self.shared.options.remoting_access, self.client.local());
+        let configured_address = &self.shared.options.remoting_access;
+        let address = advertised_address(configured_address, self.client.local());
         for broker in &mut route.broker_datas {
             broker.broker_addrs.values_mut().for_each(|broker_address| broker_address.clone_from(&address));
             self.state().routed_brokers.insert(broker.broker_name.clone());
@@ -402,10 +404,10 @@ impl Relay {
             brokers.iter().map(|broker| self.request_broker(broker, command.clone(), requester)).collect();
         let all = async {
             for response in responses {
-                let _ignored = response.await;
+                let _response = response.await;
             }
         };
-        let _timed_out = tokio::time::timeout(BROADCAST_TIMEOUT, all).await;
+        let _wait_result = tokio::time::timeout(BROADCAST_TIMEOUT, all).await;
         Command::default()
     }
 }

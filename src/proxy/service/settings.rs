@@ -89,8 +89,8 @@ async fn complete_consumer(
         Some(first) => shared.routes.topic(&first.topic).await.ok(),
         None => None,
     };
-    // Refresh the cached group, because a client decides only once whether it consumes in order, and would never
-    // correct an outdated value.
+    // Refresh the cached group (by allowing a maximum age of zero), because a client decides only once whether it
+    // consumes in order, and would never correct an outdated value.
     let group = metadata::group(shared, requester, &name, route.as_deref(), Duration::ZERO).await?;
     require!(
         is_lite == group.lite_parent().is_some(),

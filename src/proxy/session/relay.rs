@@ -1,11 +1,7 @@
 //! Forwarding of broker requests to a gRPC client over its telemetry stream: CHECK_TRANSACTION_STATE (39),
 //! GET_CONSUMER_RUNNING_INFO (307), CONSUME_MESSAGE_DIRECTLY (309) and NOTIFY_UNSUBSCRIBE_LITE (200073).
 //!
-//! A `Session` is the Proxy's state for that client, and its outbox queues the commands for the stream. The Proxy
-//! either responds to the broker itself (`Respond`), sends the client a command that needs no response (`Notify`), or
-//! sends a command and forwards the client's response (`Query`). When the client's dedicated connection to a broker
-//! closes, the Proxy sends its next heartbeat on the client's behalf without the usual delay, so that the broker
-//! registers the client again.
+//! A `Session` is the Proxy's state for that client, and its outbox queues the commands for the stream.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -54,8 +50,11 @@ pub(super) struct PendingRequest {
 }
 
 enum RelayAction {
+    /// The Proxy responds to the broker itself.
     Respond(Command),
+    /// The Proxy sends the client a command that needs no response.
     Notify(ClientCommand),
+    /// The Proxy sends the client a command and forwards the client's response to the broker.
     Query(ClientCommand),
 }
 
@@ -84,6 +83,7 @@ impl Service for TelemetryRelay {
 
     fn closed(&self, _connection: &Connection) {
         if let Some(session) = self.session.upgrade() {
+            // Send the next heartbeat on the client's behalf at once, so that the broker registers the client again.
             session.state().next_heartbeat = Duration::ZERO;
         }
     }

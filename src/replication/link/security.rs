@@ -1,7 +1,7 @@
 //! TLS and authentication of replication and Raft links. Both happen before the link's own protocol starts.
 //!
 //! The challenge is the handshake in which both ends prove that they have the container's credentials. A port is
-//! *closed* if it requires credentials, and otherwise *open*.
+//! *protected* if it requires credentials, and otherwise *open*.
 //!
 //! The connecting side starts the challenge only if its own ports require credentials from that peer, or if the peer
 //! has asked for credentials before. Links between open ports therefore stay compatible with Java brokers and older
@@ -27,7 +27,7 @@ use crate::env::{Acceptor, ConnectionLimit, Env, Handshakes, Stream, TlsClient, 
 const PENDING_HANDSHAKES_MAX: usize = 64;
 
 /// Maximum number of remembered peers that require credentials. At the limit, all are forgotten and learned again.
-const CLOSED_PEERS_MAX: usize = 4_096;
+const PROTECTED_PEERS_MAX: usize = 4_096;
 
 /// Minimum time between two warnings about refused links. Peers retry several times a second.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -66,7 +66,7 @@ struct Shared {
     tls_server: Option<(TlsMode, TlsServer)>,
     tls_client: Option<TlsClient>,
     /// The addresses that have refused a link without credentials.
-    closed_peers: Mutex<BTreeSet<String>>,
+    protected_peers: Mutex<BTreeSet<String>>,
     next_warning: Mutex<Duration>,
     audit: OnceLock<AuditSink>,
 }
@@ -93,7 +93,7 @@ impl LinkSecurity {
             accepted: security.accepted_credentials().cloned().collect(),
             tls_server,
             tls_client,
-            closed_peers: Mutex::default(),
+            protected_peers: Mutex::default(),
             next_warning: Mutex::default(),
             audit: OnceLock::new(),
         }))
@@ -138,9 +138,9 @@ impl LinkSecurity {
     /// Returns the stream if its peer may use a link of this `kind`. Otherwise asks the peer for credentials.
     ///
     /// # Errors
-    /// [`io::ErrorKind::PermissionDenied`] if the port is closed to the peer.
-    pub async fn admit(&self, opened: AcceptedLink, kind: LinkKind) -> io::Result<Stream> {
-        let AcceptedLink { mut stream, is_authenticated } = opened;
+    /// [`io::ErrorKind::PermissionDenied`] if the port requires credentials that the peer has not presented.
+    pub async fn admit(&self, link: AcceptedLink, kind: LinkKind) -> io::Result<Stream> {
+        let AcceptedLink { mut stream, is_authenticated } = link;
         if is_authenticated || !self.needs_credentials(kind, stream.remote().ip()) {
             return Ok(stream);
         }
@@ -150,7 +150,7 @@ impl LinkSecurity {
             // Closing with unread input would reset the connection, which can discard the marker.
             tokio::io::copy(&mut (&mut stream).take(REFUSAL_BYTES_MAX), &mut tokio::io::sink()).await
         };
-        let _refused_anyway = tokio::time::timeout(REFUSAL_LINGER, refusal).await;
+        let _refusal_result = tokio::time::timeout(REFUSAL_LINGER, refusal).await;
         Err(denied(
             "the peer sent no credentials; a container that has them retries with them, and a Java broker must be in \
              unsigned_addresses of [security]",
@@ -165,14 +165,14 @@ impl LinkSecurity {
         if let Some(tls) = &self.0.tls_client {
             stream = tls.connect(address, stream).await?;
         }
-        // Remove the address from `closed_peers` now and add it again only after a successful challenge, because the
+        // Remove the address from `protected_peers` now and add it again only after a successful challenge, because the
         // server there may have been replaced by one that does not support the challenge.
-        let peer_requires_credentials = locked(&self.0.closed_peers).remove(address);
+        let peer_requires_credentials = locked(&self.0.protected_peers).remove(address);
         if let Some(credentials) = &self.0.security.credentials
             && (peer_requires_credentials || self.needs_credentials(kind, stream.remote().ip()))
         {
             challenge::start(&mut stream, credentials, &*self.0.env.entropy).await?;
-            self.remember_closed_peer(address);
+            self.remember_protected_peer(address);
         }
         Ok(stream)
     }
@@ -190,7 +190,7 @@ impl LinkSecurity {
         if self.0.security.credentials.is_none() {
             return Err(denied("the peer requires credentials; set access_key and secret_key in [security]"));
         }
-        self.remember_closed_peer(address);
+        self.remember_protected_peer(address);
         Err(io::Error::other("the peer requires credentials, which the next attempt presents"))
     }
 
@@ -220,18 +220,18 @@ impl LinkSecurity {
     }
 
     fn needs_credentials(&self, kind: LinkKind, peer: IpAddr) -> bool {
-        let is_closed = |access: &PortAccess| access.is_required && !access.unsigned_addresses.contains(peer);
+        let is_protected = |access: &PortAccess| access.is_required && !access.unsigned_addresses.contains(peer);
         let Security { ha, raft, .. } = &self.0.security;
         match kind {
-            LinkKind::Replication => is_closed(ha),
-            LinkKind::DledgerReplication => is_closed(ha) || is_closed(raft),
-            LinkKind::Raft => is_closed(raft),
+            LinkKind::Replication => is_protected(ha),
+            LinkKind::DledgerReplication => is_protected(ha) || is_protected(raft),
+            LinkKind::Raft => is_protected(raft),
         }
     }
 
-    fn remember_closed_peer(&self, address: &str) {
-        let mut peers = locked(&self.0.closed_peers);
-        if peers.len() >= CLOSED_PEERS_MAX {
+    fn remember_protected_peer(&self, address: &str) {
+        let mut peers = locked(&self.0.protected_peers);
+        if peers.len() >= PROTECTED_PEERS_MAX {
             peers.clear();
         }
         peers.insert(address.to_owned());

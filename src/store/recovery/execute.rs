@@ -4,8 +4,7 @@
 //! (units), which are buffered in memory and not yet in a file. A hole is a range of a file for which no disk space is
 //! allocated.
 //!
-//! To repair a record is to rewrite it if it is corrupt. The checkpoint is the file that records up to which log
-//! position the queues are durable.
+//! The checkpoint is the file that records up to which log position the queues are durable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,7 +108,7 @@ pub(super) fn execute(
     now: Millis,
 ) -> Result<RecoveredStore, Error> {
     let shared = Arc::new(Shared::new(options, Arc::clone(disk), disk_state.log_start, disk_state.files_end)?);
-    let committed = shared.options.commit_offset_source.map(|commits| match commits {
+    let committed = shared.options.commit_offset_source.map(|source| match source {
         CommitOffsetSource::Unknown => PhysicalOffset(0),
         CommitOffsetSource::InCheckpoint => PhysicalOffset(disk_state.checkpoint.confirm_offset.max(0)),
     });

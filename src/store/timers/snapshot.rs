@@ -45,6 +45,7 @@ impl Snapshot {
                 slot.first.0,
                 slot.last.0,
                 slot.unit_count.into(),
+                // A slot spans two ticks of the wheel, and stores for each the queue offset after its newest timer.
                 slot.tick_end_offsets[0].0,
                 slot.tick_end_offsets[1].0,
             ]

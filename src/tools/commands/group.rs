@@ -1,7 +1,4 @@
 //! `mqcontainer group`: lists, shows, creates, resets and deletes consumer groups.
-//!
-//! In table titles, a leading `>` aligns the column to the right. `print_applied` prints the outcome of a change on the
-//! brokers.
 
 use std::cmp::Reverse;
 
@@ -116,6 +113,7 @@ async fn reset(arguments: Reset, admin: &AdminClient, out: &mut Output) -> Resul
         }
     }
     out.show(&changes, |out| {
+        // A leading `>` aligns the column to the right.
         let mut table = Table::new(&["TOPIC", "BROKER", ">QUEUE", ">OLD OFFSET", ">NEW OFFSET"]);
         for change in &changes {
             let from = if plan.is_broadcasting() { "?".to_owned() } else { change.from.to_string() };

@@ -25,10 +25,11 @@ use crate::replication::progress::{Replica, Session, SessionId};
 use crate::store::NewMessage;
 
 /// The configuration of a group of three brokers in which slaves may act as master.
-const GROUP: &str = "enableSlaveActingMaster = true\ntotalReplicas = 3\nslaveReadEnable = true\n";
+const GROUP_CONFIG: &str = "enableSlaveActingMaster = true\ntotalReplicas = 3\nslaveReadEnable = true\n";
 
 fn slave(extra_config: &str) -> TestBroker {
-    let mut broker = TestBroker::with_config(&format!("brokerRole = \"SLAVE\"\nbrokerId = 2\n{GROUP}{extra_config}"));
+    let mut broker =
+        TestBroker::with_config(&format!("brokerRole = \"SLAVE\"\nbrokerId = 2\n{GROUP_CONFIG}{extra_config}"));
     broker.recorded_actions.clear();
     broker
 }
@@ -138,10 +139,10 @@ fn slaves_and_pre_online_brokers_reject_requests_they_cannot_serve() {
     let pre_online_reason = "this broker joins its group";
     // 14 and 15 query and update consumer offsets, 36 sends a message back, and 41 and 42 lock and unlock queues.
     let client_codes = all(&[&writes, &reads, &pops, &[14, 15, 36, 41, 42]]);
-    assert_eq!(rejected_codes(&format!("{slave}{GROUP}"), pre_online_reason), client_codes);
+    assert_eq!(rejected_codes(&format!("{slave}{GROUP_CONFIG}"), pre_online_reason), client_codes);
     // These are the requests with which a slave fetches its master's metadata.
     let slave_sync_codes = [21, 43, 45, 201, 990_101, 990_102];
-    assert_eq!(rejected_codes(GROUP, pre_online_reason), all(&[&client_codes, &slave_sync_codes]));
+    assert_eq!(rejected_codes(GROUP_CONFIG, pre_online_reason), all(&[&client_codes, &slave_sync_codes]));
 }
 
 #[test]
@@ -207,7 +208,7 @@ fn an_acting_master_escapes_due_messages() {
 
 #[test]
 fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
-    let mut broker = TestBroker::with_config(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP}"));
+    let mut broker = TestBroker::with_config(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP_CONFIG}"));
     broker.machine.core.metadata.topics.get_or_create(START, "t", 4, false, 0);
     for (queue, offset) in [(0, 5), (1, 7)] {
         broker.machine.core.consumption.offsets.commit(START, "t", "g", QueueId(queue), QueueOffset(offset));
@@ -280,7 +281,7 @@ fn complete_query(broker: &mut TestBroker, request: PreOnlineQuery, body: &'stat
 
 /// Returns a pre-online master that has requested the topics of its slave.
 fn master_awaiting_topics() -> TestBroker {
-    let mut broker = TestBroker::with_config(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP}"));
+    let mut broker = TestBroker::with_config(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP_CONFIG}"));
     report_members(&mut broker, &[0, 1]);
     complete_query(&mut broker, PreOnlineQuery::Log, "");
     complete_query(&mut broker, PreOnlineQuery::ExchangeHaInfo, "");
@@ -341,7 +342,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
     // `slave_log` is the slave's response with its epochs and the end of its log. In it, `SAME` stands for the end of
     // the master's log, and `MORE` for an offset beyond that.
     let check = |slave_log: &str, expected: &[&str]| {
-        let mut broker = TestBroker::with_config(&format!("brokerRole = \"SYNC_MASTER\"\n{GROUP}"));
+        let mut broker = TestBroker::with_config(&format!("brokerRole = \"SYNC_MASTER\"\n{GROUP_CONFIG}"));
         let adopted = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
         broker.handle_event(Event::Replication(LinkEvent::AdoptEpochs { epochs: adopted, term: None }));
         let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());

@@ -1,8 +1,7 @@
 //! The actor's implementation of `Host`. It performs the I/O for `Machine` (the broker's logic and store): responses,
 //! reads, notifications and file writes.
 //!
-//! A slot (`ReplySlot`) is the handle through which the response to one request is sent. In actions, `to` is the
-//! request to respond to or the recipient, and `then` says how the result is handled. At low load (`low_load`), the
+//! A slot (`ReplySlot`) is the handle through which the response to one request is sent. At low load (`low_load`), the
 //! actor does small tasks itself instead of waking other threads.
 
 use std::time::Duration;
@@ -62,6 +61,7 @@ impl Host for ActorHost {
         self.low_load.take_event()
     }
 
+    /// In an action, `to` is the request to respond to or the recipient, and `then` says how the result is handled.
     fn execute(&mut self, core: &Core, action: Action) {
         match action {
             Action::Reply { to, response } => self.reply(to, response),

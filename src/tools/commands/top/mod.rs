@@ -69,7 +69,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
 async fn query(admin: &AdminClient, view: View) -> Result<Partial<Snapshot>, admin::Error> {
     // System topics and groups are not shown.
     let include_system = false;
-    // `report_to` unwraps a partial result and moves its errors to this list.
+    // Collects the errors of all partial results.
     let mut errors = Vec::new();
     let value = match view {
         View::Brokers => Snapshot::Brokers(admin.health().await?),

@@ -481,7 +481,7 @@ impl PreOnline {
 
     /// Returns the next member to contact. A master contacts every other member, and a slave only its master.
     fn next_member<'a>(&self, members: &'a Members) -> Option<(BrokerId, &'a str)> {
-        if self.is_epoch_saved == Some(false) {
+        if self.is_about_to_lead() {
             return None;
         }
         let finished = if self.is_comparing_logs() { &self.compared_members } else { &self.merged_members };

@@ -4,10 +4,6 @@
 //! broker, from start to stop. A promise is a slave's guarantee to its master not to lead for a short time
 //! (`lease.rs`). A greeting is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO. A
 //! `Term` is a master epoch. Methods push the operations that the broker must perform onto `effects`.
-//!
-//! Some names are fixed by the heartbeat format or the configuration: `life` is the incarnation, `spent_epoch` is the
-//! epoch up to which (inclusive) this replica refuses to lead, `in_doubt` means suspected log loss, `unfit` means a
-//! stalled or full disk, and `slave_patience` is `haMaxTimeSlaveNotCatchup`.
 
 mod queries;
 
@@ -150,6 +146,7 @@ impl Replica {
                 // unflushed data, which the slaves would truncate too. So confirm only what is also durable on the
                 // master.
                 let replicated_to_all = master.sync_state.confirm_offset().min(broker_state.durable_offset);
+                // `all_ack` is `allAckInSyncStateSet`.
                 self.confirm_offset = if self.mode.all_ack { replicated_to_all } else { broker_state.log_ends.written };
             }
             if master.is_ready_to_resign(now, broker_state) {
@@ -173,6 +170,7 @@ impl Replica {
         } else {
             Term(epoch).max(broker_state.newest_epoch)
         });
+        // The field names are fixed by the heartbeat format.
         let report = ReplicaReport {
             life: self.incarnation,
             known_epoch: epoch,
@@ -333,7 +331,9 @@ impl Replica {
                     RoleState::Slave(Slave { next_query_at: Some(self.now), ..Slave::default() })
                 }
                 Some((id, _)) if self.accepts_election(&assignment) => {
-                    let set = SyncStateTracker::new(*id, millis(self.mode.slave_patience), self.min_in_sync);
+                    // `haMaxTimeSlaveNotCatchup`
+                    let slave_lag_max_millis = millis(self.mode.slave_patience);
+                    let set = SyncStateTracker::new(*id, slave_lag_max_millis, self.min_in_sync);
                     RoleState::Master(Box::new(Master::new(*id, epoch, set)))
                 }
                 _ => RoleState::Waiting,

@@ -1,8 +1,7 @@
 //! Read-only queries about a replica in Controller mode, for the rest of the broker.
 //!
 //! A `Term` is a master epoch here. The assignment is the Controller's current choice of master and SyncStateSet. A
-//! promotion switches an elected replica's store from replicating to accepting appends. It starts only after
-//! `promised_until`, because the replica has promised its previous master not to lead before then.
+//! promotion switches an elected replica's store from replicating to accepting appends.
 
 use std::sync::Arc;
 
@@ -63,6 +62,8 @@ impl Replica {
         self.as_master().is_some_and(|master| master.phase == Phase::Leading && dispatched >= master.epoch_start)
     }
 
+    /// Returns whether the promotion may start. It waits until `promised_until`, because the replica has promised its
+    /// previous master not to lead before then.
     pub(in crate::broker) fn is_ready_for_promotion(&self) -> bool {
         self.phase() == Some(Phase::Promoting) && self.now >= self.promised_until
     }
@@ -106,6 +107,7 @@ impl Replica {
         if in_sync < self.min_in_sync {
             return Err(NotEnoughReplicas { in_sync, needed: self.min_in_sync });
         }
+        // `all_ack` is `allAckInSyncStateSet`.
         Ok(if self.mode.all_ack { ALL_IN_SYNC_STATE_SET } else { replicas.saturating_sub(1) })
     }
 
