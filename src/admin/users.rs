@@ -139,7 +139,7 @@ impl Target {
         entries.filter(|entry| entry.policy == policy && entry.resource == resource).collect()
     }
 
-    fn missing_user(&self, name: &str) -> Error {
+    fn missing_user_error(&self, name: &str) -> Error {
         Error::Invalid(format!("user {name} does not exist on {}; create it there first", label(&self.broker)))
     }
 }
@@ -284,8 +284,8 @@ impl AdminClient {
     ) -> Partial<Vec<Applied>> {
         let (slaves, direct): (Vec<_>, Vec<_>) = targets.iter().partition(|target| target.copies_from_master);
         let steps = direct.iter().map(|target| self.apply_to(&target.broker, request, plan(target)));
-        let mut value = successes(concurrently(steps.collect()).await, &mut errors);
-        let slaves = slaves.iter().filter(|slave| value.iter().any(|master| master.broker == slave.broker.name));
+        let mut outcomes = successes(concurrently(steps.collect()).await, &mut errors);
+        let slaves = slaves.iter().filter(|slave| outcomes.iter().any(|master| master.broker == slave.broker.name));
         let checks = slaves.map(|slave| async {
             // NO_PERMISSION counts as success. The slave accepted the caller's credentials a moment ago. If it rejects
             // them now, the change concerned the caller's own password or rights, and the slave has copied it.
@@ -297,8 +297,8 @@ impl AdminClient {
             }
         });
         let checked = successes(concurrently(checks.collect()).await, &mut errors);
-        value.extend(checked.into_iter().flatten().filter(|applied| applied.change != Change::Unchanged));
-        Partial { value, errors }
+        outcomes.extend(checked.into_iter().flatten().filter(|applied| applied.change != Change::Unchanged));
+        Partial { value: outcomes, errors }
     }
 
     async fn apply_to(
@@ -349,7 +349,7 @@ impl AdminClient {
     ) -> Result<Partial<Vec<Applied>>, Error> {
         let targets = self.targets_with_user(name, scope).await?;
         let plan = |target: &Target| match target.user {
-            None => Err(target.missing_user(name)),
+            None => Err(target.missing_user_error(name)),
             Some(_) if target.has_settings(settings) => Ok(Change::Unchanged),
             Some(_) => Ok(Change::Updated),
         };
@@ -382,7 +382,7 @@ impl AdminClient {
         let entry = AclEntry { actions: sorted(entry.actions), source_ips: sorted(entry.source_ips), ..entry };
         let (targets, resource) = (self.targets_with_user(user, scope).await?, &entry.resource);
         let plan = |target: &Target| match target.entries_for(&entry.policy, resource)[..] {
-            _ if target.user.is_none() => Err(target.missing_user(user)),
+            _ if target.user.is_none() => Err(target.missing_user_error(user)),
             [] => Ok(Change::Created),
             [old] if *old == entry => Ok(Change::Unchanged),
             _ => Ok(Change::Updated),

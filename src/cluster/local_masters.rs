@@ -139,7 +139,7 @@ fn choose_upstream(
     local_master: Option<&LocalMaster>,
     reported: Option<Upstream>,
     current: Upstream,
-    acting_master: bool,
+    is_acting_master_enabled: bool,
 ) -> Upstream {
     if let Some(master) = local_master.filter(|master| master.is_online) {
         return master.upstream.clone();
@@ -148,7 +148,7 @@ fn choose_upstream(
         local_master.is_none_or(|master| master.upstream.local_link.as_ref() != Some(local_link))
     };
     let current = match &current.local_link {
-        Some(local_link) if acting_master && is_stale(local_link) => Upstream::default(),
+        Some(local_link) if is_acting_master_enabled && is_stale(local_link) => Upstream::default(),
         _ => Upstream { local_link: None, ..current },
     };
     let upstream = reported.unwrap_or(current);
@@ -222,9 +222,9 @@ mod tests {
 
     #[test]
     fn stopped_local_master_is_forgotten_in_acting_master_mode() {
-        let check = |local_master: Option<LocalMaster>, acting_master: bool, expected: Upstream| {
+        let check = |local_master: Option<LocalMaster>, is_acting_master_enabled: bool, expected: Upstream| {
             let known = Upstream { local_link: Some(LocalLink::new().0), ..upstream("local") };
-            assert_eq!(choose_upstream(local_master.as_ref(), None, known, acting_master), expected);
+            assert_eq!(choose_upstream(local_master.as_ref(), None, known, is_acting_master_enabled), expected);
         };
         check(None, false, upstream("local"));
         check(None, true, Upstream::default());

@@ -54,7 +54,7 @@ impl<'a> ConfDir<'a> {
         let current_dir = &host_env.current_dir;
         let home = (host_env.var)("ROCKETMQ_HOME").filter(|home| !home.is_empty());
         let home = home.map(|home| normalize(&current_dir.join(home)));
-        // Do not look for mounts in a shared directory, where another user could create one and so replace the
+        // Do not look for mounts in a world-writable directory, where another user could create one and so replace the
         // configuration.
         let parent = home.as_deref().and_then(Path::parent).filter(|parent| !directories.is_shared(parent));
         let mut mounts = parent.map(|parent| directories.list(parent)).unwrap_or_default();

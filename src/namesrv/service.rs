@@ -38,7 +38,7 @@ use crate::protocol::ids::BrokerId;
 use crate::remoting::{Client, Connection, ConnectionId, ReplySlot, Request, Service, Transport};
 
 /// Maximum number of requests queued for the owner task; further ones get SYSTEM_BUSY.
-const WAITING_MAX: usize = 16_384;
+const QUEUED_REQUESTS_MAX: usize = 16_384;
 /// Maximum number of requests handled before other events are polled.
 const BATCH_MAX: usize = 256;
 /// Maximum number of writes queued in the I/O pool. Only one write runs at a time.
@@ -75,6 +75,7 @@ impl From<&config::Namesrv> for Options {
                 },
                 scan_interval: config.scan_interval,
                 black_list: black_list.unwrap_or_default(),
+                // The configuration that GET_NAMESRV_CONFIG shows to admin tools.
                 shown: effective,
             },
             limits: Limits::default(),
@@ -161,19 +162,20 @@ pub async fn start_with_credentials(
     let task_files = Arc::clone(&files);
     let pool_error =
         |error: PoolError| StartError::KvConfig { path: files.path(File::KeyValues), reason: error.to_string() };
-    let (kv, unwritable) = share.run(move || task_files.read()).await.map_err(pool_error)??;
+    let (kv, read_only_brokers) = share.run(move || task_files.read()).await.map_err(pool_error)??;
     let tasks = env.tasks.child();
-    let (mailbox, requests) = mailbox::bounded(WAITING_MAX);
+    let (mailbox, requests) = mailbox::bounded(QUEUED_REQUESTS_MAX);
     let closed = Arc::new(ClosedConnections::default());
     let counts = Arc::new(SharedCounts::default());
-    let owner: Arc<str> = "namesrv".into();
+    let task_name: Arc<str> = "namesrv".into();
     let (check_sender, finished_checks) = mailbox::bounded(DUPLICATE_CHECKS_MAX);
-    let new_client =
-        || Client::new(&owner, transport, Arc::clone(&env.clock), &tasks, None).with_credentials(credentials.clone());
+    let new_client = || {
+        Client::new(&task_name, transport, Arc::clone(&env.clock), &tasks, None).with_credentials(credentials.clone())
+    };
     let (config_sender, effective_config) = watch::channel(options.settings.shown.clone());
     let task = NameServerTask {
         scan_timer: new_scan_timer(options.settings.scan_interval),
-        core: Core::new(options.settings, kv, unwritable, options.limits),
+        core: Core::new(options.settings, kv, read_only_brokers, options.limits),
         env: env.clone(),
         pool_share: share,
         compute_pool: ComputePool::new(1),
@@ -182,7 +184,7 @@ pub async fn start_with_credentials(
         closed: Arc::clone(&closed),
         counts: Arc::clone(&counts),
         effective_config: config_sender,
-        pusher: push::start(new_client(), &tasks, &owner),
+        notifier: push::start(new_client(), &tasks, &task_name),
         client: new_client(),
         pending_checks: 0,
         check_sender,
@@ -190,7 +192,7 @@ pub async fn start_with_credentials(
         awaiting_write: Vec::new(),
         current_write: None,
     };
-    tasks.spawn(TaskKind::NameServer, &owner, task.run(tasks.clone()));
+    tasks.spawn(TaskKind::NameServer, &task_name, task.run(tasks.clone()));
     let parse_queues = Arc::default();
     Ok(Handle { mailbox, parse_queues, closed, counts, effective_config, networks: Arc::default(), tasks })
 }
@@ -251,7 +253,7 @@ impl Handle {
         {
             Ok(()) => {}
             Err(TrySendError::Full(queued)) => {
-                queued.reply.respond(error_response(&Error::Busy { limit: WAITING_MAX }))
+                queued.reply.respond(error_response(&Error::Busy { limit: QUEUED_REQUESTS_MAX }))
             }
             Err(TrySendError::Closed(queued)) => queued.reply.respond(error_response(&Error::Stopped)),
         }
@@ -304,7 +306,7 @@ struct NameServerTask {
     counts: Arc<SharedCounts>,
     effective_config: watch::Sender<BTreeMap<String, String>>,
     /// Sends NOTIFY_MIN_BROKER_ID_CHANGE requests to brokers.
-    pusher: BrokerNotifier,
+    notifier: BrokerNotifier,
     /// The client that queries two conflicting masters.
     client: Client,
     /// The number of duplicate-master checks in progress.
@@ -397,7 +399,7 @@ impl NameServerTask {
         let task = async move {
             let decision = duplicate_master::resolve(&client, &address, &holder).await;
             // An error means that the NameServer has stopped; dropping the request responds with an error.
-            let _stopped = check_sender.send(DuplicateCheck { queued, holder, decision }).await;
+            let _send_result = check_sender.send(DuplicateCheck { queued, holder, decision }).await;
         };
         drop(self.env.tasks.spawn(TaskKind::NameServer, &"namesrv".into(), task));
     }
@@ -426,7 +428,7 @@ impl NameServerTask {
                     "two live masters have the same broker name; routing to the one that {reason}"
                 );
                 // Notifying the displaced master makes it register again; the refusal then tells it why it lost.
-                self.pusher.push(MinBrokerChanged {
+                self.notifier.push(MinBrokerChanged {
                     to: vec![holder],
                     name,
                     min_id: BrokerId::MASTER,
@@ -520,7 +522,7 @@ impl NameServerTask {
             tracing::info!("{note}");
         }
         for notification in effects.notifications {
-            self.pusher.push(notification);
+            self.notifier.push(notification);
         }
         if effects.settings_changed {
             self.scan_timer = new_scan_timer(self.core.settings().scan_interval);
@@ -545,7 +547,7 @@ impl NameServerTask {
                 let written = files.replace(file, &content);
                 written.map_err(|error| with_write_advice(error, files.path(file).parent().as_slice()))
             };
-            share.run(replace).await.map_err(|full| full.to_string())?
+            share.run(replace).await.map_err(|pool_error| pool_error.to_string())?
         };
         self.current_write = Some((Box::pin(write), waiting));
     }

@@ -76,6 +76,7 @@ impl Settings {
             "orderMessageEnable" => &mut self.rules.order_message,
             "returnOrderTopicConfigToBroker" => &mut self.rules.return_order_topics,
             _ => {
+                // The key either cannot change at run time, or is unknown.
                 return Err(Error::FixedKey { key: key.to_owned(), known: self.shown.contains_key(key) });
             }
         };

@@ -85,7 +85,7 @@ impl ProcessMetrics {
             // The first use builds the recorder, whose clock calibration busy-waits, so it runs on the I/O pool. If the
             // pool is full, `recorder.handle()` below calibrates in this task instead.
             let first_use = Arc::clone(&recorder);
-            let _full = pool.share(1, 1).run(move || drop(first_use.handle())).await;
+            let _pool_result = pool.share(1, 1).run(move || drop(first_use.handle())).await;
             let handle = recorder.handle();
             loop {
                 handle.run_upkeep();

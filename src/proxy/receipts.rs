@@ -187,6 +187,7 @@ impl<'a> Delivery<'a> {
             suspend: change.suspend,
         };
         let mut request = command(request::CHANGE_MESSAGE_INVISIBLETIME, |ext| header.encode(ext));
+        // `exact_handle` asks the broker to reject the change if the handle is outdated.
         ExactHandle { exact_handle: change.is_by_proxy }.encode(&mut request.ext);
         let changed = ChangeInvisibleResponse::decode(&self.request_broker(shared, request).await?.ext)
             .map_err(Error::malformed_response)?;
@@ -262,6 +263,7 @@ impl<'a> Delivery<'a> {
     /// requires that the Proxy has called a broker of that name before, and that the message may still be invisible.
     fn may_be_failing_over(&self, shared: &Shared) -> bool {
         let Receipt { handle, is_auto_renewed, .. } = self.receipt;
+        // `renew_max` is the maximum total time for which a Proxy renews a message's invisible time.
         let renewal_millis = if is_auto_renewed { millis(shared.options.renew_max) } else { 0 };
         shared.brokers.was_contacted(handle.broker_name) && shared.wall_now() < handle.visible_at().plus(renewal_millis)
     }

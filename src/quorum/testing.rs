@@ -32,6 +32,7 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
             match effect {
                 // The recipient of each vote request grants it, and so becomes the sender (`from`) of the response.
                 Effect::Send { to: from, message: Message::PreVote { term, membership, .. } } => {
+                    // The field `term` is the voter's own term, and `asked` is the term that the candidate proposed.
                     let message = Message::PreVoteAnswer { term: Term(0), asked: term, granted: true, membership };
                     log.handle_event(extent_at(end), Event::Message { from, message }, &mut effects);
                 }

@@ -17,7 +17,7 @@ pub trait Greeter: Send + Sync {
     /// dropped when the port closes.
     fn greet(
         &self,
-        arrival: AcceptedConnection,
+        connection: AcceptedConnection,
     ) -> Pin<Box<dyn Future<Output = Option<AcceptedConnection>> + Send + '_>>;
 }
 

@@ -18,7 +18,7 @@ use crate::protocol::topic_name;
 pub(super) type Entries<C> = RedBlackTreeMapSync<Arc<str>, Arc<C>>;
 
 /// The change count and version of a table. Every change of the table alters at least one of them.
-pub(super) type Stamp = (u64, DataVersion);
+pub(super) type TableRevision = (u64, DataVersion);
 
 /// The topic table or the group table at one point in time. `C` is the type of one entry's settings.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub struct TableSnapshot<C> {
 #[derive(Debug)]
 pub struct Differences {
     /// Identifies the state of the local table for which `names` is valid.
-    pub(super) local: Stamp,
+    pub(super) local: TableRevision,
     pub(super) names: Vec<Arc<str>>,
 }
 

@@ -127,12 +127,12 @@ fn a_stale_slave_does_not_undo_resets_or_deletions() {
     let check = |offsets: &ConsumerOffsets| {
         assert_eq!(expected.map(|(group, _)| (group, committed_offset(offsets, group))), expected)
     };
-    let java = ConsumerOffsets {
+    let java_slave = ConsumerOffsets {
         lacks_rewind_records: true,
         version: DataVersion::new(Millis(1)),
         ..copy(&table(&[("reset", 500), ("gone", 500)]))
     };
-    for slave in [java, copy(&slave)] {
+    for slave in [java_slave, copy(&slave)] {
         let mut restarted_master = copy(&master);
         restarted_master.merge_from_slave(Millis(30), slave, |_| true);
         master = restarted_master;
@@ -157,8 +157,8 @@ fn slave_commits_are_merged_despite_a_higher_master_version() {
     }
     slave.commit(Millis(4), "t", "g", QUEUE, QueueOffset(9));
     assert!(slave.version < master.version);
-    let java = ConsumerOffsets { rewinds: Rewinds::default(), lacks_rewind_records: true, ..copy(&slave) };
-    for slave in [copy(&slave), java] {
+    let java_slave = ConsumerOffsets { rewinds: Rewinds::default(), lacks_rewind_records: true, ..copy(&slave) };
+    for slave in [copy(&slave), java_slave] {
         let mut restarted_master = copy(&master);
         assert_eq!(
             (
@@ -260,7 +260,7 @@ fn a_slow_reset_does_not_undo_a_later_clone_or_deletion() {
         (DELETE_SUBSCRIPTIONGROUP, vec![("groupName", "g"), ("cleanOffset", "true")], false),
         (DELETE_TOPIC_IN_BROKER, vec![("topic", "t")], false),
     ];
-    for (code, fields, is_applied) in cases {
+    for (code, fields, reset_succeeds) in cases {
         let mut broker = TestBroker::new();
         broker.create_topic("t");
         broker.create_group("g");
@@ -274,7 +274,7 @@ fn a_slow_reset_does_not_undo_a_later_clone_or_deletion() {
         broker.create_topic("t");
         broker.create_group("g");
         lookup_results.into_iter().for_each(|event| broker.handle_event(event));
-        assert_eq!(broker.take_response(reset).unwrap().code == 0, is_applied, "{fields:?}");
+        assert_eq!(broker.take_response(reset).unwrap().code == 0, reset_succeeds, "{fields:?}");
     }
 }
 

@@ -8,8 +8,8 @@
 //! A pull with an SQL92 filter keeps reading past messages that do not match (`broker/filter/sql.rs`). The validation
 //! rules and their order follow Java's `PullMessageProcessor`.
 //!
-//! `turn` is the context that all handlers share (time, configuration, role and a view of the store), and `leadership`
-//! is the broker's replication state. A read is cold if its messages are too old to be in memory, and hot otherwise. A
+//! `turn` is the context that all handlers share (time, configuration, role and a view of the store), and `ha` is the
+//! broker's replication state. A read is cold if its messages are too old to be in memory, and hot otherwise. A
 //! `to: RequestId` is the request to respond to, and `catalogue` holds the topic and group tables.
 
 use std::sync::Arc;
@@ -106,7 +106,7 @@ impl Core {
             hold_until,
             topic_sys_flag: config.topic_sys_flag,
             group_sys_flag: settings.group_sys_flag,
-            response_policy: broker_suggestion(&self.ha, &self.turn, &settings),
+            response_policy: response_policy_for(&self.ha, &self.turn, &settings),
         });
         if header.sys_flag & sys_flag::pull::COMMIT_OFFSET != 0 && header.commit_offset.0 >= 0 {
             self.consumption.offsets.commit(now, &pull.topic, &pull.group, pull.queue, header.commit_offset);
@@ -188,10 +188,10 @@ impl HaState {
     /// leader that has a valid leader lease (a period in which no other leader can be elected), has committed an entry
     /// of its own term, and has dispatched everything committed.
     pub(crate) fn may_lag(&self, turn: &Turn) -> bool {
-        // `log.member` is set only in a DLedger group.
         if let Some(replica) = self.controller_replica() {
             return self.is_fenced(turn) || !replica.has_dispatched_earlier_epochs(turn.view.dispatched());
         }
+        // Only a broker in a DLedger group is a Raft member.
         let Some(member) = &self.log.member else { return false };
         let committed = member.raft().committed();
         let has_committed_in_epoch = self.log.epoch_log.epochs().newest().is_some_and(|epoch| committed > epoch.start);
@@ -199,9 +199,9 @@ impl HaState {
     }
 }
 
-/// Decides which broker the consumer should pull from next. Java's BrokerContainer never directs a consumer to a slave;
-/// mqcontainer does, like a standalone Java broker.
-fn broker_suggestion(ha: &HaState, turn: &Turn, settings: &SubscriptionGroupConfig) -> PullResponsePolicy {
+/// Decides which broker the consumer should pull from next, and whether its offset may be corrected. Java's
+/// BrokerContainer never directs a consumer to a slave; mqcontainer does, like a standalone Java broker.
+fn response_policy_for(ha: &HaState, turn: &Turn, settings: &SubscriptionGroupConfig) -> PullResponsePolicy {
     let (hot_broker, cold_broker) = match turn.config.requests.slave_read {
         true => (settings.broker_id, settings.which_broker_when_consume_slowly),
         false => (MASTER_ID, MASTER_ID),
@@ -541,7 +541,7 @@ mod tests {
         // `expected` is (broker for hot reads, broker for cold reads, whether this broker is a slave).
         let check = |lines: &str, expected: (i64, i64, bool)| {
             let core = TestBroker::with_config(lines).machine.core;
-            let response_policy = broker_suggestion(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
+            let response_policy = response_policy_for(&core.ha, &core.turn, &SubscriptionGroupConfig::default());
             assert_eq!(
                 (response_policy.hot_read_broker, response_policy.cold_read_broker, response_policy.slave.is_some()),
                 expected

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A `to: RequestId` parameter is the request to respond to. `turn` is the context that all handlers share: time,
-//! configuration, role and a view of the store. `catalogue` holds the topic and group tables, and `ha` is the
-//! replication state. A pre-online broker is still catching up with its group. The request codes in `own` are
+//! configuration, role and a view of the store. `metadata` (a `Catalogue`) holds the topic and group tables, and `ha`
+//! is the replication state. A pre-online broker is still catching up with its group. The request codes in `own` are
 //! mqcontainer's additions to RocketMQ's protocol.
 
 mod admin;

@@ -37,7 +37,8 @@ pub(crate) fn begins_transaction(header: &SendRequest<'_>, directives: &Directiv
     if !directives.prepares_transaction || topic_name::is_retry(header.topic) || topic_name::is_dlq(header.topic) {
         return Ok(false);
     }
-    match (directives.delay_level > 0, directives.timed) {
+    let (has_delay_level, is_timer_message) = (directives.delay_level > 0, directives.timed);
+    match (has_delay_level, is_timer_message) {
         (false, false) => Ok(true),
         (true, _) if header.reconsume_times > Some(0) => Ok(false),
         _ => Err(Error::MessageIllegal { reason: "a message of a transaction cannot be delayed".to_owned() }),
@@ -76,6 +77,7 @@ pub(crate) fn handle(
             group: header.producer_group.into(),
             ids: [header.transaction_id.unwrap_or_default().into(), header.msg_id.into()],
             is_check_response: header.from_transaction_check,
+            // If access control has authorized only the named topic, the producer must know the transaction's id.
             must_know_id: RecordScope::is_bound_to_named_topic(command),
         };
         (header.commit_log_offset, Some(end))
@@ -92,8 +94,8 @@ pub(crate) fn handle(
 /// Handles the result of a store read.
 pub(in crate::broker) fn on_read_done(core: &mut Core, result: TransactionReadResult, actions: &mut Vec<Action>) {
     let Core { transactions, metadata: catalogue, turn, .. } = core;
-    let destination = |topic: &str, queue, at| catalogue.destination_queue(turn, topic, queue, at);
-    match transactions.on_read_done(turn, result, &destination, actions) {
+    let destination_queue = |topic: &str, queue, at| catalogue.destination_queue(turn, topic, queue, at);
+    match transactions.on_read_done(turn, result, &destination_queue, actions) {
         // The request repeats a decision that is already in the commit log.
         Some(Request { request_id: to, expects_response: true, .. }) => respond_to_duplicate(core, to, ok(), actions),
         Some(Request { request_id: to, .. }) => actions.push(Action::Reply { to, response: ok() }),

@@ -246,13 +246,13 @@ mod tests {
     use super::*;
     use crate::protocol::body::register::RegisterBrokerBody;
 
-    fn registration(old_name_servers: bool) -> Registration {
+    fn registration(old_name_server: bool) -> Registration {
         let options = ActingMasterOptions {
             is_pre_online: false,
             heartbeat_interval: Duration::from_secs(1),
             not_active_timeout: Duration::from_secs(10),
             member_query_interval: Duration::from_secs(1),
-            uses_legacy_requests: old_name_servers,
+            uses_legacy_requests: old_name_server,
         };
         Registration {
             identity: BrokerIdentity { cluster: "c".into(), name: "a".into(), id: BrokerId(1) },

@@ -28,13 +28,13 @@ impl Access {
             ..=NAME_BYTES_MAX => Ok(signature),
             _ => Err(AuthenticationError::UnknownUser),
         });
-        let remote_name =
+        let name_to_look_up =
             signature.ok().map(|signature| signature.access_key()).filter(|_| self.settings.authenticates);
-        let remote = remote_name.and_then(|name| self.remote_users.find(name));
+        let remote = name_to_look_up.and_then(|name| self.remote_users.find(name));
         let identity = self.identify(signature, source, remote.as_deref());
         let mut client = ClientRequester { identity, remote, request, rights: Vec::new() };
         let mut lookup_result = Ok(());
-        match (remote_name, &client.identity.secret) {
+        match (name_to_look_up, &client.identity.secret) {
             (Some(name), Err(_)) => match Box::pin(self.look_up_remote_user(name, source)).await {
                 Ok(None) => {}
                 Ok(Some(remote)) => {

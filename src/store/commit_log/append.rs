@@ -300,7 +300,7 @@ impl Writer {
     /// Assigns queue offsets to the messages and encodes them into the buffer. With `lists_lmqs`, a message also gets
     /// an offset in each light message queue that its properties list.
     fn encode(&mut self, append: &Append, lists_lmqs: bool, now: Millis, pending: &mut PendingWrite) -> Appended {
-        let mut physical = SmallVec::with_capacity(append.messages.len());
+        let mut positions = SmallVec::with_capacity(append.messages.len());
         let mut first_queue_offset = QueueOffset(0);
         for message in &append.messages {
             let mut offset = QueueOffset(0);
@@ -317,7 +317,7 @@ impl Writer {
                     }
                 }
             }
-            if physical.is_empty() {
+            if positions.is_empty() {
                 first_queue_offset = offset;
             }
             self.encode_record((&message.as_record(), record::body_crc(&message.body)), offset, now, pending);
@@ -326,9 +326,9 @@ impl Writer {
             {
                 pending.digested.push(self.digest_last_record(position, now, digest));
             }
-            physical.push(position);
+            positions.push(position);
         }
-        Appended { queue_offset: first_queue_offset, physical, end: self.position(), store_time: now }
+        Appended { queue_offset: first_queue_offset, physical: positions, end: self.position(), store_time: now }
     }
 
     /// Encodes messages whose CRCs and dispatch values were computed beforehand (`prepared.rs`). `template` holds the
@@ -342,15 +342,15 @@ impl Writer {
         let queue = self.shared.queues.get_or_create(topic, template.queue_id, || Arc::clone(topic));
         let records = messages.records(template);
         let (first, queues) = (queue.assign_many(records.len()), std::iter::repeat_n(queue, records.len()));
-        let mut physical = SmallVec::with_capacity(records.len());
+        let mut positions = SmallVec::with_capacity(records.len());
         for (index, ((record, message), queue)) in (0..).zip(records.zip(queues)) {
             let (position, offset) = (self.position(), first + index);
             self.encode_record((&record, message.crc), offset, store_time, pending);
             pending.assignments.push(QueueAssignment { position, queue, offset });
             pending.digested.push(self.digest_last_record(position, store_time, message.digest.clone()));
-            physical.push(position);
+            positions.push(position);
         }
-        Appended { queue_offset: first, physical, end: self.position(), store_time }
+        Appended { queue_offset: first, physical: positions, end: self.position(), store_time }
     }
 
     /// Builds the `DigestedRecord` for the record that was just encoded at `position`.

@@ -99,7 +99,7 @@ pub(crate) fn update_property_crc(record: &mut [u8]) {
 fn property_crc(before: &[u8]) -> [u8; PROPERTY_CRC_BYTES] {
     let mut property = [0; PROPERTY_CRC_BYTES];
     property[..PROPERTY_CRC.len()].copy_from_slice(PROPERTY_CRC);
-    // Byte 1 separates a property's name from its value, and byte 2 ends the property.
+    // The byte 0x01 separates a property's name from its value, and 0x02 ends the property.
     property[PROPERTY_CRC.len()] = 1;
     property[PROPERTY_CRC_BYTES - 1] = 2;
     let mut crc = crc32fast::hash(before) & 0x7FFF_FFFF;

@@ -117,7 +117,7 @@ impl State {
         let mut topics: Vec<_> = self.topics.iter().collect();
         topics.sort_by_key(|(topic, _)| *topic);
         topics.iter().fold(String::new(), |mut text, (topic, DeletionPoint { end, newest_store_time: time })| {
-            let _infallible = writeln!(text, "{end} {time} {topic}");
+            let _write_result = writeln!(text, "{end} {time} {topic}");
             text
         })
     }

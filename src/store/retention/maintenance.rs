@@ -324,6 +324,7 @@ impl Store {
 
     fn is_checkpoint_due(&self, now: Moment) -> bool {
         let uncheckpointed_bytes = self.reput.dispatched() - self.maintenance.checkpoint.queues_position;
+        // `flushConsumeQueueThoroughInterval` serves as the checkpoint interval.
         let interval = millis(self.shared.settings().flush.consume_queue_thorough_interval);
         let is_due_by_size_or_time = self.exceeds_checkpoint_bytes(uncheckpointed_bytes)
             || has_elapsed(now, self.maintenance.last_checkpoint, interval);
@@ -485,8 +486,8 @@ impl Store {
         // A replica's log start may have moved since the check ran.
         let log_start = self.shared.log.start();
         let segments: Vec<_> = report.segments.iter().copied().filter(|segment| segment.base >= log_start.0).collect();
-        let now = (self.maintenance.clock_jumps.clamp_to_observed(now), &self.maintenance.clock_jumps);
-        let mut decision = policy::decide(retention, &segments, active_base, report.disks, now, is_manual);
+        let now_and_jumps = (self.maintenance.clock_jumps.clamp_to_observed(now), &self.maintenance.clock_jumps);
+        let mut decision = policy::decide(retention, &segments, active_base, report.disks, now_and_jumps, is_manual);
         let disk = self.log_disk(report.disks.log, report.input.written);
         let first_pinned_file_end = self.exclude_pinned(report, &disk, &mut decision);
         let is_copying = self.advance_copy_pass(first_pinned_file_end, &disk, report.input.started_at);

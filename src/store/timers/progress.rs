@@ -21,8 +21,8 @@ use std::ops::Range;
 
 use crate::protocol::ids::{Millis, QueueOffset};
 
-/// The first or the second ("late") half of a slot's time span. Each half is delivered when it ends, so that no timer
-/// is delayed by a whole slot. The value is twice the slot's time in milliseconds, plus 1 for the late half.
+/// The first or the second half of a slot's time span. Each half is delivered when it ends, so that no timer is delayed
+/// by a whole slot. The value is twice the slot's time in milliseconds, plus 1 for the second half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tick(i64);
 
@@ -138,9 +138,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..Default::default() })]
         #[test]
-        fn matches_a_naive_per_tick_table(raises in vec((0..12_i64, 0..12_i64, 0..6_i64), 0..8), end in 0..7_i64) {
+        fn matches_a_naive_per_tick_table(marks in vec((0..12_i64, 0..12_i64, 0..6_i64), 0..8), end in 0..7_i64) {
             let mut progress = TimerProgress::default();
-            for &(from, until, below) in &raises {
+            for &(from, until, below) in &marks {
                 let before = progress.clone();
                 progress.mark_done_below(Tick(from)..Tick(until), QueueOffset(below));
                 prop_assert!(progress.includes(&before));
@@ -148,8 +148,9 @@ mod tests {
             }
             progress.cap_offsets_at(QueueOffset(end));
             for tick in 0..13 {
-                let raised = raises.iter().filter(|(from, until, _)| (*from..*until).contains(&tick));
-                prop_assert_eq!(progress.done_below(Tick(tick)).0, raised.map(|raise| raise.2.min(end)).max().unwrap_or(0));
+                let covering = marks.iter().filter(|(from, until, _)| (*from..*until).contains(&tick));
+                let expected = covering.map(|mark| mark.2.min(end)).max().unwrap_or(0);
+                prop_assert_eq!(progress.done_below(Tick(tick)).0, expected);
             }
             prop_assert_eq!(TimerProgress::decode(&progress.encode()), Some(progress));
         }

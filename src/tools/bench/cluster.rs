@@ -71,7 +71,7 @@ impl Cluster {
         let (credentials, tls) = common
             .resolved_access
             .clone()
-            .map(|connection| (connection.credentials, connection.tls))
+            .map(|access| (access.credentials, access.tls))
             .unwrap_or_default();
         let limits = Limits { calls_per_connection: CONTROL_CALLS_MAX, ..Limits::default() };
         let transport = Transport::with_tls(limits, tls.clone());
@@ -180,6 +180,7 @@ impl Cluster {
         let (matching, others): (Vec<TargetQueue>, Vec<TargetQueue>) =
             found.into_iter().partition(|target| *target.broker == *name);
         if matching.is_empty() {
+            // This call only checks that the NameServer knows the broker.
             self.fetch_brokers(Some(name)).await?;
         }
         if matching.is_empty() && !others.is_empty() {

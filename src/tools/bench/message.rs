@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_carry_their_due_time() {
+    fn messages_carry_their_latency_start_time() {
         let mut builder = builder(1, 1, 1);
         builder.shape.has_send_time_property = true;
         let (command, _) = builder.request(5, &target(), TIMES);

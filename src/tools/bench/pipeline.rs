@@ -247,7 +247,7 @@ impl<T> Pipeline<T> {
         {
             return self.disconnect(&error);
         }
-        let mut wait_over = pin!(wait_max.map(tokio::time::sleep));
+        let mut wait_timer = pin!(wait_max.map(tokio::time::sleep));
         std::future::poll_fn(|context| {
             if self.timer.as_mut().poll(context).is_ready() {
                 self.on_timer();
@@ -260,7 +260,7 @@ impl<T> Pipeline<T> {
                     self.disconnect(&CallError::Closed(if is_eof { CloseReason::Peer } else { CloseReason::Io }));
                     Poll::Ready(())
                 }
-                Poll::Pending => wait_over.as_mut().as_pin_mut().map_or(Poll::Pending, |sleep| sleep.poll(context)),
+                Poll::Pending => wait_timer.as_mut().as_pin_mut().map_or(Poll::Pending, |sleep| sleep.poll(context)),
             }
         })
         .await;
@@ -271,7 +271,7 @@ impl<T> Pipeline<T> {
         let was_full = !self.has_capacity();
         let Some(stream) = &mut self.stream else { return Poll::Pending };
         // A blocked write must not stop the read, because a broker may wait for its responses to be read.
-        let _may_be_blocked = poll_write_all(stream, &mut self.output, context)?;
+        let _write_poll = poll_write_all(stream, &mut self.output, context)?;
         self.input.reserve(self.read_capacity);
         match poll_read_buf(Pin::new(stream), context, &mut self.input)? {
             Poll::Ready(0) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),

@@ -51,6 +51,7 @@ impl Core {
         if let Some(remark) = &remarks.on_success {
             tracing::warn!(broker = %self.turn.identity, client = %client.remote, ?remark, "update applied in part");
         }
+        // Changes that take effect only after a restart are saved too.
         changes.extend(update.after_restart);
         let previous_permission = self.turn.config.requests.permission;
         if !changes.is_empty() {

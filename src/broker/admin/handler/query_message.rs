@@ -102,6 +102,7 @@ pub(crate) fn query(turn: &Turn, command: &Command) -> Result<Query, Error> {
 }
 
 fn key_lookup(turn: &Turn, header: &QueryMessageRequest<'_>) -> KeyLookup {
+    // `query_messages` is `maxMsgsNumBatch`, the maximum number of messages that one query returns.
     let limit = usize::try_from(turn.config.requests.query_messages).unwrap_or(usize::MAX);
     let requested = usize::try_from(header.max_num).unwrap_or(0);
     let messages_max = if header.unique_key_query { UNIQUE_KEY_MESSAGES_MAX } else { requested };
@@ -157,8 +158,8 @@ fn query_by_key(view: &View, lookup: &KeyLookup, read_mode: ReadMode) -> Result<
         // An index lookup reads from all over the index file, so assume that it needs disk I/O.
         return Err(ReadError::WouldBlock);
     }
-    let KeyLookup { topic, key, by_tag: tag, messages_max, begin_time: begin, end_time: end } = lookup;
-    let query = KeyQuery { topic, key, is_tag: *tag, max: *messages_max, begin: *begin, end: *end };
+    let KeyLookup { topic, key, by_tag, messages_max, begin_time: begin, end_time: end } = lookup;
+    let query = KeyQuery { topic, key, is_tag: *by_tag, max: *messages_max, begin: *begin, end: *end };
     let found = view.query_key(&query)?;
     let mut response = if found.records.is_empty() {
         let reason = "can not find message, maybe time range not correct".to_owned();

@@ -203,7 +203,8 @@ impl QueueEndsFetcher {
         epochs: &Epochs,
         effects: &mut dyn Effects<QueueEndsEffect>,
     ) {
-        if turn.view.log_range().1.0 == 0 && current != epochs {
+        let is_log_empty = turn.view.log_range().1.0 == 0;
+        if is_log_empty && current != epochs {
             self.is_query_stale = self.is_query_in_flight;
             self.stage = FetchStage::FirstPage;
             effects.push(QueueEndsEffect::Clear);

@@ -12,7 +12,7 @@
 //! letter is stored, so rejecting those would keep the broker's queues from ever being consumed to the end.
 //!
 //! `turn` is the context that all handlers share (time, configuration and role), `catalogue` holds the topic and group
-//! tables, and `leadership` is the broker's replication state.
+//! tables, and `ha` is the broker's replication state.
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 //! messages to another master, which RocketMQ calls an *escape*.
 //!
 //! `turn` is the context that all handlers share (time, configuration, role and a view of the store), `catalogue` holds
-//! the topic table, and `leadership` is the broker's replication state.
+//! the topic table, and `ha` is the broker's replication state.
 
 use std::sync::Arc;
 
@@ -154,7 +154,7 @@ fn to_replacement_timer(
     record: &Bytes,
     due: Due,
 ) -> Option<Result<NewMessage, UndeliveredReason>> {
-    let (now, expiry_end) =
+    let (now, expiring_before) =
         (turn.time, turn.view.expiring_before().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
     let time = match due {
         // A due message is simply delivered, unless the disk has no space left for deliveries.
@@ -163,7 +163,7 @@ fn to_replacement_timer(
         Due::At(due) => due.wall.min(now.wall.plus(due.steady.since(now.steady))),
     };
     let original =
-        RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiry_end)?;
+        RecordView::parse(record, BodyCrc::Trust).ok().filter(|record| record.physical_offset < expiring_before)?;
     let mut timer = due_message(catalogue, turn, record);
     if let Ok(message) = &mut timer {
         schedule_as_timer(turn, message, time);

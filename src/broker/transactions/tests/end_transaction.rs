@@ -44,8 +44,8 @@ fn a_decision_is_final_in_every_state() {
         STATES.iter().flat_map(|state| decisions.map(|d| (state, d)))
     {
         let mut broker = broker_with_topic("transactionCheckMax = 1");
-        let first = prepare(&mut broker, "a", &[]);
-        let half = set_up(&mut broker, first.clone());
+        let original = prepare(&mut broker, "a", &[]);
+        let half = set_up(&mut broker, original.clone());
         assert_eq!(end(&mut broker, &half, decision), 0, "{state}");
         let counts = broker.snapshot().transactions[0].1;
         assert_eq!(
@@ -58,7 +58,7 @@ fn a_decision_is_final_in_every_state() {
                 broker = broker.crash_and_reopen();
             }
             let before = (broker.machine.store.written(), broker.snapshot().transactions);
-            for half in [&first, &half] {
+            for half in [&original, &half] {
                 let codes = [
                     end(&mut broker, half, decision),
                     end(&mut broker, half, opposite),

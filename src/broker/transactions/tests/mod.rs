@@ -374,14 +374,14 @@ fn acting_master_forwards_transactions_in_offset_order() {
     let mut slave = TestBroker::with_config(&format!("{ACTING_MASTER_CONFIG}\ntransactionCheckInterval = 1000"));
     messages(&master, HALF_TOPIC).into_iter().for_each(|message| slave.append_as_replicated(message));
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
-    // Advances time and completes the escapes. An escape fails if its body equals the argument `refused`. Returns the
-    // number of successful escapes, and the checkpoint offset.
-    let mut round = |millis, refused: &str| {
+    // Advances time and completes the escapes. An escape fails if its body equals the argument `failing_body`. Returns
+    // the number of successful escapes, and the checkpoint offset.
+    let mut round = |millis, failing_body: &str| {
         slave.advance_millis(millis);
         let mut stored_count = 0;
         while let Some(action) = slave.recorded_actions.pop() {
             if let Action::Escape { message, then, .. } = action {
-                let result = if message.body == refused { Err("no master".to_owned()) } else { Ok(()) };
+                let result = if message.body == failing_body { Err("no master".to_owned()) } else { Ok(()) };
                 stored_count += i32::from(result.is_ok());
                 slave.handle_event(Event::Escaped { then, result });
             }
@@ -398,7 +398,7 @@ fn acting_master_forwards_transactions_in_offset_order() {
 fn committed_message_is_the_same_from_cache_or_log() {
     let stale = [(key::REAL_TOPIC, "old"), (key::TRANSACTION_CHECK_TIMES, "3"), (key::TRANSACTION_ID, "old")];
     for extra in [&[][..], &[(key::PRODUCER_GROUP, "p"), ("colour", "red")], &stale] {
-        let [cached, read] = [false, true].map(|restarts| {
+        let [cached, from_log] = [false, true].map(|restarts| {
             let mut broker = broker_with_topic("");
             let half = prepare(&mut broker, "a", extra);
             if restarts {
@@ -407,7 +407,7 @@ fn committed_message_is_the_same_from_cache_or_log() {
             assert_eq!(end(&mut broker, &half, COMMIT), 0);
             messages(&broker, "t").remove(0)
         });
-        assert_eq!(format!("{cached:?}"), format!("{read:?}"));
+        assert_eq!(format!("{cached:?}"), format!("{from_log:?}"));
         let names = [key::PRODUCER_GROUP, key::TRANSACTION_ID, key::REAL_TOPIC, key::TRANSACTION_CHECK_TIMES];
         assert_eq!(
             names.map(|name| properties::get_stored(&cached.properties, name)),

@@ -61,9 +61,9 @@ impl<T> Cache<T> {
         if let Some(fresh) = latest.as_ref().filter(|latest| env.clock.monotonic() < latest.expires_at) {
             return Arc::clone(fresh);
         }
-        let (value, work) = collect.await;
+        let (value, cost) = collect.await;
         let at = env.clock.monotonic();
-        Arc::clone(latest.insert(Arc::new(Collected { value, at, expires_at: at + work.reuse_time() })))
+        Arc::clone(latest.insert(Arc::new(Collected { value, at, expires_at: at + cost.reuse_time() })))
     }
 }
 

@@ -1,8 +1,7 @@
 //! `/api/v1/replication`: the master or leader of each broker group, as far as this container's brokers and Controller
 //! know. The JSON calls both the "leader", and its `term` is the Raft term or the master epoch.
 //!
-//! In a `BrokerStatus`, `group`, `member` and `standing` are the DLedger group, member id and Raft status. A `Sample`
-//! holds the cached metrics snapshots of all brokers.
+//! A `Sample` holds the cached metrics snapshots of all brokers.
 
 use std::collections::BTreeMap;
 
@@ -101,6 +100,7 @@ fn from_broker(broker: &BrokerStatus, is_controller_mode: bool, snapshot: Option
         ..ReplicationRow::default()
     };
     let mut own_id = broker.id_for_clients().to_string();
+    // `group`, `member` and `standing` are the broker's DLedger group, member id and Raft status.
     if broker.group.is_some() {
         let leader = broker.standing.and_then(|raft| raft.leader);
         (row.mode, row.leader) = ("dledger", leader.map(|leader| leader.to_string()));

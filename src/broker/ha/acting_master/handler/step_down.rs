@@ -29,11 +29,12 @@ impl Core {
     /// start acting before its master has registered. The request has no effect in DLedger or Controller mode, where
     /// roles come from elections.
     pub(in crate::broker) fn handle_step_down_request(&mut self, actions: &mut Vec<Action>) -> Result<Command, Error> {
-        if !self.turn.is_slave() || !self.turn.config.group.acting_master || self.turn.config.uses_elections() {
+        let is_acting_master_enabled = self.turn.config.group.acting_master;
+        if !self.turn.is_slave() || !is_acting_master_enabled || self.turn.config.uses_elections() {
             return Ok(ok());
         }
         let (now, stepped_down) = (self.turn.time.steady, &mut self.ha.group.stepped_down);
-        let since = stepped_down.map_or(now, |known| known.since);
+        let since = stepped_down.map_or(now, |earlier| earlier.since);
         *stepped_down = Some(SteppedDown { since, until: now.plus(STEP_DOWN_TIMEOUT_MILLIS) });
         self.pause_while_stepped_down(actions);
         let is_settled = self.schedule.is_settled() && self.transactions.is_settled();
