@@ -50,7 +50,7 @@ const ACCIDENTAL_MATCHES: [&str; 1] = ["filterDataCleanTimeSpan"];
 const METRICS_KEYS: [&str; 3] = ["metricsExporterType", "metricsPromExporterHost", "metricsPromExporterPort"];
 
 /// Keys whose saved value could conflict with the rest of the process at the next start.
-const MAY_CONFLICT: [&str; 3] = ["listenPort", "haListenPort", "namesrvAddr"];
+const MAY_CONFLICT_KEYS: [&str; 3] = ["listenPort", "haListenPort", "namesrvAddr"];
 
 /// Maximum number of skipped keys that a response names.
 const SKIPPED_KEYS_SHOWN_MAX: usize = 20;
@@ -154,7 +154,7 @@ impl Broker {
         next_start.entries.extend(saved_for_restart.clone());
         check_broker(&next_start, &mut errors);
         config.values.saved_for_restart = saved_for_restart;
-        if applied.iter().chain(&after_restart).any(|change| MAY_CONFLICT.contains(&change.key)) {
+        if applied.iter().chain(&after_restart).any(|change| MAY_CONFLICT_KEYS.contains(&change.key)) {
             config.check_saved_ports(&mut errors);
         }
         // An unchanged value is saved only if it is the request's only key. A request with several keys may repeat the
@@ -164,7 +164,7 @@ impl Broker {
         // `origin` is the broker's `.conf` file.
         let not_saved = applied.iter().filter(|change| change.file.is_none()).map(|change| change.key);
         let not_saved =
-            not_saved.filter(|key| self.origin.is_some() && (self.is_standalone || !self.is_set_elsewhere(key)));
+            not_saved.filter(|key| self.origin.is_some() && (self.is_standalone || !self.is_set_outside_conf(key)));
         let not_saved = not_saved.collect();
         let has_membership_key = ["dLegerPeers", "raft.learners"].iter().any(|key| request.contains_key(key));
         errors.into_result(Some(BrokerUpdate {
@@ -180,7 +180,7 @@ impl Broker {
 
     /// Returns whether container.toml or a command-line option sets `key`, which overrides any value in the `.conf`
     /// file.
-    fn is_set_elsewhere(&self, key: &str) -> bool {
+    fn is_set_outside_conf(&self, key: &str) -> bool {
         self.values.is_set(key) && self.origin.as_deref() != Some(&*self.values.location(key).file)
     }
 
@@ -190,7 +190,7 @@ impl Broker {
         let can_be_saved = key.kind != Kind::Path && !FIXED_BY_THE_STORE.contains(&key.name) && !text.contains("${");
         // In a container, the port could belong to another broker at the next start.
         let could_collide = key.name == "haListenPort" && !self.is_standalone;
-        self.own_file().filter(|_| can_be_saved && !could_collide && !self.is_set_elsewhere(key.name))
+        self.own_file().filter(|_| can_be_saved && !could_collide && !self.is_set_outside_conf(key.name))
     }
 
     /// Returns a change that writes the current value of the key `name` to the file, if a request may save that key.
@@ -199,7 +199,7 @@ impl Broker {
         let key = Section::Broker.key(name).filter(|key| key.idle.is_none())?;
         let value = self.values.entries.get(name)?.value.to_string();
         let file =
-            self.file_to_save(key, &value).filter(|_| !self.is_protected(name) && !MAY_CONFLICT.contains(&name))?;
+            self.file_to_save(key, &value).filter(|_| !self.is_protected(name) && !MAY_CONFLICT_KEYS.contains(&name))?;
         Some(Change { key: key.name, from: value.clone(), to: value, file: Some(file.to_owned()) })
     }
 

@@ -11,9 +11,7 @@
 //! other master is elected. "Leader" means the Raft leader of the Controllers. A native replica is a mqcontainer
 //! broker, as opposed to a Java broker. An incarnation is one run of a native replica.
 //!
-//! A native replica adds a report to each heartbeat. In it, `unfit` means that the replica should not be master because
-//! its disk is full or hangs, `in_doubt` means that it may have lost acknowledged messages, and `spent_epoch` is the
-//! highest master epoch that it has given up, meaning that it will never write in that epoch again.
+//! A native replica adds a report on its state to each heartbeat, so a heartbeat without one is from a Java broker.
 //!
 //! Java's `DefaultElectPolicy` ranks candidates the same way, but has no leases and treats every closed connection as a
 //! dead broker.
@@ -35,8 +33,7 @@ const FIRST_ELECTION_WAIT_MILLIS: i64 = 3_000;
 const FRESH_HEARTBEAT_WAIT_MILLIS: i64 = 100;
 
 /// If a replica has used a higher epoch than the Controller knows, for example before it joined this Controller, the
-/// next epoch is this much higher still. The margin is needed because an offline replica may have used even later
-/// epochs.
+/// next epoch is the replica's epoch plus this margin, because an offline replica may have used even later epochs.
 const EPOCHS_SKIPPED: i32 = 1_000;
 
 /// Inputs of the leader's election decisions other than the group's own state.
@@ -69,6 +66,7 @@ impl Election<'_> {
     pub(super) fn supervise(&mut self) -> Option<Moment> {
         let Some(master) = self.group.master else { return self.elect_if_masterless() };
         let preferred = self.track_preferred_replica(master);
+        // An unfit replica should not be master, because its disk is full or hangs.
         let is_unfit = |id| {
             self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.report_satisfies(|report| report.unfit))
         };
@@ -125,6 +123,7 @@ impl Election<'_> {
         if master.incarnation.is_none() || master_heartbeat.incarnation() != master.incarnation {
             return None;
         }
+        // A lower priority value is better. A replica that is `in_doubt` may have lost acknowledged messages.
         let preferred = self.candidates().filter(|(id, heartbeat)| {
             heartbeat.priority < master_heartbeat.priority
                 && self.group.in_sync.contains(id)
@@ -177,8 +176,8 @@ impl Election<'_> {
     fn run_first_election(&mut self) -> Option<Moment> {
         let (best_id, heartbeat) = self.candidates().max_by_key(rank).filter(|_| self.has_native_candidate())?;
         let is_heartbeat_missing = self.group.ids().any(|id| !self.liveness.heartbeats.contains_key(&id));
-        // `log_end` is the epoch and the end offset, so `.1.0` is the length of the log in bytes.
-        let wait = if heartbeat.log_end.1.0 > 0 || is_heartbeat_missing { FIRST_ELECTION_WAIT_MILLIS } else { 0 };
+        let (_epoch, end_offset) = heartbeat.log_end;
+        let wait = if end_offset.0 > 0 || is_heartbeat_missing { FIRST_ELECTION_WAIT_MILLIS } else { 0 };
         let due = self.liveness.master_state.first_election_since.get_or_insert(self.context.now).plus(wait);
         if self.context.now < due {
             return Some(due);
@@ -234,11 +233,12 @@ impl Election<'_> {
         self.liveness.master_state.leased_until = self.liveness.master_state.leased_until.max(until);
         let alive = self.group.ids().filter(|id| self.liveness.live_heartbeat(*id, now).is_some());
         let alive = alive.map(|id| id.to_string()).collect::<Vec<_>>().join(";");
+        let master_incarnation = self.group.master.and_then(|master| master.incarnation);
         let header = LeaseResponse {
             master_epoch: self.group.master_epoch,
             master_id: self.group.master_id().map(BrokerId),
             master_address: self.group.master_address(),
-            master_life: self.group.master.and_then(|master| master.incarnation),
+            master_life: master_incarnation,
             lease_millis: until.map_or(0, |until| until.since(now).max(0)),
             hand_over,
             elects_unclean: self.context.elects_unclean,
@@ -252,6 +252,7 @@ impl Election<'_> {
     /// Returns the reason why the master has certainly stopped writing, or `None` if it may still write.
     fn departure_reason(&self, master: Master) -> Option<&'static str> {
         let heartbeat = self.liveness.heartbeats.get(&master.id)?;
+        // `spent_epoch` is the highest epoch that the replica has given up and will never write in again.
         if heartbeat.report_satisfies(|report| report.spent_epoch >= self.group.master_epoch) {
             return Some("the master gave up its epoch");
         }

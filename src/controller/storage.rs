@@ -72,8 +72,8 @@ pub(super) fn read(disk: &dyn Disk, file: &Path) -> io::Result<Option<Vec<u8>>> 
 /// Writes the changed keys to `configStorePath`, keeping its other lines.
 pub(super) fn persist_config_changes(disk: &dyn Disk, changes: &[config::Change]) -> io::Result<()> {
     let Some(file) = changes.first().and_then(|change| change.file.as_deref()) else { return Ok(()) };
-    if let Some(before) = read(disk, file)? {
-        return disk.rewrite_operator_file(file, &config::rewrite_content(&before, file, changes));
+    if let Some(old_content) = read(disk, file)? {
+        return disk.rewrite_operator_file(file, &config::rewrite_content(&old_content, file, changes));
     }
     file.parent().map_or(Ok(()), |dir| disk.create_dir(dir))?;
     disk.replace(file, &config::rewrite_content(&[], file, changes), None)

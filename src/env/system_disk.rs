@@ -193,7 +193,7 @@ impl Disk for SystemDisk {
         thread::scope(|scope| {
             for _ in 1..READER_THREADS_MAX.min(count / READS_PER_THREAD_MIN) {
                 // If a thread cannot be spawned, the remaining threads do its work.
-                let _started = thread::Builder::new().name("start".to_owned()).spawn_scoped(scope, read_remaining);
+                let _spawn_result = thread::Builder::new().name("start".to_owned()).spawn_scoped(scope, read_remaining);
             }
             read_remaining();
         });
@@ -323,7 +323,8 @@ impl File for SystemFile {
         const XFS: rustix::fs::FsWord = 0x5846_5342;
         if rustix::fs::fstatfs(&self.file).is_ok_and(|found| matches!(found.f_type, EXT4 | XFS)) {
             let mut chunk = vec![0; CHUNK_BYTES];
-            let _failure_is_harmless =
+            // This is only an optimization, so a failure is harmless.
+            let _read_result =
                 range.step_by(CHUNK_BYTES).try_for_each(|at| self.file.read_at(&mut chunk, at).map(drop));
         }
     }
@@ -451,7 +452,7 @@ impl Drop for DirLock {
     /// Unlocks explicitly. Closing is not enough, because a child process that another thread is spawning shares the
     /// descriptor until its `exec`.
     fn drop(&mut self) {
-        let _failure_is_ignored = rustix::fs::flock(&self.dir, FlockOperation::Unlock);
+        let _unlock_result = rustix::fs::flock(&self.dir, FlockOperation::Unlock);
     }
 }
 

@@ -116,7 +116,7 @@ impl Driver {
             for grant in work.granted_reads.drain(..) {
                 // Each grant lets a throttled store read begin. Sending it fails only if the waiting task has ended
                 // because the process is stopping.
-                let _waiter_ended = grant.send(());
+                let _send_result = grant.send(());
             }
             if let Some(reason) = work.closing.or(work.drained.then_some(CloseReason::Stopped)) {
                 return Poll::Ready(reason);
@@ -261,7 +261,7 @@ impl Driver {
                 }
                 // The peer's first byte has arrived, and shows whether it starts a TLS handshake.
                 Ok(Decoded::FirstByte { uses_tls }) => {
-                    self.on_opening(uses_tls)?;
+                    self.on_first_byte(uses_tls)?;
                     if self.handshake.is_some() {
                         break ReadState::Progress;
                     }
@@ -319,7 +319,7 @@ impl Driver {
     }
 
     /// Applies the port's TLS mode to a new connection, and starts the handshake if the peer uses TLS.
-    fn on_opening(&mut self, uses_tls: bool) -> Result<(), CloseReason> {
+    fn on_first_byte(&mut self, uses_tls: bool) -> Result<(), CloseReason> {
         let Some((mode, server)) = &self.connection.transport().security.server else { return Ok(()) };
         mode.admit(uses_tls).map_err(|error| self.on_handshake_error(&error))?;
         if uses_tls {

@@ -118,10 +118,10 @@ impl Port {
                 biased;
                 () = &mut cancelled => break,
                 _ = sweep.tick() => self.open.sweep(&self.transport),
-                arrived = acceptor.next() => match arrived {
-                    Ok(arrival) => match &greeter {
-                        Some(greeter) => self.greet(arrival, Arc::clone(greeter)),
-                        None => self.spawn_driver(arrival, Stage::first(self.transport.limits())),
+                accept_result = acceptor.next() => match accept_result {
+                    Ok(accepted) => match &greeter {
+                        Some(greeter) => self.greet(accepted, Arc::clone(greeter)),
+                        None => self.spawn_driver(accepted, Stage::first(self.transport.limits())),
                     },
                     Err(AcceptError::Refused) => add(&self.counters.refused, 1),
                     Err(AcceptError::Failed) => add(&self.counters.accept_errors, 1),
@@ -135,15 +135,15 @@ impl Port {
     }
 
     /// Runs the greeter in its own task, so that a slow peer delays no other.
-    fn greet(&self, arrival: AcceptedConnection, greeter: Arc<dyn Greeter>) {
+    fn greet(&self, accepted: AcceptedConnection, greeter: Arc<dyn Greeter>) {
         let port = self.clone();
         self.tasks.spawn(TaskKind::Connection, &self.owner, async move {
             let greeted = tokio::select! {
-                greeted = greeter.greet(arrival) => greeted,
+                greeted = greeter.greet(accepted) => greeted,
                 () = port.tasks.cancelled() => None,
             };
-            let Some(arrival) = greeted else { return };
-            port.spawn_driver(arrival, Stage::Frames);
+            let Some(accepted) = greeted else { return };
+            port.spawn_driver(accepted, Stage::Frames);
             if port.tasks.is_cancelled() {
                 // The listener may already have drained its connections for the shutdown, so this late one must be
                 // drained here.

@@ -54,7 +54,7 @@ pub struct LogState {
     pub epochs: Arc<Epochs>,
     /// Whether the epochs are on disk.
     pub epochs_saved: bool,
-    /// Total number of frames from a leader that this broker has failed to append.
+    /// Total number of appends and truncations that this broker's store has rejected while it followed a leader.
     pub rejected_frames: u64,
     /// A counter that increases with each contact with the leader, or `None` if the broker follows no leader or does
     /// not know yet whether its log matches the leader's.
@@ -87,7 +87,7 @@ pub struct ControllerModeState {
 /// work.
 const CONFIRM_INTERVAL_MILLIS: i64 = 10;
 
-/// Why a link is closed. Both ends of a link use this type, so "this log" is the log of the end that closes it.
+/// Why a link is closed. Both ends of a link use this type, so "this log" is the log of the broker closing it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkCloseReason {
     /// Nothing was received within the idle timeout.
@@ -156,7 +156,7 @@ pub enum LinkCloseReason {
          add it again"
     )]
     NoCommonEpoch,
-    /// The follower could not append the received bytes.
+    /// The follower's store rejected an append of the received bytes, or a truncation.
     #[error("the received data could not be appended; see the broker's log output")]
     AppendRejected,
     /// The link's term differs from that of this member or its peer, or the leader has stepped down.
@@ -169,11 +169,11 @@ pub enum LinkCloseReason {
     },
 }
 
-fn describe_term_mismatch(link: Option<Term>, now: Option<Term>) -> String {
+fn describe_term_mismatch(link: Option<Term>, current: Option<Term>) -> String {
     let describe = |term: Option<Term>| term.map_or_else(|| "no term".to_owned(), |term| format!("term {term}"));
-    match link == now {
+    match link == current {
         true => "the contacted broker is not the leader".to_owned(),
-        false => format!("the link has {}, but the broker now has {}", describe(link), describe(now)),
+        false => format!("the link has {}, but the broker now has {}", describe(link), describe(current)),
     }
 }
 
@@ -498,7 +498,7 @@ mod tests {
             assert_eq!(sender.on_report(Moment(0), report(1_880), &log).map(drop), expected);
         };
         let term_mismatch =
-            |now| Err(LinkCloseReason::TermMismatch { link_term: Some(Term(3)), current_term: Some(Term(now)) });
+            |term| Err(LinkCloseReason::TermMismatch { link_term: Some(Term(3)), current_term: Some(Term(term)) });
         check(true, 3, Ok(()));
         check(false, 3, term_mismatch(3));
         check(true, 4, term_mismatch(4));

@@ -186,9 +186,9 @@ impl Ledger {
 
     /// Stamps the values that a request set explicitly, even if they did not change. It is called after
     /// [`Ledger::put`], which stamps only changed values.
-    pub(super) fn stamp_explicit_values(&mut self, at: Stamp, name: &str, named: &ExplicitValues) {
+    pub(super) fn stamp_explicit_values(&mut self, at: Stamp, name: &str, explicit: &ExplicitValues) {
         let Some(fields) = self.0.get_mut(name).and_then(|record| record.user.as_mut()) else { return };
-        match named {
+        match explicit {
             ExplicitValues::Fields(info) => {
                 for (field, given) in [
                     (&mut fields.password, &info.password),
@@ -347,9 +347,9 @@ mod tests {
     fn revocation_on_an_outdated_replica_covers_what_it_has_not_seen() {
         let shared = with_user(&Ledger::default(), 1, &user("u", "p", &[]));
         let ahead = with_user(&shared, 2, &user("u", "unseen", &["a", "b"]));
-        let merge_edit = |named: ExplicitValues| {
+        let merge_edit = |explicit: ExplicitValues| {
             let mut outdated = shared.clone();
-            outdated.stamp_explicit_values(Stamp(3), "u", &named);
+            outdated.stamp_explicit_values(Stamp(3), "u", &explicit);
             merged(&ahead, &outdated)
         };
         assert_eq!(describe(&merge_edit(ExplicitValues::Entries(user("u", "p", &["a"])))), ["u:unseen Topic:b"]);

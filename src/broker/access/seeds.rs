@@ -57,7 +57,8 @@ fn configured_users(config: &Broker) -> Result<AccessTable, LoadError> {
             username: credentials.access_key.clone(),
         };
         if table.user(&info.username).is_none() {
-            let created = table.create_user(&info, true);
+            let is_caller_super = true;
+            let created = table.create_user(&info, is_caller_super);
             created.map_err(|error| LoadError::Seed { name: info.username, reason: error.to_string() })?;
         }
     }

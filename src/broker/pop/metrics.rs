@@ -11,16 +11,16 @@ impl PopState {
         self.service.as_ref().map_or(0, |service| service.polls.len())
     }
 
-    /// Returns the POP metrics, or `None` if no group uses POP at this broker. `uncommitted_offsets` counts the
-    /// consumer offsets that wait for their checkpoints to become durable. `overdue_checkpoints` counts the checkpoints
-    /// whose invisible time has ended and whose messages are not in the retry topic yet.
+    /// Returns the POP metrics, or `None` if no group uses POP at this broker.
     #[must_use]
     pub fn metrics(&self, now: Millis) -> Option<PopMetrics> {
         let service = self.service.as_ref().filter(|service| !service.is_idle())?;
-        // `leases` is the table of in-flight messages and their checkpoints.
+        // `leases` is the table of in-flight messages and their checkpoints. A checkpoint is overdue if its invisible
+        // time has ended and its messages are not in the retry topic yet.
         let oldest_overdue = service.leases.expired().next().and_then(|id| service.leases.get(id));
         Some(PopMetrics {
             checkpoints: service.leases.checkpoints().len(),
+            // These consumer offsets wait for their checkpoints to become durable.
             uncommitted_offsets: service.commit_rounds.pending_count(),
             overdue_checkpoints: service.leases.expired().count(),
             overdue_millis: oldest_overdue

@@ -298,7 +298,8 @@ impl PopState {
     /// Starts, stops or restarts the service to match the broker's role. `serves_consumers` says whether the broker
     /// delivers messages now, as a master or an acting master.
     pub(super) fn apply_role(&mut self, serves_consumers: bool, cx: &mut Context<'_>) {
-        if self.service.as_ref().is_some_and(|service| !serves_consumers || service.can_write == cx.turn.is_slave()) {
+        let can_write = !cx.turn.is_slave();
+        if self.service.as_ref().is_some_and(|service| !serves_consumers || service.can_write != can_write) {
             self.stop_service(cx.turn, cx.effects);
         }
         self.paused_until.take_if(|until| *until <= cx.turn.time.steady);

@@ -249,7 +249,7 @@ fn mailbox_limit(config: &Broker) -> usize {
     2 * config.limits.inflight_requests + config.requests.pull_queue
 }
 
-/// Starts the tasks that serve and replicate users, in the task group of `env`.
+/// Starts the tasks that manage and replicate ACL users, in the task group of `env`.
 fn start_users(
     (config, context): (&Arc<Broker>, AccessContext),
     (resources, env): (&ActorResources, &Env),
@@ -474,9 +474,9 @@ fn new_dledger_member(
 /// Returns a master's known slaves, and those it must wait for before accepting writes.
 ///
 /// The master waits for all known slaves after an unclean shutdown, or if one of them may have been acting master,
-/// because they may be ahead of it. If the master must resync, it waits for a slave to copy the log from, even if it
-/// knows none. The list comes from a file because the NameServers may have just restarted too and may not know the
-/// slaves yet.
+/// because they may be ahead of it. A master that must resync waits even if it knows no slaves, because it needs one
+/// from which to copy the log. The list comes from a file because the NameServers may have just restarted too and may
+/// not know the slaves yet.
 fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<SlavesFile>), StartError> {
     if initial_role(config).0 == Role::Slave {
         return Ok((SlavesFile::default(), None));

@@ -1,8 +1,7 @@
 //! Keys of DLedger group members (Java: `MessageStoreConfig`, `DLedgerConfig`), and the mqcontainer keys under `raft.`.
 //!
 //! Each entry has a name, a type, a default and a description. In `Key::with_derived_default`, the default is not a
-//! value but a text that says how the value is determined. `reloadable` keys can be changed at run time. `Kind::Span`
-//! is a pair of durations in milliseconds, the shorter first.
+//! value but a text that says how the value is determined. `reloadable` keys can be changed at run time.
 
 use super::{Key, Kind, millis};
 
@@ -39,6 +38,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     Key::new(
         "raft.election_timeout_millis",
+        // The value is a pair of durations in milliseconds, the shorter first.
         Kind::Span { min: 50, max: 600_000 },
         "1000;2000",
         "Time without contact from the leader after which a member starts an election. Each timeout is chosen at \

@@ -55,8 +55,8 @@ use crate::container::shared::Shared;
 /// Maximum number of start attempts for a master while the NameServers route its broker name to another live master.
 ///
 /// The other master may be about to stop, so retrying is useful. After about a minute this broker gives up, so that it
-/// cannot take over the name during a brief outage of the other master. A master with a shorter commit log gives up
-/// immediately.
+/// cannot take over the name during a brief outage of the other master. If its commit log is shorter than the other
+/// master's, it gives up immediately.
 const DUPLICATE_MASTER_STARTS_MAX: u32 = 6;
 
 /// The action to take if a broker's first start fails.
@@ -106,7 +106,7 @@ impl LifecycleHandle {
             upstream: Arc::new(upstream),
             raft_status,
             reported_master: None,
-            duplicate_refusals: 0,
+            duplicate_master_refusals: 0,
         };
         let label = Arc::clone(&task.label);
         drop(tasks.spawn(TaskKind::Supervisor, &label, task.run(policy)));
@@ -153,7 +153,7 @@ impl LifecycleHandle {
     pub(super) async fn wait_online(&self) {
         let mut state = self.state.clone();
         // An error means that the lifecycle task has ended, so there is nothing left to wait for.
-        let _ended = state.wait_for(|state| state.is_settled() && !state.is_joining()).await;
+        let _wait_result = state.wait_for(|state| state.is_settled() && !state.is_joining()).await;
     }
 
     /// Returns whether both handles refer to the same lifecycle task.
@@ -206,7 +206,7 @@ struct LifecycleTask {
     /// The master addresses that the NameServers last reported.
     reported_master: Option<Upstream>,
     /// Number of consecutive starts that failed because another master had the same broker name.
-    duplicate_refusals: u32,
+    duplicate_master_refusals: u32,
 }
 
 impl LifecycleTask {
@@ -242,7 +242,7 @@ impl LifecycleTask {
     async fn wait_for_restart(&self, backoff: &mut RestartBackoff, reason: &str, gives_up: bool) -> bool {
         let now = self.now();
         let Action::StartAt(at) = backoff.apply(now, Event::Failed) else { return false };
-        let restart_at = (!gives_up && self.duplicate_refusals < DUPLICATE_MASTER_STARTS_MAX).then_some(at);
+        let restart_at = (!gives_up && self.duplicate_master_refusals < DUPLICATE_MASTER_STARTS_MAX).then_some(at);
         self.state.send_replace(State::Failed { reason: reason.into(), restart_at });
         if gives_up {
             return false;
@@ -332,7 +332,7 @@ impl LifecycleTask {
             recovered: progress.records(),
             messages: started.retained_messages,
             joining: waiting_for,
-            // `apart` tells operators why the commit log has, or may have, diverged from another broker's.
+            // `apart` warns operators that the commit log has, or may have, diverged from that of another broker.
             apart: empty_master_unready_reason(&self.config.identity, &started, &self.shared.registrar),
         };
         let Serving { messages, recovered, .. } = serving;
@@ -342,9 +342,8 @@ impl LifecycleTask {
         // up, so in the opposite order it could briefly be reported as ready.
         self.update_upstream();
         self.state.send_replace(State::Serving(serving));
-        // Decide whether slaves in this process may find this broker while it is pre-online. Without
-        // `enableSlaveActingMaster` they must, because they initiate the connection for which a pre-online master is
-        // waiting.
+        // Without `enableSlaveActingMaster` (`group.acting_master`), slaves in this process must find this broker even
+        // while it is pre-online, because they initiate the connection for which a pre-online master is waiting.
         let is_visible_to_local_slaves = !is_pre_online || !self.config.group.acting_master;
         self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_visible_to_local_slaves);
         Ok(RunningBroker { started, ports, members, dledger_member })
@@ -370,7 +369,7 @@ impl LifecycleTask {
         online: bool,
     ) -> Result<(), String> {
         self.shared.access.set_users_loaded(&self.config.identity);
-        let previous_refusals = std::mem::take(&mut self.duplicate_refusals);
+        let previous_refusals = std::mem::take(&mut self.duplicate_master_refusals);
         if previous_refusals == 0 {
             gate.open(started.handle.clone());
         }
@@ -475,7 +474,8 @@ impl LifecycleTask {
         let duplicate_masters = self.shared.registrar.duplicate_masters();
         let duplicate = duplicate_masters.borrow().get(&self.config.identity).cloned();
         let DuplicateMaster { reason, has_shorter_log } = duplicate.filter(|_| !self.config.uses_elections())?;
-        self.duplicate_refusals = if has_shorter_log { DUPLICATE_MASTER_STARTS_MAX } else { previous_refusals + 1 };
+        self.duplicate_master_refusals =
+            if has_shorter_log { DUPLICATE_MASTER_STARTS_MAX } else { previous_refusals + 1 };
         Some(reason)
     }
 

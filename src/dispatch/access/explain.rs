@@ -1,8 +1,5 @@
 //! Handler of `EXPLAIN_ACCESS`, an mqcontainer-specific request that returns why a user may or may not perform an
 //! action on a resource of this broker.
-//!
-//! `Rules::Open` means that access control is off, `Rules::Table` is ACL 2.0, and `Rules::Plain` is ACL 1.0.
-//! `Caller::Container` has signed with the container's credentials from `[security]`.
 
 use std::net::IpAddr;
 
@@ -28,8 +25,10 @@ pub(super) fn explain(broker: &BrokerPolicy, caller: &Caller, command: &Command,
         Ok(query) => query,
         Err(reason) => return error(response::INVALID_PARAMETER, reason),
     };
+    // `Rules::Open` means that access control is off, `Rules::Table` is ACL 2.0, and `Rules::Plain` is ACL 1.0.
     let rules = broker.rules();
     let may_query = match (caller, &rules) {
+        // `Caller::Container` has signed with the container's credentials from `[security]`.
         (Caller::Container | Caller::User { is_super: true, .. }, _) => true,
         (Caller::User { name, .. }, _) if **name == *query.user => true,
         (Caller::User { name, .. }, Rules::Plain(acl)) => acl.is_admin(name),

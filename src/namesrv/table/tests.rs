@@ -374,11 +374,11 @@ fn a_registration_can_delete_unlisted_topics() {
 #[test]
 fn a_slave_acts_as_master_when_there_is_none() {
     let master_and_slave = [register("a", 0, "h0", 1).acting(Some(true)), register("a", 1, "h1", 2).acting(Some(true))];
-    let master = "a:1 master h0 h0-ha";
+    let master_info = "a:1 master h0 h0-ha";
     check_with_acting_master(
         [&master_and_slave[..], &[Close(1), Route("T")]].concat(),
         &[
-            master,
+            master_info,
             "a:0 gone",
             "tell h1 that a:1 at h1 is lowest, off Some(\"h0\"), ha None",
             "route T: [{0: \"h1\"}]",
@@ -390,13 +390,13 @@ fn a_slave_acts_as_master_when_there_is_none() {
     // When the slave leaves, the master is unaffected and no notification is sent.
     check_with_acting_master(
         [&master_and_slave[..], &[Close(2), Route("T")]].concat(),
-        &[master, "a:1 gone", "route T: [{0: \"h0\"}]", "a 0=h0", "T a=6", "U a=6"],
+        &[master_info, "a:1 gone", "route T: [{0: \"h0\"}]", "a 0=h0", "T a=6", "U a=6"],
     );
     // When the master returns, the topics are writable again and the slave is notified.
     check_with_acting_master(
         [&master_and_slave[..], &[Close(1), register("a", 0, "h0", 3).acting(Some(true)), Route("T")]].concat(),
         &[
-            master,
+            master_info,
             "a:0 gone",
             "tell h1 that a:1 at h1 is lowest, off Some(\"h0\"), ha None",
             "tell h1 that a:0 at h0 is lowest, off None, ha Some(\"h0-ha\")",
@@ -413,7 +413,7 @@ fn a_slave_acts_as_master_when_there_is_none() {
     );
     check(
         [&master_and_slave[..], &[Close(1), Route("T"), Route("X")]].concat(),
-        &[master, "a:0 gone", "route T: [{1: \"h1\"}]", "no route to X", "a 1=h1", "T a=4", "U a=4"],
+        &[master_info, "a:0 gone", "route T: [{1: \"h1\"}]", "no route to X", "a 1=h1", "T a=4", "U a=4"],
     );
 }
 

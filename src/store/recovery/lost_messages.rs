@@ -24,7 +24,7 @@ pub(crate) fn record_loss(disk: &dyn Disk, path: &Path, position: PhysicalOffset
     let mut text = String::new();
     for position in positions {
         // Writing to a string does not fail.
-        let _infallible = writeln!(text, "{position}");
+        let _write_result = writeln!(text, "{position}");
     }
     disk.replace(path, text.as_bytes(), None).map_err(Error::io("write", path))
 }

@@ -446,8 +446,8 @@ mod tests {
     #[test]
     fn the_replica_equals_the_log_for_any_frame_size() {
         let log = log(0);
-        for frame in 1..log.len() + 1 {
-            assert_eq!(replicate(&log, &[frame]).0, log, "frames of {frame}");
+        for frame_len in 1..log.len() + 1 {
+            assert_eq!(replicate(&log, &[frame_len]).0, log, "frames of {frame_len}");
         }
         for frames in [[1, 700, 91], [8, 1, 1015], [115, 8, 3]] {
             assert_eq!(replicate(&log, &frames).0, log, "{frames:?}");
@@ -469,14 +469,14 @@ mod tests {
 
     /// Asserts that `bytes` are rejected at `position` for `reason`, whether they arrive in one frame or byte by byte.
     fn check_corruption(bytes: &[u8], position: i64, reason: &str) {
-        for frame in [bytes.len(), 1] {
+        for frame_len in [bytes.len(), 1] {
             let mut stream = stream();
-            let corruption = bytes.chunks(frame).find_map(|frame| {
+            let corruption = bytes.chunks(frame_len).find_map(|frame| {
                 let mut frame = Bytes::copy_from_slice(frame);
                 std::iter::from_fn(|| stream.next_chunk(&mut frame).transpose()).find_map(Result::err)
             });
             let expected = AppendError::Corrupt { position: PhysicalOffset(position), reason: reason.to_owned() };
-            assert_eq!(corruption, Some(expected), "frames of {frame}");
+            assert_eq!(corruption, Some(expected), "frames of {frame_len}");
         }
     }
 

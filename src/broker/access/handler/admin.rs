@@ -5,7 +5,7 @@
 //! In both cases no change reaches the slave from its master, so there is no other way to revoke a right on the slave.
 //!
 //! A `Session` lasts while the broker keeps one role as master or slave. A slave's `Link` is the state of the
-//! replication of users from its master. A new master is "current" once it has merged the users of enough replicas.
+//! replication of users from its master.
 
 use std::time::Duration;
 
@@ -40,6 +40,7 @@ enum Destination {
 
 impl Users {
     pub(super) async fn respond_to_admin(&self, command: Command) -> Result<Command, Error> {
+        // A new master is "current" once it has merged the users of enough replicas.
         self.wait_until_current().await;
         let snapshot = self.storage.snapshot();
         let (table, container_credentials) = (&snapshot.table, &self.context.container_credentials);
@@ -85,9 +86,10 @@ impl Users {
             destination = self.destination(session);
             destination.is_some()
         });
+        // After a timeout, `destination` is still `None`.
         let _has_timed_out = tokio::time::timeout(LINK_TIMEOUT, destination_known).await.is_err();
         match destination {
-            Some(Destination::Local(session)) => {
+            Some(Destination::Local(session_id)) => {
                 let (container_credentials, now) =
                     (self.context.container_credentials.clone(), self.env.clock.now_millis());
                 let applied = self.storage.update(move |content, table| {
@@ -95,7 +97,7 @@ impl Users {
                 });
                 let (result, saved) = applied.await?;
                 result?;
-                self.await_replicas(session, saved.revision).await.map(|()| ok())
+                self.await_replicas(session_id, saved.revision).await.map(|()| ok())
             }
             Some(Destination::Master(master)) => self.forward(&master, command).await,
             Some(Destination::Stopped) => Err(stopping()),

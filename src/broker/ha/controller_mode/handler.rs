@@ -2,9 +2,8 @@
 //! replica, and turns the replica's effects (the operations that it requests) into broker actions.
 //!
 //! `Core` is the state of the whole broker, and `Turn` is the context of the current batch of events. A `Term` is a
-//! master epoch here. The confirm offset is the offset up to which consumers may read the log. A greeting is the set of
-//! extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO. The lease is the period in which the
-//! Controller elects no other master. A revision is a metadata table's change count.
+//! master epoch here. The confirm offset is the offset up to which consumers may read the log. A revision is a
+//! metadata table's change count.
 
 use smallvec::SmallVec;
 
@@ -263,14 +262,14 @@ impl HaState {
 }
 
 /// Returns how many slaves must have a new topic or group before it is acknowledged in Controller mode, or `None` if
-/// this mode adds no requirement. `is_message` is true if the response is for a sent message rather than an admin
+/// this mode adds no requirement. `is_send` is true if the response is for a sent message rather than an admin
 /// request.
-pub(in crate::broker) fn slaves_required_for_metadata(turn: &Turn, is_message: bool) -> Option<usize> {
+pub(in crate::broker) fn slaves_required_for_metadata(turn: &Turn, is_send: bool) -> Option<usize> {
     let mode = turn.config.controller_mode.as_ref()?;
-    (mode.all_ack || !is_message).then_some(ALL_IN_SYNC_STATE_SET)
+    (mode.all_ack || !is_send).then_some(ALL_IN_SYNC_STATE_SET)
 }
 
-/// Handles the extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO (906).
+/// Handles a greeting: the extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO (906).
 pub(in crate::broker) fn handle_replica_greeting(
     ha: &mut HaState,
     responses: &mut PendingResponses,

@@ -141,8 +141,8 @@ impl SlaveSyncTask {
     }
 
     /// Waits until the slave has the master's users. The next watch lets the slave join the SyncStateSet and thus be
-    /// elected, and a master without the users would reject their requests. The wait is limited, so that a slave that
-    /// lacks the super user credentials to fetch users still gets topics.
+    /// elected, and as master it would reject the requests of users that it lacks. The wait is limited, so that a slave
+    /// without the super user credentials to fetch users still gets topics.
     async fn await_users(&self, master: &str) {
         if let Some(mut synced_with) = self.users_synced_with.clone() {
             let synced = synced_with.wait_for(|address| address.as_deref() == Some(master));
@@ -258,8 +258,8 @@ fn entry_count(response: &Command) -> usize {
 /// not be adopted until the replication link shows that the logs still match. A DLedger member needs no such check,
 /// because an elected leader has all committed data.
 fn is_log_replicating(log: &LogState, contacts_at_failure: u64) -> bool {
-    log.term.is_some() && log.controller_mode.is_none()
-        || log.leader_contacts.is_some_and(|contact_count| contact_count > contacts_at_failure)
+    let is_dledger_member = log.term.is_some() && log.controller_mode.is_none();
+    is_dledger_member || log.leader_contacts.is_some_and(|contact_count| contact_count > contacts_at_failure)
 }
 
 /// Returns the link's current contact count if the request failed, and the unchanged `contacts_at_failure` otherwise.

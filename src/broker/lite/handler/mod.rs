@@ -5,8 +5,7 @@
 //! lite topic to another client (`journal.rs`). A *lease* is a delivered batch of messages that is not fully
 //! acknowledged (`inflight.rs`).
 //!
-//! Each lite topic is stored as one queue, and a `pair` is a queue name with a consumer group. `Core` is the state of
-//! the whole broker.
+//! Each lite topic is stored as one queue.
 
 pub(crate) mod admin;
 
@@ -169,7 +168,7 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     } else {
         arrival.queue_offset
     };
-    // The empty group name sorts before all groups of this queue.
+    // Offsets are sorted by (queue name, group) pair, so the empty group name precedes all pairs of this queue.
     let first = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
     let pairs = core.consumption.offsets.iter_after(Some(&first)).take_while(|(pair, ..)| pair.topic == arrival.topic);
     let ahead = pairs.filter(|(_, offsets, _)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid));

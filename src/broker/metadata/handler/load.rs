@@ -243,11 +243,11 @@ pub(crate) fn restore_lost_tables(
 /// Returns whether the store's content implies that the file was written before. An offsets file is only created once
 /// there is an offset to save.
 fn should_exist(catalogue: &Catalogue, turn: &Turn, file: ConfigFile) -> bool {
-    let queues = turn.view.topics_with_queues();
+    let stored_topics = turn.view.topics_with_queues();
     match file {
-        ConfigFile::Topics | ConfigFile::Groups => !queues.is_empty(),
+        ConfigFile::Topics | ConfigFile::Groups => !stored_topics.is_empty(),
         ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => catalogue.groups.has_user_groups(),
-        ConfigFile::DelayOffsets => queues.iter().any(|(topic, _)| **topic == *topic_name::SCHEDULE),
+        ConfigFile::DelayOffsets => stored_topics.iter().any(|(topic, _)| **topic == *topic_name::SCHEDULE),
         ConfigFile::RequestModes | ConfigFile::OrderInfo => false,
     }
 }

@@ -54,7 +54,7 @@ impl ActorHost {
                 None => Err("the client has just disconnected".to_owned()),
             };
             // The send fails only if the actor has ended and no longer needs the result.
-            let _actor_ended = results.send(Inbound::Event(Event::ReplyPushed { reply, response })).await;
+            let _send_result = results.send(Inbound::Event(Event::ReplyPushed { reply, response })).await;
         };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
     }

@@ -72,9 +72,9 @@ impl ActorHost {
     pub(super) fn refresh_upstream(&self, core: &Core) {
         let FollowedLeader { term, leader, request_address } = self.followed_leader;
         let Some(config) = &core.turn.config.dledger else { return };
-        let address = leader.and_then(|leader| config.peer(leader.0)).map(|peer| peer.address.clone());
+        let ha_address = leader.and_then(|leader| config.peer(leader.0)).map(|peer| peer.address.clone());
         let local_link = leader.and_then(|leader| self.resources.local_links.borrow().get(&leader).cloned());
-        let leader = LeaderEndpoint { address: address.clone(), local_link, term };
+        let leader = LeaderEndpoint { address: ha_address.clone(), local_link, term };
         self.resources.leader.send_if_modified(|current| {
             let is_changed = *current != leader;
             *current = leader;
@@ -82,7 +82,7 @@ impl ActorHost {
         });
         // Metadata is fetched from the leader's request address.
         let upstream =
-            Upstream { address: request_address.map(|at| at.to_string()), ha_address: address, local_link: None };
+            Upstream { address: request_address.map(|at| at.to_string()), ha_address, local_link: None };
         self.resources.upstream.send_if_modified(|current| {
             let is_changed = *current != upstream;
             *current = upstream;

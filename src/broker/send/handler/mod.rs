@@ -124,7 +124,7 @@ impl Core {
             command,
             &mut properties,
         )?;
-        let (delay_level, is_timed) =
+        let (delay_level, is_timer) =
             if dead_letter_queue.is_some() { (0, false) } else { (directives.delay_level, directives.timed) };
         let (mut topic, mut queue) = dead_letter_queue.unwrap_or((topic, reported_queue));
         let unique_key = complete_properties(&mut self.unique_ids, &self.turn, now, &directives, &mut properties);
@@ -149,7 +149,7 @@ impl Core {
             properties: properties.into(),
             body: command.body.to_bytes(),
         };
-        let timer_slot = if is_timed { enqueue::transform_timer_message(&self.turn, &mut message)? } else { None };
+        let timer_slot = if is_timer { enqueue::transform_timer_message(&self.turn, &mut message)? } else { None };
         // A message that a consumer sends back, or that an acting master forwards, was already accepted by a broker
         // once. It must not be rejected for the size of its properties now, so remove dispensable ones until it fits.
         if was_stored_before || topic_name::is_retry(header.topic) {
@@ -375,8 +375,8 @@ fn with_capacity_for_broker_properties(turn: &Turn, client_properties: &str) -> 
     properties
 }
 
-/// Adds the broker's properties and removes any that only a broker may set. Returns the message's unique key,
-/// generating one if necessary.
+/// Removes client-supplied properties that only a broker may set, then adds this broker's own. Returns the message's
+/// unique key, generating one if necessary.
 fn complete_properties(
     unique_ids: &mut UniqueIds,
     turn: &Turn,

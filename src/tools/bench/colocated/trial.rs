@@ -68,10 +68,10 @@ struct Load<'a> {
 impl TrialRunner<'_> {
     /// Returns the number of samples of a run in which no step fails.
     pub(super) fn planned_samples(&self) -> u64 {
-        let Arguments { rounds, rates, hosts, .. } = self.arguments;
+        let Arguments { rounds, rates, hosts: broker_counts, .. } = self.arguments;
         let load_steps = (rates.len() + [Step::IdleNeighbour, Step::Saturated, Step::NoisyNeighbour].len()) as u64;
         // In each round, both mqcontainer deployments run the load steps, one crash and the broker counts.
-        let mqcontainer_samples = 2 * u64::from(*rounds) * (load_steps + 1 + hosts.len() as u64);
+        let mqcontainer_samples = 2 * u64::from(*rounds) * (load_steps + 1 + broker_counts.len() as u64);
         mqcontainer_samples
             + self.class_path.map_or(0, |_| u64::from(*rounds) * load_steps + u64::from(JAVA_CRASHES_MAX.min(*rounds)))
     }
@@ -106,8 +106,9 @@ impl TrialRunner<'_> {
         kind: DeploymentKind,
         record: &mut impl FnMut(Step, MetricValues),
     ) -> Result<(), Error> {
-        for brokers in &self.arguments.hosts {
-            let (step, metrics) = (Step::BrokerCount(*brokers), self.measure_broker_count(kind, *brokers).await);
+        let broker_counts = &self.arguments.hosts;
+        for count in broker_counts {
+            let (step, metrics) = (Step::BrokerCount(*count), self.measure_broker_count(kind, *count).await);
             // If the brokers fail to start, record the step without metrics, which counts as not hosted.
             record(step, metrics.as_ref().ok().cloned().unwrap_or_default());
             if !is_hosted(step, &metrics?) {
@@ -170,11 +171,11 @@ impl TrialRunner<'_> {
             duration: light_load.duration + self.pick_duration(NEIGHBOUR_OVERRUN),
             ..self.full_load()
         };
-        let (beside, saturated) =
+        let (light_report, heavy_report) =
             tokio::join!(self.run_send_load(brokers, light_load), self.run_send_load(brokers, heavy_load));
         record(
             Step::NoisyNeighbour,
-            with_failures_of(metrics_from_report(&beside?), &metrics_from_report(&saturated?)),
+            with_failures_of(metrics_from_report(&light_report?), &metrics_from_report(&heavy_report?)),
         );
         Ok(())
     }
