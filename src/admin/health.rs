@@ -83,7 +83,9 @@ impl AdminClient {
         };
         let mut health = Health { problems: Vec::new(), namesrvs: Vec::new(), brokers: Vec::new() };
         for (address, view) in self.namesrvs().iter().zip(&views) {
-            health.namesrvs.push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count_brokers) });
+            health
+                .namesrvs
+                .push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count_brokers) });
             match view {
                 Err(error) => health.problems.push(error.to_string()),
                 Ok(view) if view != groups => {

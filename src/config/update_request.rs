@@ -198,8 +198,9 @@ impl Broker {
         // `idle` is set for a key that has no effect in mqcontainer.
         let key = Section::Broker.key(name).filter(|key| key.idle.is_none())?;
         let value = self.values.entries.get(name)?.value.to_string();
-        let file =
-            self.file_to_save(key, &value).filter(|_| !self.is_protected(name) && !MAY_CONFLICT_KEYS.contains(&name))?;
+        let file = self
+            .file_to_save(key, &value)
+            .filter(|_| !self.is_protected(name) && !MAY_CONFLICT_KEYS.contains(&name))?;
         Some(Change { key: key.name, from: value.clone(), to: value, file: Some(file.to_owned()) })
     }
 

@@ -65,7 +65,9 @@ pub(super) fn replay(disk: &dyn Disk, data_dir: &Path) -> io::Result<Snapshot> {
                 ParsedEntry::Incomplete { needed } => {
                     return Err(io::Error::other(format!("at {position}: an entry of {needed} bytes")));
                 }
-                ParsedEntry::Corrupt(corruption) => return Err(io::Error::other(format!("at {position}: {corruption}"))),
+                ParsedEntry::Corrupt(corruption) => {
+                    return Err(io::Error::other(format!("at {position}: {corruption}")));
+                }
             };
             if let Some((kind, json)) = entry.body.split_first_chunk() {
                 apply(&mut groups, u16::from_be_bytes(*kind), from_java(json).map_err(io::Error::other)?);

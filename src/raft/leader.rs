@@ -89,7 +89,10 @@ impl Raft {
         let transfer_deadline = leader_state.transfer.map_or(Moment(i64::MAX), |transfer| transfer.deadline);
         // In `step_down_deadline`, the leader counts towards the majority as if it had acknowledged its own heartbeat
         // at the time passed in. Passing a time far in the future makes the deadline depend only on the followers.
-        leader_state.next_heartbeat_at.min(self.step_down_deadline(Moment(i64::MAX / 2), leader_state)).min(transfer_deadline)
+        leader_state
+            .next_heartbeat_at
+            .min(self.step_down_deadline(Moment(i64::MAX / 2), leader_state))
+            .min(transfer_deadline)
     }
 
     /// Runs the leader's timers: stepping down, abandoning a transfer and sending heartbeats.

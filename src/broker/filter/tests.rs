@@ -137,7 +137,10 @@ fn turn_parses_one_long_expression_and_defers_other_requests_in_order() {
             (0..REQUESTS).map(|first| consume_request(code, 0, &(shops_expression(first) + " OR"))).collect();
         broker.send_together(&invalid, ALLOW_FAST_PATH);
         assert_eq!(broker.yields, REQUESTS);
-        assert_eq!(broker.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(), [SUBSCRIPTION_PARSE_FAILED; REQUESTS]);
+        assert_eq!(
+            broker.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(),
+            [SUBSCRIPTION_PARSE_FAILED; REQUESTS]
+        );
         assert!(broker.replies.is_sorted_by_key(|(id, _)| *id));
 
         broker.send_together(&vec![consume_request(code, 0, &shops_expression(0)); REQUESTS], ALLOW_FAST_PATH);

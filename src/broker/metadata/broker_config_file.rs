@@ -153,7 +153,12 @@ mod tests {
         file_writes.on_update(RequestId(5), Vec::new(), Remarks::default(), &mut actions);
         file_writes.on_written(Ok(()), &mut actions);
         check(&mut actions, &[(4, 0), (5, 0)], &[]);
-        file_writes.on_update(RequestId(6), vec![Change { file: None, ..change("a", "3") }], Remarks::default(), &mut actions);
+        file_writes.on_update(
+            RequestId(6),
+            vec![Change { file: None, ..change("a", "3") }],
+            Remarks::default(),
+            &mut actions,
+        );
         check(&mut actions, &[(6, 0)], &[]);
     }
 }

@@ -196,7 +196,11 @@ impl Groups {
     ///
     /// If the differences between the two tables have already been computed, passing them avoids comparing every group
     /// again.
-    pub fn adopt_from_master(&mut self, master: &SubscriptionGroupTable, differences: Option<Differences>) -> Vec<Arc<str>> {
+    pub fn adopt_from_master(
+        &mut self,
+        master: &SubscriptionGroupTable,
+        differences: Option<Differences>,
+    ) -> Vec<Arc<str>> {
         let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } = master;
         if subscription_group_table.is_empty() {
             return Vec::new();

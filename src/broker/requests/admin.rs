@@ -89,9 +89,7 @@ impl Core {
             request::UPDATE_AND_CREATE_TOPIC => topics::update_topic(metadata, turn, command)?.into(),
             request::UPDATE_AND_CREATE_TOPIC_LIST => topics::update_topics(metadata, turn, command)?.into(),
             request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => groups::update_group(metadata, turn, command)?.into(),
-            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
-                groups::update_groups(metadata, turn, command)?.into()
-            }
+            request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => groups::update_groups(metadata, turn, command)?.into(),
             request::UPDATE_AND_GET_GROUP_FORBIDDEN => {
                 groups::update_and_get_group_forbidden(metadata, turn, command)?.into()
             }

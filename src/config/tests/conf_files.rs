@@ -6,7 +6,8 @@ use std::path::Path;
 use super::{diagnostic_lines, fake_host, load};
 use crate::config::{BUILT_IN, Config, summary};
 
-const BROKER_CONF: &str = "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
+const BROKER_CONF: &str =
+    "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
 
 /// Loads `content` as the main file and compares the output: the errors or warnings, or the summary if there are none.
 fn check(content: &[u8], expected: &[&str]) {

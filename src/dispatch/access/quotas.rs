@@ -77,7 +77,8 @@ impl Quotas {
                 let messages = if header.batch { batch::messages(&command.body.to_bytes()).count().max(1) } else { 1 };
                 let bytes = command.body.len() + header.properties.map_or(0, str::len);
                 let amount = Amount { messages: messages as u64, bytes: bytes as u64 };
-                self.admit_send(user, header.topic, amount).map_err(|exceeded| refusal(response::SYSTEM_BUSY, &exceeded))?;
+                self.admit_send(user, header.topic, amount)
+                    .map_err(|exceeded| refusal(response::SYSTEM_BUSY, &exceeded))?;
                 Ok(None)
             }
             PULL_MESSAGE | LITE_PULL_MESSAGE | POP_MESSAGE | POP_LITE_MESSAGE | PEEK_MESSAGE

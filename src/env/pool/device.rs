@@ -122,7 +122,8 @@ impl Device {
             self.queue().can_group_sync = durable;
         }
         // A panic in one callback must not keep the other brokers' callbacks from running.
-        let panics = callbacks.into_iter().filter_map(|callback| catch_unwind(AssertUnwindSafe(|| callback(durable))).err());
+        let panics =
+            callbacks.into_iter().filter_map(|callback| catch_unwind(AssertUnwindSafe(|| callback(durable))).err());
         if let Some(panic) = panics.collect::<Vec<_>>().pop() {
             resume_unwind(panic);
         }

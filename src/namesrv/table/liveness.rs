@@ -102,9 +102,7 @@ impl Table {
     /// Unregisters a broker (UNREGISTER_BROKER). As in Java, it is matched by address, because a Controller may have
     /// changed its id.
     pub fn unregister(&mut self, cluster: &str, name: &str, address: &str, rules: &Rules) -> Removed {
-        self.remove(rules, |group, member| {
-            group.name == name && group.cluster == cluster && member.address == address
-        })
+        self.remove(rules, |group, member| group.name == name && group.cluster == cluster && member.address == address)
     }
 
     /// Returns whether a broker has registered over one of these connections.

@@ -41,7 +41,11 @@ use relay::Relay;
 const HTTP2_PREFACE_START: &[u8] = b"PRI ";
 
 /// Opens the Proxy's remoting port.
-pub(super) fn open(shared: &Arc<Shared>, link_client: Client, dispatch: &Dispatch) -> Result<OpenPort, dispatch::Error> {
+pub(super) fn open(
+    shared: &Arc<Shared>,
+    link_client: Client,
+    dispatch: &Dispatch,
+) -> Result<OpenPort, dispatch::Error> {
     let address = SocketAddr::new(shared.options.bind, shared.options.remoting_port);
     let service = Arc::new(RemotingService { shared: Arc::clone(shared), link_client, relays: Mutex::default() });
     let admission = Admission::new(requests::Port::Broker, AdmissionLimits::default(), Arc::clone(&shared.env.clock));

@@ -60,7 +60,12 @@ pub(in crate::proxy) async fn assignment(
     let assignments = route.readable().flat_map(|broker_queues| {
         let ids = 0..if assigns_per_queue { broker_queues.read_queues } else { 1 };
         ids.map(|id| Assignment {
-            message_queue: Some(to_message_queue(&request.topic, broker_queues, assigns_per_queue.then_some(id), &endpoints)),
+            message_queue: Some(to_message_queue(
+                &request.topic,
+                broker_queues,
+                assigns_per_queue.then_some(id),
+                &endpoints,
+            )),
         })
     });
     Ok(api::QueryAssignmentResponse { status: None, assignments: assignments.collect() })

@@ -199,7 +199,9 @@ impl FlushState {
         }
         let thorough_deadline = self.thorough_interval_start.plus(millis(self.policy.commit_log_thorough_interval));
         if dirty >= i64::from(self.policy.commit_log_least_pages) * PAGE_BYTES {
-            return Some(thorough_deadline.min(self.last_sync_started_at.plus(millis(self.policy.commit_log_interval))));
+            return Some(
+                thorough_deadline.min(self.last_sync_started_at.plus(millis(self.policy.commit_log_interval))),
+            );
         }
         Some(thorough_deadline)
     }

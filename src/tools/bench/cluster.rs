@@ -68,11 +68,8 @@ impl Cluster {
     /// Creates the client for control requests without connecting it.
     pub(super) fn new(common: &CommonArguments, env: &Env) -> Cluster {
         let owner: Arc<str> = "bench".into();
-        let (credentials, tls) = common
-            .resolved_access
-            .clone()
-            .map(|access| (access.credentials, access.tls))
-            .unwrap_or_default();
+        let (credentials, tls) =
+            common.resolved_access.clone().map(|access| (access.credentials, access.tls)).unwrap_or_default();
         let limits = Limits { calls_per_connection: CONTROL_CALLS_MAX, ..Limits::default() };
         let transport = Transport::with_tls(limits, tls.clone());
         let client = Client::new(&owner, &transport, Arc::clone(&env.clock), &env.tasks, None)

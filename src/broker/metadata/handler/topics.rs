@@ -114,7 +114,8 @@ impl Core {
 
 /// Deletes the retry topics of a deleted topic or group. Their tombstones delete the queues on the slaves.
 pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
-    let needs_tombstone = |topic: &&Arc<str>| core.ha.dledger_member().is_none() && core.metadata.topics.get(topic).is_some();
+    let needs_tombstone =
+        |topic: &&Arc<str>| core.ha.dledger_member().is_none() && core.metadata.topics.get(topic).is_some();
     let existing: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
     remove_topics(core, now, topics, actions);
     actions.extend(existing.iter().filter_map(|topic| tombstone::append(&mut core.metadata, &core.turn, None, topic)));

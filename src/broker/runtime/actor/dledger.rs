@@ -81,8 +81,7 @@ impl ActorHost {
             is_changed
         });
         // Metadata is fetched from the leader's request address.
-        let upstream =
-            Upstream { address: request_address.map(|at| at.to_string()), ha_address, local_link: None };
+        let upstream = Upstream { address: request_address.map(|at| at.to_string()), ha_address, local_link: None };
         self.resources.upstream.send_if_modified(|current| {
             let is_changed = *current != upstream;
             *current = upstream;

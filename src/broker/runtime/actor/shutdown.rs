@@ -67,7 +67,8 @@ impl Actor {
         // appear successful.
         errors.extend(self.machine.store.write_failure().map(str::to_owned));
         let now = self.host.now();
-        for event in job_result.map(|job_result| self.machine.store.complete(job_result, now.wall)).unwrap_or_default() {
+        for event in job_result.map(|job_result| self.machine.store.complete(job_result, now.wall)).unwrap_or_default()
+        {
             match event {
                 crate::store::Event::Failed(error) => errors.push(error.to_string()),
                 crate::store::Event::Flushed(flushed) => {

@@ -327,8 +327,8 @@ impl RegistrationPlan {
                 self.merge_members(identity);
                 // A failure is logged only with `enableSlaveActingMaster`. Other groups do not depend on the query, and
                 // NameServers before 5.0 do not support it.
-                let should_log =
-                    is_first_failure && self.brokers.get(identity).is_some_and(|broker| broker.acting_master().is_some());
+                let should_log = is_first_failure
+                    && self.brokers.get(identity).is_some_and(|broker| broker.acting_master().is_some());
                 return error.filter(|_| should_log).map(LogEvent::Failed);
             }
             CallKind::Register | CallKind::Query | CallKind::Heartbeat => {}
