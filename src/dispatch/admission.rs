@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::env::Clock;
-use crate::protocol::codes::response;
+use crate::protocol::codes::{request, response};
 use crate::protocol::command::{Command, FLAG_FROM_PROXY};
 use crate::protocol::requests::{Lane, Permission, Port};
 use crate::remoting::{
@@ -307,7 +307,7 @@ impl Service for AdmissionService {
         // A connection on probation was accepted above the connection limit. It stays open only if its first request
         // comes from another server, a Proxy or an admin tool.
         if connection.is_on_probation() {
-            if !is_server_permission(policy.permission) && request.command.flag & FLAG_FROM_PROXY == 0 {
+            if !is_server_or_admin_request(code, policy.permission) && request.command.flag & FLAG_FROM_PROXY == 0 {
                 let reason = "the process has reached its limit of connections (limits.connections, or ulimit -n)";
                 request.reply.respond(busy_response(reason));
                 return connection.drain();
@@ -352,10 +352,26 @@ impl Service for AdmissionService {
     }
 }
 
-/// Returns whether requests that need `permission` come from other servers or admin tools rather than from producers
-/// and consumers.
-fn is_server_permission(permission: Permission) -> bool {
-    matches!(permission, Permission::ClusterGet | Permission::ClusterUpdate | Permission::List)
+/// Returns whether a request is typical of other servers or admin tools rather than of producers and consumers.
+fn is_server_or_admin_request(code: i32, permission: Permission) -> bool {
+    match permission {
+        Permission::ClusterGet
+        | Permission::ClusterUpdate
+        | Permission::List
+        | Permission::Get
+        | Permission::Create
+        | Permission::Update
+        | Permission::SubAndUpdate
+        | Permission::Delete => true,
+        // Every client queries topic routes, so that query must not give access to the reserve.
+        Permission::Route => code == request::GET_BROKER_CLUSTER_INFO,
+        Permission::Any
+        | Permission::Pub
+        | Permission::Sub
+        | Permission::SubOrGet
+        | Permission::SubOrUpdate
+        | Permission::Refused => false,
+    }
 }
 
 fn busy_response(reason: &str) -> Command {

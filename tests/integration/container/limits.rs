@@ -209,6 +209,26 @@ async fn clients_at_the_connection_limit_do_not_cut_off_servers() -> TestResult<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn admin_tools_connect_at_the_connection_limit() -> TestResult<()> {
+    let port = free_port();
+    let full = start_with("limits.connections = 20", |_| broker_table("a", port)).await?;
+    let broker = format!("127.0.0.1:{port}");
+    let _clients = use_up_connections(&broker).await?;
+    for (address, code) in [
+        (full.namesrv.as_str(), request::GET_BROKER_CLUSTER_INFO),
+        (broker.as_str(), request::GET_TOPIC_CONFIG),
+        (broker.as_str(), request::UPDATE_AND_CREATE_TOPIC),
+        (broker.as_str(), request::DELETE_TOPIC_IN_BROKER),
+    ] {
+        let mut tool = RawConnection::connect(address).await?;
+        let response = tool.call(&command(code, &[("topic", "T")], "")).await?;
+        assert_ne!(response.code, response::SYSTEM_BUSY, "request {code}: {:?}", response.remark);
+    }
+    full.stop().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_at_the_connection_limit_reaches_a_restarted_name_server() -> TestResult<()> {
     let (port, ports) = (free_port(), (free_port(), free_port()));
     let start_namesrv = async || {
