@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::error::Error;
 use super::keys::Section;
+use super::load::STANDALONE_CONTAINER_KEYS;
 use super::raw::RawTable;
 
 /// Returns whether a file is TOML, judging by its extension or a table header. A table header is a reliable sign,
@@ -41,12 +42,16 @@ pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
         }
     }
     let has_key = |key: &str| key_names().any(|name| name == key);
+    let needs_container =
+        key_names().any(|name| is_exclusive_to(Section::Container, name) && !STANDALONE_CONTAINER_KEYS.contains(&name));
     match CANDIDATE_SECTIONS.into_iter().filter(has_exclusive_key).collect::<Vec<_>>().as_slice() {
         [section] => Ok(*section),
         // A container's file into which a broker's setting was put by mistake.
         [Section::Container, Section::Broker] if has_key("brokerConfigPaths") && !has_key("brokerName") => {
             Ok(Section::Container)
         }
+        // A standalone broker's file that also has settings of the whole process.
+        [Section::Container, Section::Broker] if !needs_container => Ok(Section::Broker),
         matching => {
             let candidates = if matching.is_empty() { CANDIDATE_SECTIONS.as_slice() } else { matching };
             let mut kinds =

@@ -34,8 +34,17 @@ const STANDALONE_BROKER_PORT: i64 = 10_911;
 const NAMESRV_ADDR: &str = "namesrvAddr";
 
 /// The keys of `[container]` that may appear in a standalone broker's file.
-pub(super) const STANDALONE_CONTAINER_KEYS: [&str; 3] =
-    ["bindAddress", "fetchNameSrvAddrByDnsLookup", "fetchNamesrvAddrInterval"];
+pub(super) const STANDALONE_CONTAINER_KEYS: [&str; 9] = [
+    "bindAddress",
+    "fetchNameSrvAddrByDnsLookup",
+    "fetchNamesrvAddrInterval",
+    "limits.connections",
+    "limits.inbound_bytes",
+    "limits.partial_bytes",
+    "limits.outbound_bytes",
+    "limits.io_threads",
+    "limits.outbox_frames",
+];
 
 impl Config {
     /// Loads the `content` of `file` and every file that it refers to. For a properties file, the keys determine

@@ -81,6 +81,18 @@ fn a_controller_key_in_a_name_server_file_causes_a_warning_only_if_the_controlle
 }
 
 #[test]
+fn a_standalone_broker_file_sets_the_limits_of_the_process() {
+    let text = format!(
+        "{BROKER}limits.connections=50\nlimits.inbound_bytes=256MiB\nlimits.partial_bytes=64MiB\n\
+         limits.outbound_bytes=128MiB\nlimits.io_threads=2\nlimits.outbox_frames=512\n"
+    );
+    check(text.as_bytes(), &EXPECTED_SUMMARY);
+    let host_env = fake_host(&[], &[("HOME", "/home/mq")]);
+    let (config, _) = Config::load(Path::new("x.conf"), text.as_bytes(), &host_env).unwrap();
+    assert_eq!((config.container.limits.connections, config.container.limits.io_threads), (50, 2));
+}
+
+#[test]
 fn encoding_and_line_endings_do_not_matter() {
     let utf16: Vec<u8> = format!("\u{feff}{BROKER_CONF}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in [

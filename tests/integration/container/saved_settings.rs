@@ -38,7 +38,12 @@ async fn a_standalone_broker_saves_only_what_it_can_start_with() -> TestResult<(
     for taken in [port, port - 2] {
         check(port, &format!("haListenPort={taken}"), response::INVALID_PARAMETER, "could not start again").await;
     }
-    for line in ["bindAddress=127.0.0.2", "metricsExporterType=PROM", "fetchNameSrvAddrByDnsLookup=true"] {
+    for line in [
+        "bindAddress=127.0.0.2",
+        "metricsExporterType=PROM",
+        "fetchNameSrvAddrByDnsLookup=true",
+        "limits.connections=50",
+    ] {
         check(port, line, response::INVALID_PARAMETER, "a.conf and restart the broker").await;
     }
     let twice = format!("namesrvAddr={0};{0}", namesrv.namesrv);
