@@ -1,6 +1,7 @@
 //! Errors of admin operations, and results to which only some brokers contributed.
 
 use crate::protocol::codes::{request_name, response_name};
+use crate::protocol::topic_name;
 use crate::remoting::CallError;
 
 /// The reason why an admin operation failed, as a whole or on one broker.
@@ -52,7 +53,7 @@ pub enum Error {
         broker: String,
     },
     /// A topic, group, broker or message does not exist.
-    #[error("{kind} {name} does not exist")]
+    #[error("{kind} {name} {}", not_found_reason(.kind, .name))]
     NotFound {
         /// The kind of the missing item, such as "topic".
         kind: &'static str,
@@ -80,6 +81,21 @@ impl Error {
 
     pub(super) fn invalid(reason: impl ToString) -> Error {
         Error::Invalid(reason.to_string())
+    }
+}
+
+/// Light message queues have no route and their groups have no configuration, so a lookup fails even if they exist.
+fn not_found_reason(kind: &str, name: &str) -> &'static str {
+    match kind {
+        "topic" if topic_name::is_lmq(name) => {
+            "names a light message queue, which this command does not support; read it with a RocketMQ client, or \
+             delete it with mqcontainer mqadmin deleteTopic"
+        }
+        "group" if topic_name::is_lmq(name) => {
+            "names a group for light message queues, which this command does not support; its offsets are in each \
+             broker's lmqConsumerOffset.json, and Java's mqadmin deleteSubGroup -r true deletes them"
+        }
+        _ => "does not exist",
     }
 }
 

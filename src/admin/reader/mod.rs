@@ -26,6 +26,7 @@ use super::error::successes;
 use super::{AdminClient, Broker, Error, Message, MessageFilter, Partial, Scope};
 use crate::protocol::codes::response;
 use crate::protocol::ids::Millis;
+use crate::protocol::topic_name;
 
 /// How long a broker may hold a pull. A broker that hangs is noticed after this time plus the request timeout.
 const LONG_POLL_TIME: Duration = Duration::from_secs(5);
@@ -151,7 +152,10 @@ impl AdminClient {
         let new_queue_start = if from == Position::Last { Position::Time(self.now()) } else { from };
         let mut reader = Reader::new(Arc::clone(&source), follow, new_queue_start);
         let Partial { value: brokers, mut errors } = match self.brokers_to_query_for(topic, &Scope::default()).await {
-            Err(error @ Error::NotFound { .. }) if follow => Partial { value: Vec::new(), errors: vec![error] },
+            // A light message queue never gets a route, so there is nothing to wait for.
+            Err(error @ Error::NotFound { .. }) if follow && !topic_name::is_lmq(topic) => {
+                Partial { value: Vec::new(), errors: vec![error] }
+            }
             result => result?,
         };
         let found = if follow { None } else { self.look_up_in_indexes(&brokers, topic, &source.filter).await };

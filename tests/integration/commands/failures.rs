@@ -131,3 +131,12 @@ async fn unreachable_namesrvs_are_named_and_one_that_responds_is_enough() -> Tes
     assert!(shell.run("status --brokers 2").expect(UNHEALTHY, "").contains("only 1 of the 2 expected brokers"));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn light_message_queues_are_reported_as_unsupported() -> TestResult<()> {
+    let (_running, shell, _) = one_master("").await?;
+    for line in ["read %LMQ%x", "read %LMQ%x --follow", "topic delete %LMQ%x --yes", "group show %LMQ%g"] {
+        shell.run(line).expect(FAILED, "which this command does not support");
+    }
+    Ok(())
+}
