@@ -16,7 +16,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::client::{command, concurrently, try_concurrently};
-use super::error::{none_if, successes};
+use super::error::{none_if, successes, successes_or_error};
 use super::groups::TOOLS_GROUP;
 use super::producer::PRODUCER_GROUP;
 use super::reader::cursor::{Cursor, Source};
@@ -144,7 +144,7 @@ impl AdminClient {
     /// Returns the groups that have dead letters, sorted by name.
     ///
     /// # Errors
-    /// No NameServer responds, or no broker is registered.
+    /// No NameServer responds, no broker is registered, or the query fails on every broker.
     pub async fn dead_letter_queues(&self) -> Result<Partial<Vec<DeadLetterQueue>>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
         let on_broker = |broker| async move {
@@ -153,7 +153,7 @@ impl AdminClient {
         };
         let results = concurrently(brokers.iter().map(on_broker).collect()).await;
         let mut sums: BTreeMap<String, DeadLetterQueue> = BTreeMap::new();
-        for part in successes(results, &mut errors).into_iter().flatten().flatten() {
+        for part in successes_or_error(results, &mut errors)?.into_iter().flatten().flatten() {
             let sum = sums.entry(part.group.clone()).or_default();
             *sum = DeadLetterQueue {
                 messages: sum.messages + part.messages,

@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::client::{command, concurrently, malformed, try_concurrently};
-use super::error::{none_if, successes};
+use super::error::{none_if, successes, successes_or_error};
 use super::{AdminClient, Broker, ClientConnection, Error, Partial, QueueRange, groups};
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::ConsumerConnection;
@@ -135,7 +135,7 @@ impl AdminClient {
     /// Returns all groups, sorted by name. Built-in groups are included only on request.
     ///
     /// # Errors
-    /// No NameServer responds, or no broker is registered.
+    /// No NameServer responds, no broker is registered, or the query fails on every broker.
     pub async fn groups(&self, include_system: bool) -> Result<Partial<Vec<Group>>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
         let on_broker = |broker| async move {
@@ -146,7 +146,7 @@ impl AdminClient {
         };
         let results = concurrently(brokers.iter().map(on_broker).collect()).await;
         let mut groups: BTreeMap<String, Vec<GroupOnBroker<'_>>> = BTreeMap::new();
-        for part in successes(results, &mut errors).into_iter().flatten() {
+        for part in successes_or_error(results, &mut errors)?.into_iter().flatten() {
             groups.entry(part.config.group_name.clone()).or_default().push(part);
         }
         Ok(Partial { value: groups.into_iter().map(|(name, parts)| merge(name, parts)).collect(), errors })

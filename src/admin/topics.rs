@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::client::{command, concurrently, try_concurrently};
-use super::error::{none_if, successes};
+use super::error::{none_if, successes, successes_or_error};
 use super::{AdminClient, Broker, Error, Partial, Scope};
 use crate::protocol::body::group::GroupList;
 use crate::protocol::body::oversized;
@@ -184,13 +184,13 @@ impl AdminClient {
     /// Returns all topics, sorted by name. System, retry and dead letter topics are included only on request.
     ///
     /// # Errors
-    /// No NameServer responds, or no broker is registered.
+    /// No NameServer responds, no broker is registered, or the query fails on every broker.
     pub async fn topics(&self, include_internal: bool) -> Result<Partial<Vec<Topic>>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
         let results =
             concurrently(brokers.iter().map(|broker| self.topics_on_broker(broker, include_internal)).collect());
         let mut topics: BTreeMap<String, Vec<TopicOnBroker>> = BTreeMap::new();
-        for (name, on_broker) in successes(results.await, &mut errors).into_iter().flatten() {
+        for (name, on_broker) in successes_or_error(results.await, &mut errors)?.into_iter().flatten() {
             topics.entry(name).or_default().push(on_broker);
         }
         Ok(Partial { value: topics.into_iter().map(|(name, brokers)| new_topic(name, brokers)).collect(), errors })

@@ -12,7 +12,7 @@ use tokio::net::unix::pipe::Sender;
 
 use super::escape::{SafeJson, escape};
 use super::{Error, Outcome};
-use crate::admin::Partial;
+use crate::admin::{self, Partial};
 use crate::tools::progress::Progress;
 
 /// The output of one command.
@@ -163,6 +163,15 @@ impl Output {
             self.warn(format_args!("the result is incomplete: {error}"));
         }
         partial.value
+    }
+
+    /// Like `warn_and_unwrap`, for a command that continues with an empty list if the whole query has failed.
+    pub fn warn_and_continue<T>(&mut self, result: Result<Partial<Vec<T>>, admin::Error>) -> Vec<T> {
+        self.warn_and_unwrap(result.unwrap_or_else(|error| Partial { value: Vec::new(), errors: vec![error] }))
+    }
+
+    pub fn is_incomplete(&self) -> bool {
+        self.outcome == Outcome::Incomplete
     }
 
     /// Records that the command found a problem in the cluster, which leads to a non-zero exit code.

@@ -58,7 +58,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let (mut topics, mut producers) = (Vec::new(), Vec::new());
     if !facts.brokers.is_empty() {
         let include_internal = true;
-        topics = out.warn_and_unwrap(admin.topics(include_internal).await?);
+        topics = out.warn_and_continue(admin.topics(include_internal).await);
         producers = out.warn_and_unwrap(top::producers(admin).await?);
     }
     let mut brokers = Vec::new();

@@ -126,6 +126,11 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         }
         Action::Show { topic } => {
             let (mut topic, groups) = tokio::try_join!(admin.topic(&topic), admin.groups_of_topic(&topic))?;
+            if topic.value.brokers.is_empty()
+                && let Some(error) = topic.errors.pop()
+            {
+                return Err(error.into());
+            }
             if topic.errors.is_empty() {
                 topic.errors = groups.errors;
             }

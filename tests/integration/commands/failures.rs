@@ -5,6 +5,7 @@
 
 use std::net::TcpListener;
 
+use mqcontainer::admin::AdminClient;
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::headers::namesrv::RegisterBrokerRequest;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{FAILED, INCOMPLETE, UNHEALTHY, column, numbers, one_master, start};
 use crate::support::shell::Shell;
-use crate::support::{TestClient, TestResult, broker_table, free_port, member_tables};
+use crate::support::{TestClient, TestResult, broker_table, free_port, member_tables, until};
 
 /// Registers a master `b` with the topics `t` and `u` at an address on which nothing listens, like a broker whose
 /// machine has failed.
@@ -138,5 +139,22 @@ async fn light_message_queues_are_reported_as_unsupported() -> TestResult<()> {
     for line in ["read %LMQ%x", "read %LMQ%x --follow", "topic delete %LMQ%x --yes", "group show %LMQ%g"] {
         shell.run(line).expect(FAILED, "which this command does not support");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_that_fails_on_every_broker_prints_no_result() -> TestResult<()> {
+    let (running, shell, _) = one_master("").await?;
+    let peer = TestClient::new();
+    register_dead_broker(&peer, &running.namesrv).await?;
+    peer.remove_broker(&running.admin, "a").await?;
+    let admin = &AdminClient::new(&running.namesrv);
+    until("only b is registered", || async move { admin.replica_groups().await.is_ok_and(|groups| groups.len() == 1) })
+        .await;
+    for line in ["topic list", "topic list --json", "topic show t", "group list", "dlq list"] {
+        assert_eq!(shell.run(line).expect(FAILED, "b (127.0.0.1:"), "", "{line}");
+    }
+    let report = shell.run("doctor --skip health,address,authentication").expect(INCOMPLETE, "b (127.0.0.1:");
+    assert!(report.contains("The diagnosis is incomplete") && !report.contains("Found 0"), "{report}");
     Ok(())
 }

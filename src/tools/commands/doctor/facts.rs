@@ -77,7 +77,8 @@ pub(in crate::tools::commands) async fn collect(
     }
 
     let include_system = false;
-    let groups = if brokers.is_empty() { Vec::new() } else { out.warn_and_unwrap(admin.groups(include_system).await?) };
+    let groups =
+        if brokers.is_empty() { Vec::new() } else { out.warn_and_continue(admin.groups(include_system).await) };
     out.set_progress(Progress::items("groups", Some(groups.len() as u64)));
     let mut subscriptions = BTreeMap::new();
     for group in &groups {

@@ -60,6 +60,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     for list in [&mut report.findings, &mut report.not_checked] {
         list.retain(|finding| !arguments.skip.contains(&finding.check));
     }
+    let is_incomplete = out.is_incomplete() || facts.brokers.iter().any(|broker| broker.error.is_some());
     if !report.findings.is_empty() {
         // This makes the command exit with a non-zero code.
         out.set_failure_exit_code();
@@ -70,6 +71,9 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
                 out.line(format!("{label} [{}] {problem}", check.name()))?;
                 out.line(format!("  Next step: {next_step}"))?;
             }
+        }
+        if is_incomplete {
+            return out.line("The diagnosis is incomplete because requests failed. Problems may have been missed.");
         }
         let (problems, brokers) = (report.findings.len(), facts.brokers.len());
         out.line(format!("Found {} on {}.", format::count(problems, "problem"), format::count(brokers, "broker")))
