@@ -308,7 +308,8 @@ impl Producer {
                 }
                 Err(error) => error,
             };
-            self.may_have_stored |= broker.is_master() && is_transient(&error);
+            let is_unsent = matches!(error, Error::Unreachable { source: CallError::Connect { .. }, .. });
+            self.may_have_stored |= broker.is_master() && is_transient(&error) && !is_unsent;
             let may_retry =
                 is_transient(&error) && (failed_broker.is_none() || self.admin.clock.monotonic() < give_up_at);
             let Some(delay) = delays.next().filter(|_| may_retry) else { return Err(error) };

@@ -158,3 +158,14 @@ async fn a_query_that_fails_on_every_broker_prints_no_result() -> TestResult<()>
     assert!(report.contains("The diagnosis is incomplete") && !report.contains("Found 0"), "{report}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_send_that_cannot_connect_is_not_reported_as_possibly_stored() -> TestResult<()> {
+    let (running, shell, _) = one_master("").await?;
+    let peer = TestClient::new();
+    register_dead_broker(&peer, &running.namesrv).await?;
+    let exited = shell.run("send t x");
+    assert!(!exited.stderr.contains("may have stored"), "{exited:?}");
+    exited.expect(FAILED, "cannot connect");
+    Ok(())
+}
