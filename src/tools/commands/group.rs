@@ -11,6 +11,9 @@ use super::{Error, Output, format};
 use crate::admin::{AdminClient, Group, GroupSettings, OffsetChange, ResetPlan};
 use crate::protocol::topic_name;
 
+/// Maximum number of topics in a row of `group list`. `group show` and `--json` print all of them.
+const LISTED_TOPICS_MAX: usize = 5;
+
 #[derive(Args)]
 pub struct Arguments {
     #[command(subcommand)]
@@ -140,6 +143,12 @@ fn format_age(lag_millis: Option<i64>) -> String {
     lag_millis.map_or_else(|| "?".to_owned(), format::duration)
 }
 
+fn format_topics(topics: &[&str]) -> String {
+    let (listed, omitted) = topics.split_at(topics.len().min(LISTED_TOPICS_MAX));
+    let listed = listed.join(",");
+    if omitted.is_empty() { listed } else { format!("{listed} and {} more", omitted.len()) }
+}
+
 pub(super) fn list_table(groups: &[Group]) -> Table {
     let mut table = Table::new(&["GROUP", ">CONSUMERS", ">LAG", ">OLDEST", ">OUT/S", "TOPICS"]);
     for group in groups {
@@ -148,7 +157,7 @@ pub(super) fn list_table(groups: &[Group]) -> Table {
         topics.retain(|topic| !topic_name::is_retry(topic));
         topics.sort();
         topics.dedup();
-        let topics = topics.into_iter().map(String::as_str).collect::<Vec<_>>().join(",");
+        let topics = format_topics(&topics.into_iter().map(String::as_str).collect::<Vec<_>>());
         let (lag, oldest) = match group.is_broadcasting {
             true => ("broadcast".to_owned(), "-".to_owned()),
             false => (group.lag.to_string(), format_age(group.lag_millis)),
@@ -190,4 +199,15 @@ fn print_group(group: &Group, out: &mut Output) -> Result<(), Error> {
         queues.row(&[&queue.topic, &queue.broker, &queue.queue, offset, max_offset, &queue.lag, &oldest, &client_id]);
     }
     out.section(&queues)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_of_topics_is_shortened() {
+        assert_eq!(format_topics(&["t"; 5]), "t,t,t,t,t");
+        assert_eq!(format_topics(&["t"; 30]), "t,t,t,t,t and 25 more");
+    }
 }
