@@ -231,9 +231,11 @@ impl Core {
                 ChangeKind::Message(_) if !is_synced => topic_sync_timeout_response(response),
                 // Report success: the change is applied, and admin tools treat any other code as a failure.
                 ChangeKind::Metadata(file) if !is_synced => {
-                    let (broker, file) = (&self.turn.identity, file.file_name());
-                    tracing::warn!(%broker, file, "metadata changed on this broker, but too few slaves confirmed it in time; they will sync \
-                         it later");
+                    if self.responses.slave_sync.allow_timeout_warning(self.turn.time.steady) {
+                        let (broker, file) = (&self.turn.identity, file.file_name());
+                        tracing::warn!(%broker, file, "metadata changed on this broker, but too few slaves confirmed \
+                            it in time; they will sync it later (logged at most once a minute)");
+                    }
                     response
                 }
                 ChangeKind::Message(_) | ChangeKind::Metadata(_) => response,

@@ -19,6 +19,8 @@ const OFFSET_NOTIFY_INTERVAL_MILLIS: i64 = 100;
 /// Responses stop waiting for a slave that has been silent this long. A live slave renews its watch at least every 10
 /// seconds.
 const SLAVE_EXPIRY_MILLIS: i64 = 15_000;
+/// The minimum interval between warnings about waits that timed out.
+const WARNING_INTERVAL_MILLIS: i64 = 60_000;
 
 /// The revision of each table: the number of times that it has changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,11 +76,18 @@ pub struct SlaveSyncWaiters<K, T> {
     waiters: Vec<SyncWaiter<T>>,
     /// In Controller mode, the slaves that may be elected master. Responses wait only for these.
     eligible: Option<Vec<BrokerId>>,
+    next_warning: Moment,
 }
 
 impl<K, T> Default for SlaveSyncWaiters<K, T> {
     fn default() -> Self {
-        SlaveSyncWaiters { watches: Vec::new(), slaves: BTreeMap::new(), waiters: Vec::new(), eligible: None }
+        SlaveSyncWaiters {
+            watches: Vec::new(),
+            slaves: BTreeMap::new(),
+            waiters: Vec::new(),
+            eligible: None,
+            next_warning: Moment(i64::MIN),
+        }
     }
 }
 
@@ -198,6 +207,15 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         completed
     }
 
+    /// Returns whether a timeout may be logged now. If so, further warnings are suppressed for an interval.
+    pub(super) fn allow_timeout_warning(&mut self, now: Moment) -> bool {
+        let is_due = now >= self.next_warning;
+        if is_due {
+            self.next_warning = now.plus(WARNING_INTERVAL_MILLIS);
+        }
+        is_due
+    }
+
     /// Removes and returns all watches and waiting responses, for shutdown.
     pub fn drain(&mut self) -> (Vec<K>, Vec<T>) {
         let watches = std::mem::take(&mut self.watches).into_iter().map(|watch| watch.key).collect();
@@ -246,6 +264,13 @@ mod tests {
         check(&mut waiters, 108, revisions_at(2, 3), &[3]);
         waiters.add_watch(Moment(109), 4, BrokerId(1), revisions_at(2, 3), Moment(10_109));
         check(&mut waiters, 10_109, revisions_at(2, 3), &[4]);
+    }
+
+    #[test]
+    fn timeouts_are_logged_at_most_once_a_minute() {
+        let mut waiters: SlaveSyncWaiters<u32, ()> = SlaveSyncWaiters::default();
+        let allowed = [0, 0, 59_999, 60_000, 60_001].map(|now| waiters.allow_timeout_warning(Moment(now)));
+        assert_eq!(allowed, [true, false, false, true, false]);
     }
 
     #[test]
