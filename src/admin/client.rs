@@ -23,6 +23,9 @@ use crate::remoting::{CallError, Client, Limits, PushError, Transport};
 /// The time limit of a request, unless [`AdminClient::with_timeout`] sets another. `mqadmin` uses the same.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a master may wait for its replicas before it responds to a change. It is added to the timeout of a change.
+const REPLICATION_WAIT: Duration = Duration::from_secs(3);
+
 /// How long a query waits for the other NameServers after the first has responded. A NameServer that has just started
 /// does not know all brokers yet, so the first response is not necessarily the best.
 const NAMESRV_GRACE_PERIOD: Duration = Duration::from_millis(300);
@@ -84,7 +87,8 @@ impl AdminClient {
         Limits { calls_per_connection: CALLS_PER_CONNECTION_MAX, ..Limits::default() }
     }
 
-    /// Sets the time limit of each request, including the time to connect.
+    /// Sets the time limit of each request, including the time to connect. A change of a broker's metadata gets 3
+    /// seconds more, because a master may wait that long for its replicas.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> AdminClient {
         AdminClient { timeout, ..self }
@@ -114,7 +118,17 @@ impl AdminClient {
     /// The broker does not respond, or responds with a code other than `SUCCESS`.
     pub async fn call(&self, broker: &Broker, command: Command) -> Result<Command, Error> {
         let code = command.code;
-        ensure_success(broker, code, self.exchange(broker, command, Duration::ZERO).await?)
+        let is_change = is_metadata_change(code);
+        let extra_time = if is_change { REPLICATION_WAIT } else { Duration::ZERO };
+        match self.exchange(broker, command, extra_time).await {
+            Ok(response) => ensure_success(broker, code, response),
+            Err(Error::Unreachable { server, source: source @ (CallError::Timeout { .. } | CallError::Closed(_)) })
+                if is_change =>
+            {
+                Err(Error::Unconfirmed { server, source })
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Like [`AdminClient::call`], and decodes the JSON body of the response.
@@ -156,7 +170,11 @@ impl AdminClient {
             // them.
             self.remoting.forget(address, "the connection attempt failed");
         }
-        response
+        // Report the whole time limit, not the part that remained after connecting.
+        response.map_err(|error| match error {
+            CallError::Timeout { remote, .. } => CallError::Timeout { remote, timeout },
+            error => error,
+        })
     }
 
     /// Sends a query to all NameServers and returns the most complete response: the one for which `size` is largest.
@@ -196,6 +214,24 @@ impl AdminClient {
         let route = self.query_namesrvs(&command, |route: &TopicRouteData| route.queue_datas.len()).await;
         none_if(response::TOPIC_NOT_EXIST, route)
     }
+}
+
+fn is_metadata_change(code: i32) -> bool {
+    matches!(
+        code,
+        request::UPDATE_AND_CREATE_TOPIC
+            | request::DELETE_TOPIC_IN_BROKER
+            | request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP
+            | request::DELETE_SUBSCRIPTIONGROUP
+            | request::UPDATE_CONSUMER_OFFSET
+            | request::INVOKE_BROKER_TO_RESET_OFFSET
+            | request::AUTH_CREATE_USER
+            | request::AUTH_UPDATE_USER
+            | request::AUTH_DELETE_USER
+            | request::AUTH_CREATE_ACL
+            | request::AUTH_UPDATE_ACL
+            | request::AUTH_DELETE_ACL
+    )
 }
 
 /// Selects the error to report when no NameServer gave a result. An error response is preferred, because it is more

@@ -22,6 +22,14 @@ pub enum Error {
         /// The reason why there was no response.
         source: CallError,
     },
+    /// A change was sent to a broker, but no response arrived.
+    #[error("{server}: {source}; the change may have been applied, so check it, and raise --timeout for a slow broker")]
+    Unconfirmed {
+        /// The broker's name and address.
+        server: String,
+        /// The reason why there was no response.
+        source: CallError,
+    },
     /// A server responded with an error code.
     #[error(
         "{server} rejected {} with {} ({code}): {remark}",

@@ -13,7 +13,7 @@ use super::output::Table;
 use super::topic::print_applied;
 use super::values::ScopeOptions;
 use super::{Error, Output, acl};
-use crate::admin::{AdminClient, Applied, Partial, User, UserSettings};
+use crate::admin::{self, AdminClient, Applied, Partial, User, UserSettings};
 use crate::auth::{SECRET_BYTES_MAX, Secret};
 use crate::env::{Disk, SystemDisk, SystemEntropy};
 
@@ -130,13 +130,22 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     }
 }
 
-/// Prints the result of a change. A generated password is printed even if only some brokers have it.
+/// Prints the result of a change. A generated password is printed if any broker has it or may have it.
 fn print_change(
     user: &str,
     generated_password: Option<Secret>,
     result: Partial<Vec<Applied>>,
     out: &mut Output,
 ) -> Result<(), Error> {
+    if result.value.is_empty()
+        && result.errors.iter().any(|error| matches!(error, admin::Error::Unconfirmed { .. }))
+        && let Some(password) = &generated_password
+    {
+        out.show(&json!({ "user": user, "password": password.expose(), "brokers": [] }), |out| {
+            out.line(format!("Password: {}", password.expose()))
+        })?;
+        out.note("The password is valid only if the change was applied.");
+    }
     if out.is_json() && !result.value.is_empty() {
         let brokers = out.warn_and_unwrap(result);
         return out.json(

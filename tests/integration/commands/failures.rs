@@ -3,11 +3,15 @@
 //! `shell` runs the `mqcontainer` binary. `ok` and `json` require success and return stdout. `expect(code, text)`
 //! asserts the exit code and a part of stderr, and returns stdout. `numbers(n)` is the lines "1" to n.
 
+use std::io::{Read, Write};
 use std::net::TcpListener;
+use std::time::Duration;
 
-use mqcontainer::admin::AdminClient;
+use bytes::BytesMut;
+use mqcontainer::admin::{AdminClient, Broker};
 use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::frame;
 use mqcontainer::protocol::headers::namesrv::RegisterBrokerRequest;
 use serde_json::{Value, json};
 
@@ -18,7 +22,10 @@ use crate::support::{TestClient, TestResult, broker_table, free_port, member_tab
 /// Registers a master `b` with the topics `t` and `u` at an address on which nothing listens, like a broker whose
 /// machine has failed.
 pub(super) async fn register_dead_broker(peer: &TestClient, namesrv: &str) -> TestResult<()> {
-    let address = format!("127.0.0.1:{}", free_port());
+    register_broker(peer, namesrv, &format!("127.0.0.1:{}", free_port())).await
+}
+
+async fn register_broker(peer: &TestClient, namesrv: &str, address: &str) -> TestResult<()> {
     let topics =
         json!({ "t": { "topicName": "t", "readQueueNums": 1, "writeQueueNums": 1 }, "u": { "topicName": "u" } });
     let body = json!({ "topicConfigSerializeWrapper": { "topicConfigTable": topics } }).to_string().into_bytes();
@@ -27,8 +34,8 @@ pub(super) async fn register_dead_broker(peer: &TestClient, namesrv: &str) -> Te
     RegisterBrokerRequest {
         broker_name,
         cluster_name,
-        broker_address: &address,
-        ha_server_address: &address,
+        broker_address: address,
+        ha_server_address: address,
         ..Default::default()
     }
     .encode(&mut command.ext);
@@ -167,5 +174,43 @@ async fn a_send_that_cannot_connect_is_not_reported_as_possibly_stored() -> Test
     let exited = shell.run("send t x");
     assert!(!exited.stderr.contains("may have stored"), "{exited:?}");
     exited.expect(FAILED, "cannot connect");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_waits_longer_than_a_master_waits_for_its_replicas() -> TestResult<()> {
+    let silent = TcpListener::bind("127.0.0.1:0")?;
+    let broker = Broker::from_address(&silent.local_addr()?.to_string());
+    let admin = AdminClient::new("").with_timeout(Duration::from_secs(1));
+    let change = Command { code: request::UPDATE_AND_CREATE_TOPIC, ..Command::default() };
+    let error = admin.call(&broker, change).await.unwrap_err().to_string();
+    assert!(error.contains("within 4s; the change may have been applied") && error.contains("--timeout"), "{error}");
+    Ok(())
+}
+
+/// Acts as a broker without users that closes the connection when it is asked to create one.
+fn serve_until_user_creation(listener: &TcpListener) -> std::io::Result<()> {
+    let (mut stream, _) = listener.accept()?;
+    let (mut input, mut byte) = (BytesMut::new(), [0]);
+    loop {
+        stream.read_exact(&mut byte)?;
+        input.extend_from_slice(&byte);
+        let Some(received) = frame::decode(&mut input).map_err(std::io::Error::other)? else { continue };
+        if received.code == request::AUTH_CREATE_USER {
+            return Ok(());
+        }
+        let response = Command { opaque: received.opaque, flag: 1, ..Command::default() };
+        stream.write_all(&frame::encode_to_bytes(&response))?;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_generated_password_is_printed_if_the_change_is_unconfirmed() -> TestResult<()> {
+    let (running, shell, _) = one_master("").await?;
+    let (listener, peer) = (TcpListener::bind("127.0.0.1:0")?, TestClient::new());
+    register_broker(&peer, &running.namesrv, &listener.local_addr()?.to_string()).await?;
+    std::thread::spawn(move || serve_until_user_creation(&listener));
+    let stdout = shell.run("user create app --broker b").expect(FAILED, "the change may have been applied");
+    assert!(stdout.starts_with("Password: "), "{stdout}");
     Ok(())
 }
