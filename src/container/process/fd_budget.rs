@@ -69,9 +69,9 @@ pub(crate) fn raise_limit(broker_count: usize, connections: usize) {
     let advice = "the process may open too few files for limits.connections beside those of its stores; raise its hard limit \
          (ulimit -Hn, LimitNOFILE) or lower limits.connections";
     if connections_max < connections as u64 / 2 {
-        tracing::warn!(files = ?file_limit, possible = connections_max, connections, store_files, "{advice}");
+        tracing::warn!(files = file_limit, possible = connections_max, connections, store_files, "{advice}");
     } else if connections_max < connections as u64 {
-        tracing::info!(files = ?file_limit, possible = connections_max, connections, store_files, "{advice}");
+        tracing::info!(files = file_limit, possible = connections_max, connections, store_files, "{advice}");
     }
 }
 
