@@ -16,6 +16,7 @@ use super::{Error, Output, acl};
 use crate::admin::{self, AdminClient, Applied, Partial, User, UserSettings};
 use crate::auth::{SECRET_BYTES_MAX, Secret};
 use crate::env::{Disk, SystemDisk, SystemEntropy};
+use crate::protocol::codes::{request, response};
 
 /// The number of random bytes in a generated password.
 const PASSWORD_BYTES: usize = 24;
@@ -138,7 +139,7 @@ fn print_change(
     out: &mut Output,
 ) -> Result<(), Error> {
     if result.value.is_empty()
-        && result.errors.iter().any(|error| matches!(error, admin::Error::Unconfirmed { .. }))
+        && result.errors.iter().any(may_have_set_password)
         && let Some(password) = &generated_password
     {
         out.show(&json!({ "user": user, "password": password.expose(), "brokers": [] }), |out| {
@@ -154,6 +155,17 @@ fn print_change(
     }
     print_applied(&format!("user {user}"), result, out)?;
     generated_password.map_or(Ok(()), |password| out.line(format!("Password: {}", password.expose())))
+}
+
+fn may_have_set_password(error: &admin::Error) -> bool {
+    match error {
+        admin::Error::Unconfirmed { .. } => true,
+        // A master responds with this code if it has applied the change, but too few replicas have confirmed it.
+        admin::Error::Rejected { request: sent, code: response::SYSTEM_ERROR, .. } => {
+            matches!(*sent, request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER)
+        }
+        _ => false,
+    }
 }
 
 /// Returns a password in hexadecimal, which needs no escaping in any client, shell or file.
@@ -191,4 +203,18 @@ pub(super) fn table(users: &[User]) -> Table {
         table.row(&[&user.name, &kind, &status, &user.entries.len(), &acl::join_or(&user.brokers, "-")]);
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_too_few_replicas_confirmed_may_have_set_the_password() {
+        let rejected =
+            |request, code| admin::Error::Rejected { server: String::new(), request, code, remark: String::new() };
+        assert!(may_have_set_password(&rejected(request::AUTH_CREATE_USER, response::SYSTEM_ERROR)));
+        assert!(!may_have_set_password(&rejected(request::AUTH_CREATE_USER, response::NO_PERMISSION)));
+        assert!(!may_have_set_password(&rejected(request::AUTH_LIST_USER, response::SYSTEM_ERROR)));
+    }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use mqcontainer::admin::{AdminClient, Broker};
 use mqcontainer::protocol::codes::request;
-use mqcontainer::protocol::command::Command;
+use mqcontainer::protocol::command::{Command, FLAG_RESPONSE};
 use mqcontainer::protocol::frame;
 use mqcontainer::protocol::headers::namesrv::RegisterBrokerRequest;
 use serde_json::{Value, json};
@@ -199,7 +199,7 @@ fn serve_until_user_creation(listener: &TcpListener) -> std::io::Result<()> {
         if received.code == request::AUTH_CREATE_USER {
             return Ok(());
         }
-        let response = Command { opaque: received.opaque, flag: 1, ..Command::default() };
+        let response = Command { opaque: received.opaque, flag: FLAG_RESPONSE, ..Command::default() };
         stream.write_all(&frame::encode_to_bytes(&response))?;
     }
 }
