@@ -98,6 +98,11 @@ impl BrokerUpdate {
         (!parts.is_empty()).then(|| parts.join("; "))
     }
 
+    /// Returns whether a key was skipped or will not be saved. A key that only waits for a restart does not count.
+    pub(crate) fn is_partial(&self) -> bool {
+        !self.skipped.is_empty() || !self.not_saved.is_empty()
+    }
+
     /// Returns what the response says about the request if the file cannot be written.
     pub(crate) fn remark_on_failed_write(&self) -> String {
         let keys: Vec<&str> = self.after_restart.iter().map(|change| change.key).collect();

@@ -93,6 +93,15 @@ fn a_standalone_broker_file_sets_the_limits_of_the_process() {
 }
 
 #[test]
+fn an_update_that_is_saved_for_a_restart_is_not_partial() {
+    let host_env = fake_host(&[], &[("HOME", "/home/mq")]);
+    let (config, _) = Config::load(Path::new("x.conf"), BROKER.as_bytes(), &host_env).unwrap();
+    let is_partial = |text: &str| config.brokers[0].update_on_request(text).unwrap().is_partial();
+    assert!(!is_partial("traceTopicEnable=true"));
+    assert!(is_partial("traceTopicEnable=true\nmisspelled=1"));
+}
+
+#[test]
 fn encoding_and_line_endings_do_not_matter() {
     let utf16: Vec<u8> = format!("\u{feff}{BROKER_CONF}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for content in [

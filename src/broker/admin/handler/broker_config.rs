@@ -38,6 +38,7 @@ impl Core {
             .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
         let update = self.turn.config.update_on_request(text).map_err(config_update_error)?;
         let remarks = Remarks { on_success: update.remark(), on_failure: update.remark_on_failed_write() };
+        let is_partial = update.is_partial();
         let (config, mut changes) = (update.config, update.applied);
         // Change the Raft voters only if the request sets `dLegerPeers` or `raft.learners`. The configured list may be
         // outdated, so an unrelated update must not apply it. Do so even if the value is unchanged: this broker may
@@ -49,7 +50,12 @@ impl Core {
             tracing::info!(broker = %self.turn.identity, client = %client.remote, key, from, to, "configuration changed");
         }
         if let Some(remark) = &remarks.on_success {
-            tracing::warn!(broker = %self.turn.identity, client = %client.remote, ?remark, "update applied in part");
+            let broker = &self.turn.identity;
+            if is_partial {
+                tracing::warn!(%broker, client = %client.remote, ?remark, "update applied in part");
+            } else {
+                tracing::info!(%broker, client = %client.remote, ?remark, "configuration change needs a restart");
+            }
         }
         // Changes that take effect only after a restart are saved too.
         changes.extend(update.after_restart);
