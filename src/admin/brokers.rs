@@ -209,8 +209,9 @@ impl AdminClient {
     /// Like [`AdminClient::brokers_to_query`], for the brokers in `scope` that have `topic`.
     pub(crate) async fn brokers_to_query_for(&self, topic: &str, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
         // A route lists an acting master under id 0, so take the real broker ids from the cluster information.
-        let (route, groups) = tokio::join!(self.route(topic), self.replica_groups_in(scope));
-        let (route, mut groups) = (route?.unwrap_or_default(), groups?);
+        // That query goes first, because a NameServer at its connection limit rejects an initial route query.
+        let mut groups = self.replica_groups_in(scope).await?;
+        let route = self.route(topic).await?.unwrap_or_default();
         groups.retain(|group| route.queue_datas.iter().any(|queues| queues.broker_name == group.primary.name));
         if groups.is_empty() { Err(Error::not_found("topic", topic)) } else { Ok(primaries(groups)) }
     }
