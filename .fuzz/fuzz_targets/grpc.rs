@@ -34,7 +34,7 @@ fuzz_target!(|bytes: &[u8]| {
     let kept_bytes = AuthorityMask::default().filter_headers(&mut filtered, &mut PendingMetadata::default());
     assert!(kept_bytes <= bytes.len() && (kept_bytes == 0) == bytes.is_empty());
     assert_eq!(messages(bytes, 3), messages(bytes, usize::MAX));
-    assert!(frames::fields(bytes, 1).map(<[u8]>::len).sum::<usize>() <= bytes.len());
+    assert!(frames::length_delimited_fields(bytes, 1).map(<[u8]>::len).sum::<usize>() <= bytes.len());
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     assert!(frames::parse_timeout(text).is_none() || text.is_ascii());
     if let Ok(receipt) = Receipt::parse(text) {

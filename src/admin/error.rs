@@ -135,7 +135,7 @@ impl<T> Partial<T> {
     }
 
     /// Returns the value and appends the failures to `errors`.
-    pub fn report_to(self, errors: &mut Vec<Error>) -> T {
+    pub fn collect_errors_into(self, errors: &mut Vec<Error>) -> T {
         errors.extend(self.errors);
         self.value
     }

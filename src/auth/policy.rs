@@ -86,8 +86,8 @@ pub(super) fn deciding_entry<'e>(
     actions: Actions,
     source: IpAddr,
 ) -> Option<&'e PolicyEntry> {
-    // For a set built with `Actions::separately`, each action is decided on its own, and the request is allowed if any
-    // action is. `Allow` sorts before `Deny`, so the minimum is an Allow entry if there is one.
+    // For a set built with `Actions::evaluated_separately`, each action is decided on its own, and the request is
+    // allowed if any action is. `Allow` sorts before `Deny`, so the minimum is an Allow entry if there is one.
     if actions.is_separate() {
         let entry_per_action =
             actions.iter().filter_map(|action| deciding_entry(entries, resource, action.into(), source));

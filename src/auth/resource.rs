@@ -102,7 +102,7 @@ named_enum! {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Actions {
     bits: u8,
-    /// Whether the policies are evaluated for each action separately; see `separately`.
+    /// Whether the policies are evaluated for each action separately; see `evaluated_separately`.
     is_separate: bool,
 }
 
@@ -111,7 +111,7 @@ impl Actions {
     /// override an Allow entry for another. Otherwise, as in Java, a single entry decides: the one with the highest
     /// precedence among those that match any of the actions.
     #[must_use]
-    pub fn separately(self) -> Actions {
+    pub fn evaluated_separately(self) -> Actions {
         Actions { is_separate: true, ..self }
     }
 

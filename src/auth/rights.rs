@@ -76,7 +76,7 @@ pub fn required_rights<'a>(port: Port, command: &'a Command, cluster: &'a str) -
         Permission::SubOrGet
             if matches!(command.code, SEARCH_OFFSET_BY_TIMESTAMP | GET_MAX_OFFSET | GET_MIN_OFFSET) =>
         {
-            (Action::Sub | Action::Get).separately()
+            (Action::Sub | Action::Get).evaluated_separately()
         }
         Permission::SubOrGet => Action::Sub | Action::Get,
         Permission::SubOrUpdate => Action::Sub | Action::Update,

@@ -47,8 +47,7 @@ pub(super) struct BrokerDeclaration {
 impl BrokerDeclarations {
     pub(super) fn new(file_start: &SourceLocation, document: &Document) -> BrokerDeclarations {
         let container = document.container.as_ref();
-        // Only an entry that was read from one of Java's file formats has `properties`.
-        let is_java = container.is_some_and(|table| table.entries.iter().any(|entry| entry.properties.is_some()));
+        let is_java = container.is_some_and(|table| table.entries.iter().any(|entry| entry.java_format_info.is_some()));
         let last_paths_entry =
             |table: &RawTable| table.entries.iter().rev().find(|entry| entry.key == CONFIG_PATHS_KEY).cloned();
         let config_paths_location = container.and_then(last_paths_entry).map(|entry| entry.location);

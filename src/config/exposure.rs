@@ -19,7 +19,7 @@ impl Config {
     /// Adds warnings for the ports that listen beyond loopback without authentication.
     pub fn warn_open_ports(&self, warnings: &mut Warnings) {
         for broker in &self.brokers {
-            self.warn_open_broker(broker, warnings);
+            self.warn_if_broker_unprotected(broker, warnings);
         }
         if let Some(proxy) = self.proxy.as_ref().filter(|proxy| is_exposed(proxy.bind) && !proxy.access.is_enabled()) {
             warnings.push(&proxy.values.location, "authenticationEnabled", OPEN_CLIENT_PORT);
@@ -40,7 +40,7 @@ impl Config {
         }
     }
 
-    pub(super) fn warn_open_broker(&self, broker: &Broker, warnings: &mut Warnings) {
+    pub(super) fn warn_if_broker_unprotected(&self, broker: &Broker, warnings: &mut Warnings) {
         if is_exposed(self.container.bind) && !broker.access.is_enabled() {
             warnings.push(&broker.values.location("brokerName"), "authenticationEnabled", OPEN_CLIENT_PORT);
         }

@@ -88,7 +88,7 @@ impl Config {
         let added_brokers = std::slice::from_ref(&broker);
         warn_overridden_name_servers(&self.container, added_brokers, &mut diagnostics.warnings);
         warn_unreachable(&self.container, added_brokers, &mut diagnostics.warnings);
-        self.warn_open_broker(&broker, &mut diagnostics.warnings);
+        self.warn_if_broker_unprotected(&broker, &mut diagnostics.warnings);
         if broker.values.bool("useTLS") && !self.tls.is_enabled {
             const WARNING: &str = "ignored: this container's outgoing connections use no TLS; set enable in [tls]";
             diagnostics.warnings.push(&broker.values.location("useTLS"), "useTLS", WARNING);
@@ -142,7 +142,7 @@ pub(super) fn document_from_properties(table: RawTable) -> Result<Document, Erro
 /// Converts a properties file that is known to configure `section`.
 pub(super) fn document_for_section(section: Section, mut table: RawTable) -> Document {
     let location = table.location.clone();
-    let security = security::split_from(&mut table);
+    let security = security::take_security_keys(&mut table);
     let document = match section {
         Section::Namesrv => Document { namesrv: Some(table), ..Document::default() },
         Section::Controller => Document { controller: Some(table), ..Document::default() },
@@ -157,7 +157,7 @@ pub(super) fn document_for_section(section: Section, mut table: RawTable) -> Doc
                     key: "listenPort".to_owned(),
                     value,
                     location: location.clone(),
-                    properties: None,
+                    java_format_info: None,
                 });
             }
             let container = Some(RawTable { location: location.clone(), entries: container_entries });
@@ -280,7 +280,7 @@ fn sets_use_tls(
 
 /// Returns whether the table was read from a properties file.
 fn is_properties_file(table: &RawTable) -> bool {
-    table.entries.iter().any(|entry| entry.properties.is_some())
+    table.entries.iter().any(|entry| entry.java_format_info.is_some())
 }
 
 /// The values of `[container]`, in which `namesrvAddr` may still be missing, and the embedded NameServer.
@@ -562,7 +562,7 @@ fn check_unused_defaults(
         key: "brokerName".to_owned(),
         value: RawValue::Text("broker".to_owned()),
         location: file_start.clone(),
-        properties: None,
+        java_format_info: None,
     };
     let source = BrokerSource {
         location: file_start.clone(),

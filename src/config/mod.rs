@@ -54,11 +54,13 @@ mod update_request;
 mod values;
 
 pub(crate) use address_updates::contains_address_key;
+#[expect(deprecated, reason = "the former name stays reachable")]
+pub use checked::STORE_FILES;
 pub use checked::{
     Addresses, Broker, BrokerLimits, Config, Container, ContainerLimits, ContainerPorts, Controller, DelayLevels,
     Dledger, Flush, FlushDiskType, Group, Http, KeyIndex, Lite, LogFile, Namesrv, Peer, Pop, Ports, Proxy,
-    Registration, Replication, Requests, Retention, Role, STORE_FILES, StoreOptions, Timers, Topics, Transactions,
-    Transfer,
+    Registration, Replication, Requests, Retention, Role, STORE_OPEN_FILES_MAX, StoreOptions, Timers, Topics,
+    Transactions, Transfer,
 };
 pub use checked::{BrokerAccess, PortAccess, Security, Whitelist};
 pub use checked::{ClientNetworks, ControllerMode};

@@ -88,7 +88,7 @@ impl Kind {
             Kind::Member => {
                 (text.is_empty() || parse_member_number(text).is_some()).then(|| Value::Text(text.to_owned()))
             }
-            Kind::Endpoint => text.parse().ok().map(Value::Endpoint),
+            Kind::Endpoint => text.parse().ok().map(Value::SocketAddr),
             Kind::Delays => parse_delay_levels(text),
             Kind::Secret => Some(Value::Secret(Secret::new(text))),
             _ => None,

@@ -60,7 +60,7 @@ pub fn is_local_mode(table: &RawTable) -> bool {
 
 /// Adds the contents of a Proxy's JSON file to `document`.
 pub fn add_to(mut document: Document, mut table: RawTable) -> Document {
-    match (&mut document.security, security::split_from(&mut table)) {
+    match (&mut document.security, security::take_security_keys(&mut table)) {
         (Some(from_conf), Some(from_json)) => from_conf.entries.extend(from_json.entries),
         (unset, Some(from_json)) => *unset = Some(from_json),
         (_, None) => {}
@@ -177,7 +177,12 @@ pub fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<Ra
             other => other.as_i64().map_or_else(|| RawValue::Other(other.to_string()), RawValue::Int),
         };
         let location = location(line_number_at(text.as_bytes(), text.find(&format!("\"{key}\"")).unwrap_or(0)));
-        Some(RawEntry { key: canonical_key(key), value, location, properties: Some(PropertiesEntryInfo::default()) })
+        Some(RawEntry {
+            key: canonical_key(key),
+            value,
+            location,
+            java_format_info: Some(PropertiesEntryInfo::default()),
+        })
     });
     Some(RawTable { location: location(1), entries: entries.collect() })
 }

@@ -72,8 +72,8 @@ fn select_implemented_entries<'a>(
     let mut explicit_entries = BTreeMap::new();
     for entry in layers {
         let name = entry.key.as_str();
-        let is_java_format = entry.properties.is_some();
-        if entry.properties.is_some_and(|properties| properties.lost_backslash) {
+        let is_java_format = entry.java_format_info.is_some();
+        if entry.java_format_info.is_some_and(|properties| properties.lost_backslash) {
             const WARNING: &str = "the backslash is dropped from the value; write \\\\ or /";
             diagnostics.warnings.push(&entry.location, name, WARNING);
         }

@@ -23,14 +23,14 @@ const REQUIRE_CREDENTIALS_KEYS: [&str; 6] = [
     "http.require_credentials",
 ];
 
-/// Moves the keys of `[security]` out of a Java file's table. An entry's `properties` field marks it as coming from a
-/// Java format, in which unknown keys are tolerated. The field is cleared so that these keys are checked as strictly as
-/// TOML keys, because ignoring a misspelled key would leave a port open.
-pub(super) fn split_from(table: &mut RawTable) -> Option<RawTable> {
+/// Moves the keys of `[security]` out of a Java file's table. An entry's `java_format_info` field marks it as coming
+/// from a Java format, in which unknown keys are tolerated. The field is cleared so that these keys are checked as
+/// strictly as TOML keys, because ignoring a misspelled key would leave a port open.
+pub(super) fn take_security_keys(table: &mut RawTable) -> Option<RawTable> {
     let entries: Vec<RawEntry> = table
         .entries
         .extract_if(.., |entry| entry.key.starts_with(PREFIX))
-        .map(|entry| RawEntry { key: entry.key[PREFIX.len()..].to_owned(), properties: None, ..entry })
+        .map(|entry| RawEntry { key: entry.key[PREFIX.len()..].to_owned(), java_format_info: None, ..entry })
         .collect();
     Some(RawTable { location: entries.first()?.location.clone(), entries })
 }

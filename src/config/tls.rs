@@ -103,8 +103,8 @@ fn system_property_entries(host_env: &HostEnv) -> Vec<RawEntry> {
 
 /// Builds an entry as if it had been read from a properties file.
 pub(super) fn java_entry(key: &str, value: &str, location: SourceLocation) -> RawEntry {
-    let properties = Some(PropertiesEntryInfo::default());
-    RawEntry { key: key.to_owned(), value: RawValue::Text(value.to_owned()), location, properties }
+    let java_format_info = Some(PropertiesEntryInfo::default());
+    RawEntry { key: key.to_owned(), value: RawValue::Text(value.to_owned()), location, java_format_info }
 }
 
 fn without_prefix(entry: RawEntry) -> Option<RawEntry> {

@@ -30,7 +30,7 @@ pub enum Value {
     /// A value of [`Kind::Ip`], or a [`Kind::Host`] that is an IP address.
     Ip(IpAddr),
     /// [`Kind::Endpoint`]: an IP address and a port.
-    Endpoint(SocketAddr),
+    SocketAddr(SocketAddr),
     /// [`Kind::Addresses`] and [`Kind::List`], with the separator used when the list is written as one string.
     List(Vec<String>, char),
     /// [`Kind::HoursOfDay`].
@@ -50,7 +50,7 @@ impl fmt::Display for Value {
             Value::Text(value) | Value::Delays(_, value) => value.fmt(f),
             Value::Path(value) => value.display().fmt(f),
             Value::Ip(value) => value.fmt(f),
-            Value::Endpoint(value) => value.fmt(f),
+            Value::SocketAddr(value) => value.fmt(f),
             Value::List(values, separator) => f.write_str(&values.join(&separator.to_string())),
             Value::Secret(_) => f.write_str(HIDDEN),
             Value::Hours(hours) => {
@@ -160,9 +160,9 @@ impl Values {
         }
     }
 
-    pub fn endpoint(&self, key: &str) -> SocketAddr {
+    pub fn socket_addr(&self, key: &str) -> SocketAddr {
         match self.value(key) {
-            Value::Endpoint(value) => *value,
+            Value::SocketAddr(value) => *value,
             other => self.panic_wrong_kind(key, other),
         }
     }

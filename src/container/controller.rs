@@ -186,11 +186,14 @@ impl ControllerSamples<'_> {
     }
 
     fn add_appends(&mut self, appends: &AppendStats) {
-        self.add(&series::CONTROLLER_APPENDS, &["append", "success"], appends.committed.iter().sum());
+        self.add(&series::CONTROLLER_APPENDS, &["append", "success"], appends.commits_by_latency_bucket.iter().sum());
         self.add(&series::CONTROLLER_APPENDS, &["append", "failed"], appends.abandoned);
         let bounds = COMMIT_BOUNDS_MILLIS.map(|millis| millis * 1_000);
-        let buckets =
-            Buckets { bounds: &bounds, counts: &appends.committed, sum: to_sample(appends.total_millis * 1_000) };
+        let buckets = Buckets {
+            bounds: &bounds,
+            counts: &appends.commits_by_latency_bucket,
+            sum: to_sample(appends.total_millis * 1_000),
+        };
         self.histogram(&series::CONTROLLER_APPEND_LATENCY, &["append", "success"], buckets);
     }
 }

@@ -225,7 +225,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         None => None,
     };
     let registrar = Registrar::for_container(&config.container, env, &transport).await;
-    let link_security = tls.for_links(&config, env, access.audit().clone());
+    let link_security = tls.link_security(&config, env, access.audit().clone());
     let memory = Arc::new(MemoryGuard::new(crate::config::memory_limit(&host_env).map(i64::unsigned_abs)));
     let shared = Arc::new(Shared {
         env: Env { memory, ..env.clone() },
@@ -239,7 +239,7 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         security: config.security.clone(),
         access: access.clone(),
         bind: config.container.bind,
-        lifecycles: env.tasks.child(),
+        lifecycle_tasks: env.tasks.child(),
     });
     let dledger_transport = shared.dledger_transport.clone();
     let supervisor = Supervisor::new(shared, Arc::clone(&config));

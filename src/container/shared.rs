@@ -33,8 +33,8 @@ pub(crate) struct Shared {
     pub(crate) link_security: LinkSecurity,
     /// Carries messages between the members of DLedger groups.
     pub(crate) dledger_transport: DledgerTransport,
-    /// Holds the connections for the brokers' own requests. It has no credentials. `broker_client` and `server_client`
-    /// return clients that sign their requests.
+    /// Holds the connections for the brokers' own requests. It has no credentials. `broker_client` and
+    /// `namesrv_and_controller_client` return clients that sign their requests.
     pub(crate) client: Client,
     /// The container's credentials and the settings of its ports.
     pub(crate) security: Security,
@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     /// The IP address to which all broker ports bind.
     pub(crate) bind: IpAddr,
     /// The lifecycle tasks of all brokers, so that the container can wait for them to end.
-    pub(crate) lifecycles: Tasks,
+    pub(crate) lifecycle_tasks: Tasks,
 }
 
 /// Time within which brokers in other processes register again with a restarted NameServer.
@@ -74,7 +74,7 @@ impl Shared {
     }
 
     /// Returns the client with which `broker` calls NameServers and Controllers.
-    pub(crate) fn server_client(&self, broker: &Broker) -> Client {
+    pub(crate) fn namesrv_and_controller_client(&self, broker: &Broker) -> Client {
         self.client.with_credentials(self.security.credentials_for_servers(&broker.access))
     }
 
@@ -84,7 +84,7 @@ impl Shared {
         EscapeContext {
             env: env.clone(),
             client: self.broker_client(broker),
-            namesrv_client: self.server_client(broker),
+            namesrv_client: self.namesrv_and_controller_client(broker),
             masters: masters.clone(),
             registrar: registrar.clone(),
         }

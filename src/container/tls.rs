@@ -52,7 +52,7 @@ impl ContainerTls {
         TransportSecurity::new(Some((config.tls.mode, self.server.clone())), client)
     }
 
-    pub(super) fn for_links(&self, config: &Config, env: &Env, audit: AuditLog) -> LinkSecurity {
+    pub(super) fn link_security(&self, config: &Config, env: &Env, audit: AuditLog) -> LinkSecurity {
         let client = self.client.clone().filter(|_| config.tls.is_ha_enabled);
         let security =
             LinkSecurity::new(env, &config.security, Some((config.tls.ha_mode, self.link_server.clone())), client);

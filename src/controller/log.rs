@@ -96,7 +96,7 @@ impl Log {
         let me = MemberId(config.me);
         let raft = Raft::new(Options::default(), me, hard_state.clone(), PhysicalOffset(0), now, seed);
         let mut replicated_log = ReplicatedLog::new(epoch_log_for(newest.position));
-        replicated_log.member = Some(Member::new(raft, me, &config.group, now));
+        replicated_log.raft_member = Some(Member::new(raft, me, &config.group, now));
         Ok(Log {
             groups,
             outbox: Vec::new(),
@@ -119,7 +119,10 @@ impl Log {
     }
 
     pub(super) fn member(&self) -> &Member {
-        self.replicated_log.member.as_ref().unwrap_or_else(|| unreachable!("the log is always opened with a member"))
+        self.replicated_log
+            .raft_member
+            .as_ref()
+            .unwrap_or_else(|| unreachable!("the log is always opened with a member"))
     }
 
     /// Returns the current term if this Controller is the leader.
@@ -147,7 +150,7 @@ impl Log {
         let (me, raft) = (self.member().me(), self.member().raft());
         let last_ack = |member| match member == me {
             true => Some(self.now),
-            false => raft.progress().find(|(other, _)| *other == member)?.1.acked_heartbeat,
+            false => raft.progress().find(|(other, _)| *other == member)?.1.acked_heartbeat_sent_at,
         };
         raft.membership().quorum_value(last_ack).flatten().filter(|_| self.member().has_leader_lease())
     }
@@ -184,9 +187,8 @@ impl Log {
     }
 
     pub(super) fn on_peer_message(&mut self, message: PeerMessage) -> Result<(), Error> {
-        // `saved` is the newest entry on the sender's disk. `leaderless_millis` is the time since the sender last had
-        // contact with a leader.
-        let PeerMessage { from, saved, leaderless_millis, payload } = message;
+        // `leaderless_millis` is the time since the sender last had contact with a leader.
+        let PeerMessage { from, saved_log_end, leaderless_millis, payload } = message;
         self.peers_last_leader_contact = self.peers_last_leader_contact.max(self.now.plus(-leaderless_millis));
         match payload {
             Payload::Raft(message) => {
@@ -209,7 +211,7 @@ impl Log {
             Payload::Saved => {}
         }
         match self.leader_term() {
-            Some(term) => self.on_follower_saved(from, term, saved),
+            Some(term) => self.on_follower_saved(from, term, saved_log_end),
             None => self.report_saved_entry(),
         }
         Ok(())
@@ -282,7 +284,7 @@ impl Log {
     fn report_saved_entry(&mut self) {
         let LogEnd { epoch: term, end } = self.saved.1;
         if self.member().is_following_in(term) {
-            self.handle_event(Event::Following { term, end });
+            self.handle_event(Event::LeaderLinkEstablished { term, end });
             self.handle_event(Event::Matched { member: self.member().me(), term, end });
         }
     }
@@ -332,7 +334,7 @@ impl Log {
 
     fn send(&mut self, to: MemberId, payload: Payload) {
         let (from, leaderless_millis) = (self.member().me(), self.now.since(self.last_leader_contact));
-        self.outbox.push((to, PeerMessage { from, saved: self.saved.1, leaderless_millis, payload }));
+        self.outbox.push((to, PeerMessage { from, saved_log_end: self.saved.1, leaderless_millis, payload }));
     }
 
     /// Returns the end of the log and the end of its part on disk, which Raft needs with every event.

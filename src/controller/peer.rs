@@ -16,7 +16,7 @@ pub(super) enum Payload {
     Raft(Message),
     /// The leader's newest Raft log entry, which is a snapshot of the whole state.
     Snapshot(Bytes),
-    /// Reports that the sender has saved a log entry. `PeerMessage::saved` says which one.
+    /// Reports that the sender has saved a log entry. `PeerMessage::saved_log_end` says which one.
     Saved,
 }
 
@@ -24,7 +24,7 @@ pub(super) enum Payload {
 pub(super) struct PeerMessage {
     pub(super) from: MemberId,
     /// Term (`epoch`) and index (`end`) of the newest Raft log entry on the sender's disk.
-    pub(super) saved: LogEnd,
+    pub(super) saved_log_end: LogEnd,
     /// Time since the sender last had contact with a leader or was the leader.
     pub(super) leaderless_millis: i64,
     pub(super) payload: Payload,
@@ -42,7 +42,8 @@ impl PeerMessage {
             Payload::Saved => ("saved", Bytes::new()),
         };
         let mut command = Command { code: own::CONTROLLER_PEER, body: body.into(), ..Command::default() };
-        let (from, to, term, index) = (self.from.0.into(), to.0.into(), self.saved.epoch.0, self.saved.end);
+        let (from, to, term, index) =
+            (self.from.0.into(), to.0.into(), self.saved_log_end.epoch.0, self.saved_log_end.end);
         PeerHeader { group, from, to, kind, term, index, leaderless_millis: self.leaderless_millis }
             .encode(&mut command.ext);
         command
@@ -66,10 +67,10 @@ impl PeerMessage {
             "saved" => Payload::Saved,
             _ => return Err(Error::Invalid("an unknown kind of message between Controllers".to_owned())),
         };
-        let saved = LogEnd { epoch: Term(header.term), end: header.index };
+        let saved_log_end = LogEnd { epoch: Term(header.term), end: header.index };
         Ok(PeerMessage {
             from: MemberId(peer.member),
-            saved,
+            saved_log_end,
             leaderless_millis: header.leaderless_millis.max(0),
             payload,
         })

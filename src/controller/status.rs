@@ -60,7 +60,7 @@ pub struct ElectionCounts {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AppendStats {
     /// Committed entries per bucket of [`COMMIT_BOUNDS_MILLIS`]. The last element counts those that took longer.
-    pub committed: [u64; COMMIT_BOUNDS_MILLIS.len() + 1],
+    pub commits_by_latency_bucket: [u64; COMMIT_BOUNDS_MILLIS.len() + 1],
     /// Sum of the commit latencies.
     pub total_millis: u64,
     /// Entries that were still uncommitted when this Controller stepped down.
@@ -71,7 +71,7 @@ impl AppendStats {
     /// Records an entry that was committed `millis` after it was appended.
     pub(super) fn record_commit(&mut self, millis: i64) {
         let millis = millis.unsigned_abs();
-        self.committed[COMMIT_BOUNDS_MILLIS.partition_point(|bound| *bound < millis)] += 1;
+        self.commits_by_latency_bucket[COMMIT_BOUNDS_MILLIS.partition_point(|bound| *bound < millis)] += 1;
         self.total_millis += millis;
     }
 }

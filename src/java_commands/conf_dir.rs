@@ -17,7 +17,7 @@ pub(super) trait Directories {
     /// Returns the paths of the entries of `dir`, or none if it cannot be read.
     fn list(&self, dir: &Path) -> Vec<PathBuf>;
     /// Returns whether every user may create entries in `dir`, as in `/tmp`.
-    fn is_shared(&self, dir: &Path) -> bool;
+    fn is_world_writable(&self, dir: &Path) -> bool;
 }
 
 impl Directories for SystemDisk {
@@ -29,7 +29,7 @@ impl Directories for SystemDisk {
         Disk::list(self, dir).unwrap_or_default().into_iter().map(|entry| dir.join(entry.name)).collect()
     }
 
-    fn is_shared(&self, dir: &Path) -> bool {
+    fn is_world_writable(&self, dir: &Path) -> bool {
         is_shared_dir(dir)
     }
 }
@@ -56,7 +56,7 @@ impl<'a> ConfDir<'a> {
         let home = home.map(|home| normalize(&current_dir.join(home)));
         // Do not look for mounts in a world-writable directory, where another user could create one and so replace the
         // configuration.
-        let parent = home.as_deref().and_then(Path::parent).filter(|parent| !directories.is_shared(parent));
+        let parent = home.as_deref().and_then(Path::parent).filter(|parent| !directories.is_world_writable(parent));
         let mut mounts = parent.map(|parent| directories.list(parent)).unwrap_or_default();
         mounts.retain(|dir| {
             Some(dir) != home.as_ref()

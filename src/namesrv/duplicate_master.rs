@@ -48,7 +48,7 @@ pub(super) enum ConflictDecision {
         reason: Reason,
         /// Whether the registrant's log is shorter. If so, the registrant must not take over even when the holder
         /// stops, because the messages that only the holder has would become unreachable.
-        has_shorter_log: bool,
+        registrant_log_is_shorter: bool,
     },
     /// One master accepts connections but does not respond, perhaps because its disk hangs, or the holder became
     /// unreachable between the two queries.
@@ -101,7 +101,7 @@ pub(super) async fn resolve(client: &Client, registrant: &str, holder: &str) -> 
         (Err(QueryError::Unresponsive), _) | (_, Err(_)) => ConflictDecision::Undecided,
         // The registrant is unreachable at the address that clients would receive.
         (Err(QueryError::Unreachable), _) => {
-            ConflictDecision::HolderWins { reason: Reason::Time, has_shorter_log: false }
+            ConflictDecision::HolderWins { reason: Reason::Time, registrant_log_is_shorter: false }
         }
         (Ok(registrant_stats), Ok(holder_stats)) => compare((registrant, registrant_stats), (holder, holder_stats)),
     }
@@ -117,7 +117,8 @@ fn compare(
         .log_end
         .zip(holder_stats.log_end)
         .map_or(Ordering::Equal, |(registrant_end, holder_end)| registrant_end.cmp(&holder_end));
-    let holder_wins = |reason| ConflictDecision::HolderWins { reason, has_shorter_log: log_order == Ordering::Less };
+    let holder_wins =
+        |reason| ConflictDecision::HolderWins { reason, registrant_log_is_shorter: log_order == Ordering::Less };
     let (Some(registrant_uptime), Some(holder_uptime)) = (registrant_stats.uptime, holder_stats.uptime) else {
         return holder_wins(Reason::Time);
     };
@@ -195,12 +196,12 @@ mod tests {
     fn check(one: (&str, Option<u64>), other: (&str, Option<u64>), one_wins: bool, reason: Reason) {
         let master_stats = |(uptime, log_end): (&str, _)| MasterStats { uptime: parse_uptime(uptime), log_end };
         let (one, other) = (("h1:1", master_stats(one)), ("h2:1", master_stats(other)));
-        let has_shorter_log = |one: MasterStats, other: MasterStats| {
+        let registrant_log_is_shorter = |one: MasterStats, other: MasterStats| {
             one.log_end.zip(other.log_end).is_some_and(|(one, other)| one < other)
         };
         let holder_wins = |one: (&str, MasterStats), other: (&str, MasterStats)| ConflictDecision::HolderWins {
             reason,
-            has_shorter_log: has_shorter_log(one.1, other.1),
+            registrant_log_is_shorter: registrant_log_is_shorter(one.1, other.1),
         };
         let decisions = match one_wins {
             true => (ConflictDecision::RegistrantWins(reason), holder_wins(other, one)),
@@ -228,7 +229,7 @@ mod tests {
     fn holder_wins_when_an_uptime_is_unknown() {
         let (unknown, known) = (MasterStats::default(), MasterStats { uptime: parse_uptime(DAY), log_end: Some(500) });
         for (registrant_stats, holder_stats) in [(unknown, known), (known, unknown)] {
-            let expected = ConflictDecision::HolderWins { reason: Reason::Time, has_shorter_log: false };
+            let expected = ConflictDecision::HolderWins { reason: Reason::Time, registrant_log_is_shorter: false };
             assert_eq!(compare(("h1:1", registrant_stats), ("h2:1", holder_stats)), expected);
         }
     }

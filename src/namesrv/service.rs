@@ -437,13 +437,18 @@ impl NameServerTask {
                     ha_address: None,
                 });
             }
-            ConflictDecision::HolderWins { reason, has_shorter_log } => {
-                let error =
-                    Error::SecondMaster { name, holder: holder.clone(), address, reason, has_less: has_shorter_log };
+            ConflictDecision::HolderWins { reason, registrant_log_is_shorter } => {
+                let error = Error::SecondMaster {
+                    name,
+                    holder: holder.clone(),
+                    address,
+                    reason,
+                    has_less: registrant_log_is_shorter,
+                };
                 let mut response = reject_registration(&error);
                 RegisterBrokerResponse { ha_server_address: None, master_address: Some(&holder) }
                     .encode(&mut response.ext);
-                SecondMasterResponse { has_less: Some(has_shorter_log) }.encode(&mut response.ext);
+                SecondMasterResponse { has_less: Some(registrant_log_is_shorter) }.encode(&mut response.ext);
                 return queued.reply.respond(response);
             }
             ConflictDecision::Undecided => {

@@ -139,8 +139,9 @@ pub(super) fn topic_config_request(topic: &str) -> Command {
 
 async fn load_message_types(shared: &Shared, topic: &str, route: &Route) -> Result<&'static [MessageType], Error> {
     use MessageType::{Delay, Fifo, Lite, Normal, Priority, Transaction};
-    let config: TopicConfig =
-        decode_body(request_any(shared, &Requester::Proxy, &route.masters(), &topic_config_request(topic)).await?)?;
+    let config: TopicConfig = decode_body(
+        request_any_namesrv(shared, &Requester::Proxy, &route.masters(), &topic_config_request(topic)).await?,
+    )?;
     Ok(match config.attributes.get("message.type").map(String::as_str) {
         Some("FIFO") => &[Fifo],
         Some("DELAY") => &[Delay],
@@ -171,10 +172,10 @@ async fn load_group(
     });
     let is_unknown =
         |response: &_| matches!(response, Err(Error::Broker { code: response::SUBSCRIPTION_GROUP_NOT_EXIST, .. }));
-    let mut response = request_any(shared, &Requester::Proxy, &masters, &request).await;
+    let mut response = request_any_namesrv(shared, &Requester::Proxy, &masters, &request).await;
     if is_unknown(&response) {
         trigger_group_creation(shared, requester, &masters, name).await?;
-        response = request_any(shared, &Requester::Proxy, &masters, &request).await;
+        response = request_any_namesrv(shared, &Requester::Proxy, &masters, &request).await;
     }
     if is_unknown(&response) {
         return Err(Error::NoGroup(name.to_owned()));
@@ -193,22 +194,21 @@ async fn trigger_group_creation(
     let member =
         ConsumerData { group_name: group.to_owned(), consume_type: ConsumeType::ConsumePop, ..ConsumerData::default() };
     let heartbeat = HeartbeatData {
-        // The Proxy joins the group under its own name, `shared.owner`.
-        client_id: shared.owner.to_string(),
+        client_id: shared.proxy_name.to_string(),
         consumer_data_set: vec![member],
         ..HeartbeatData::default()
     };
-    request_any(shared, requester, masters, &command_with_body(request::HEART_BEAT, &heartbeat)).await?;
+    request_any_namesrv(shared, requester, masters, &command_with_body(request::HEART_BEAT, &heartbeat)).await?;
     let unregister =
-        UnregisterClientRequest { client_id: &shared.owner, producer_group: None, consumer_group: Some(group) };
-    request_any(shared, requester, masters, &command(request::UNREGISTER_CLIENT, |ext| unregister.encode(ext)))
+        UnregisterClientRequest { client_id: &shared.proxy_name, producer_group: None, consumer_group: Some(group) };
+    request_any_namesrv(shared, requester, masters, &command(request::UNREGISTER_CLIENT, |ext| unregister.encode(ext)))
         .await
         .map(drop)
 }
 
 /// Tries the masters one by one, healthy ones first, and returns the first successful response. If all fail, returns
 /// the first error response from a broker, or else the last failure.
-async fn request_any(
+async fn request_any_namesrv(
     shared: &Shared,
     requester: &Requester,
     masters: &[Master],

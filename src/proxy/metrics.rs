@@ -59,7 +59,7 @@ impl ProxyMetrics {
         for (family, value) in [
             (&series::PROXY_CONNECTIONS, shared.metrics.open_connections.load(Relaxed)),
             (&series::PROXY_SESSIONS, sessions.len()),
-            (&series::PROXY_LONG_POLLS, long_polls_max - shared.long_polls.available_permits()),
+            (&series::PROXY_LONG_POLLS, long_polls_max - shared.long_poll_permits.available_permits()),
             (&series::PROXY_LEASES, sessions.iter().map(|session| session.lease_count()).sum()),
         ] {
             recorder.gauge(family, &[]).set(to_sample(value as u64));

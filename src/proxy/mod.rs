@@ -77,11 +77,11 @@ pub struct Proxy {
     remoting: Option<OpenPort>,
 }
 
-/// The state shared by all calls. `owner` is the Proxy's name in log lines, and `placements` holds the queue lists from
-/// which a message group or lite topic gets its queue by hash.
+/// The state shared by all calls. `placements` holds the queue lists from which a message group or lite topic gets its
+/// queue by hash.
 struct Shared {
     options: config::Proxy,
-    owner: Arc<str>,
+    proxy_name: Arc<str>,
     env: Env,
     transport: Arc<Transport>,
     tls: certificate::ProxyTls,
@@ -93,7 +93,7 @@ struct Shared {
     placements: placement::Placements,
     sessions: session::Sessions,
     /// One permit for each long poll that may wait at a time, across all clients.
-    long_polls: Semaphore,
+    long_poll_permits: Semaphore,
     request_budget: Arc<budget::Budget>,
     response_budget: Arc<budget::Budget>,
     /// Limits the memory for the stored heartbeats of remoting clients. A heartbeat is kept until its client
@@ -117,19 +117,20 @@ impl Proxy {
         container_access: &dispatch::access::Access,
         recorder: &ProcessMetrics,
     ) -> Result<Proxy, Error> {
-        let owner: Arc<str> = "proxy".into();
+        let proxy_name: Arc<str> = "proxy".into();
         let process_tls = dispatch.transport().security.server.as_ref();
         let handshakes = process_tls.map_or_else(Handshakes::for_tls, |(_, tls)| Arc::clone(tls.handshakes()));
         let tls = certificate::load(options, &*env.disk, &handshakes)?;
         let address = SocketAddr::new(options.bind, options.grpc_port);
         let listener = bind(address, BACKLOG).map_err(|source| dispatch::Error::Bind {
-            owner: Arc::clone(&owner),
+            owner: Arc::clone(&proxy_name),
             address,
             source,
         })?;
         let outgoing_tasks = env.tasks.child();
-        let client =
-            || Client::new(&owner, dispatch.transport(), Arc::clone(&env.clock), &outgoing_tasks, None).for_proxy();
+        let client = || {
+            Client::new(&proxy_name, dispatch.transport(), Arc::clone(&env.clock), &outgoing_tasks, None).for_proxy()
+        };
         let namesrv_client =
             client().with_credentials(container_access.security().credentials_for_servers(&options.access));
         let routes =
@@ -148,7 +149,7 @@ impl Proxy {
             metadata: metadata::MetadataCache::default(),
             placements: placement::Placements::default(),
             sessions: session::Sessions::new(options.sessions_max),
-            long_polls: Semaphore::new(options.long_polls),
+            long_poll_permits: Semaphore::new(options.long_polls),
             request_budget: budget::Budget::new("limits.request_bytes", options.request_bytes),
             response_budget: budget::Budget::new("limits.response_bytes", options.response_bytes),
             heartbeat_budget: budget::Budget::new(
@@ -157,7 +158,7 @@ impl Proxy {
             ),
             compute_queue: ComputeQueue::new(env.tasks.compute_pool()),
             metrics: metrics::CallMetrics::new(recorder.clone()),
-            owner: Arc::clone(&owner),
+            proxy_name: Arc::clone(&proxy_name),
         });
         let remoting = (options.remoting_port != 0).then(|| remoting::open(&shared, client(), dispatch)).transpose()?;
         // Reload the certificate and key files periodically.
@@ -201,7 +202,7 @@ impl Proxy {
 
 impl Shared {
     fn spawn(&self, kind: TaskKind, task: impl Future<Output = ()> + Send + 'static) {
-        drop(self.env.tasks.spawn(kind, &self.owner, task));
+        drop(self.env.tasks.spawn(kind, &self.proxy_name, task));
     }
 
     fn monotonic_now(&self) -> Duration {

@@ -47,7 +47,7 @@ pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> 
 pub(super) fn transfer_for_disk_space(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Option<Event> {
     let candidates =
         raft.progress().filter(|(member, progress)| is_ready_successor(raft, now, min_matched, (*member, *progress)));
-    candidates.max_by_key(|(_, progress)| progress.matched).map(|(to, _)| Event::Transfer { to })
+    candidates.max_by_key(|(_, progress)| progress.matched).map(|(to, _)| Event::TransferLeadership { to })
 }
 
 /// Returns whether a member is responsive, has replicated the log at least up to `min_matched`, and has free disk
@@ -75,7 +75,7 @@ pub(super) fn transfer_to_preferred(
             member == *wanted && is_ready_successor(raft, now, min_matched, (member, progress))
         })
     };
-    more_preferred.into_iter().find(is_ready_successor).map(|to| Event::Transfer { to })
+    more_preferred.into_iter().find(is_ready_successor).map(|to| Event::TransferLeadership { to })
 }
 
 #[cfg(test)]
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn a_full_disk_transfers_leadership_to_a_member_with_space() {
         let check = |others: [(bool, bool); 2], expected: Option<u32>| {
-            let expected = expected.map(|to| Event::Transfer { to: MemberId(to) });
+            let expected = expected.map(|to| Event::TransferLeadership { to: MemberId(to) });
             let raft = leader(others);
             assert_eq!(transfer_for_disk_space(&raft, Moment(10), PhysicalOffset(50)), expected, "{others:?}");
             let config = Dledger { preferred: vec![1], ..config(&[0, 1, 2], &[]) };

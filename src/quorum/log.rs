@@ -29,7 +29,7 @@ pub struct ReplicatedLog {
     /// Replication progress of the followers.
     pub progress: Progress,
     /// This replica's Raft member. `None` if the leader is not chosen by Raft.
-    pub member: Option<Member>,
+    pub raft_member: Option<Member>,
 }
 
 impl ReplicatedLog {
@@ -41,7 +41,7 @@ impl ReplicatedLog {
 
     /// Sets the current time for the calls that follow.
     pub fn set_time(&mut self, now: Moment) {
-        if let Some(member) = &mut self.member {
+        if let Some(member) = &mut self.raft_member {
             member.set_time(now);
         }
     }
@@ -49,7 +49,7 @@ impl ReplicatedLog {
     /// Passes an event to the Raft member, if there is one.
     pub fn handle_event(&mut self, extent: LogExtent, event: Event, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
-        if let Some(member) = &mut self.member {
+        if let Some(member) = &mut self.raft_member {
             member.handle_event(end, event, effects);
         }
     }
@@ -58,7 +58,7 @@ impl ReplicatedLog {
     pub fn tick(&mut self, extent: LogExtent, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
         let are_epochs_saved = self.epoch_log.is_saved();
-        if let Some(member) = &mut self.member {
+        if let Some(member) = &mut self.raft_member {
             member.tick(end, extent, are_epochs_saved, effects);
         }
     }
@@ -67,14 +67,14 @@ impl ReplicatedLog {
     /// preferred leader. Also transfers leadership if the disk is full.
     pub fn reconcile(&mut self, extent: LogExtent, config: &Dledger, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
-        if let Some(member) = &mut self.member {
+        if let Some(member) = &mut self.raft_member {
             member.reconcile(end, config, effects);
         }
     }
 
     /// Starts the new term's epoch at `end`. Called on a newly elected member, once its log is ready for local appends.
     pub fn on_promoted(&mut self, end: PhysicalOffset) {
-        if let Some(epoch) = self.member.as_mut().and_then(|member| member.on_promoted(end)) {
+        if let Some(epoch) = self.raft_member.as_mut().and_then(|member| member.on_promoted(end)) {
             self.epoch_log.begin(epoch);
         }
     }
@@ -90,7 +90,7 @@ impl ReplicatedLog {
         effects: &mut Vec<Effect>,
     ) {
         let end = self.log_end(extent.end);
-        if let Some(member) = &mut self.member {
+        if let Some(member) = &mut self.raft_member {
             member.on_marker_appended(end, extent, (term, result), effects);
         }
     }

@@ -261,7 +261,7 @@ impl Member {
                 raft::Action::Save { hard_state } => Effect::Save { hard_state },
                 raft::Action::Send { to, message } => Effect::Send { to, message },
                 raft::Action::Commit { end } => Effect::Commit { end },
-                raft::Action::Members { membership } => Effect::MembershipChanged { membership },
+                raft::Action::MembershipChanged { membership } => Effect::MembershipChanged { membership },
                 raft::Action::Lead { term } => {
                     self.step_down(effects);
                     self.stage = Stage::Promoting { term };
@@ -348,7 +348,7 @@ impl Member {
         self.reconcile_at = self.now.plus(RECONCILE_MILLIS);
         let learner_change = desired_membership::next_learner_change(self.raft.membership(), config)
             .filter(|change| self.raft.check_change(*change).is_ok())
-            .map(|change| Event::Change { change });
+            .map(|change| Event::ChangeMembership { change });
         // Leadership is transferred only to a member that has replicated the log at least up to this offset.
         let min_matched = PhysicalOffset(end.end.0 - TRANSFER_LAG_BYTES_MAX);
         let desired = learner_change.or_else(|| match self.has_disk_space {

@@ -21,7 +21,7 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
     // The member started a minute ago, so its election timer has expired. The last argument is the random seed.
     let raft = Raft::new(Options::default(), me, hard_state, PhysicalOffset(0), now.plus(-60_000), 1);
     let mut log = ReplicatedLog::new(EpochLog::new(Epochs::default(), EpochSeed::new(Millis(0), 1)));
-    log.member = Some(Member::new(raft, me, "g", now));
+    log.raft_member = Some(Member::new(raft, me, "g", now));
     let extent_at =
         |end: i64| LogExtent { end: PhysicalOffset(end), durable: PhysicalOffset(end), has_disk_space: true };
     let (mut effect_names, mut end, mut effects) = (Vec::new(), 0, Vec::new());
@@ -64,6 +64,6 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
 fn a_single_voter_goes_through_every_step_to_leader() {
     let (log, effect_names) = single_voter_leader(Moment(1_000_000));
     assert_eq!(effect_names.join(" "), "Follow Save Elected Save MembershipChanged AppendMarker BecameLeader Commit");
-    assert!(log.member.is_some_and(|member| member.has_leader_lease()));
+    assert!(log.raft_member.is_some_and(|member| member.has_leader_lease()));
     assert_eq!(log.epoch_log.epochs().list().len(), 1);
 }

@@ -51,7 +51,7 @@ pub struct Raft {
     pub(super) hard_state: HardState,
     /// The hard state on disk. The member makes a promise only once the state behind it is saved here. The saved
     /// membership is the one in effect.
-    pub(super) saved: HardState,
+    pub(super) saved_hard_state: HardState,
     /// The hard state that is being written, if a save is in progress.
     saving: Option<HardState>,
     save_retry_at: Option<Moment>,
@@ -119,7 +119,7 @@ impl Raft {
         Raft {
             options,
             me,
-            saved: hard_state.clone(),
+            saved_hard_state: hard_state.clone(),
             hard_state,
             saving: None,
             save_retry_at: None,
@@ -161,11 +161,11 @@ impl Raft {
             },
             Event::LinkOpened { member, term } => self.on_link_opened(member, term),
             Event::LogGap { term, leader_start } => self.on_log_gap(term, leader_start),
-            Event::Following { term, end } => self.on_following(term, end),
+            Event::LeaderLinkEstablished { term, end } => self.on_leader_link_established(term, end),
             Event::DiskFailed { reason: _ } => self.on_disk_failure(now),
             Event::DiskSpace { has_disk_space } => self.has_disk_space = has_disk_space,
-            Event::Transfer { to } => self.begin_transfer_if_allowed(now, to),
-            Event::Change { change } => self.change_membership(change),
+            Event::TransferLeadership { to } => self.begin_transfer_if_allowed(now, to),
+            Event::ChangeMembership { change } => self.change_membership(change),
         }
         self.emit_actions(now, log, actions);
     }
@@ -241,19 +241,19 @@ impl Raft {
     /// Returns the membership that is on disk.
     #[must_use]
     pub fn membership(&self) -> &Membership {
-        &self.saved.membership
+        &self.saved_hard_state.membership
     }
 
     /// Returns the hard state that is on disk.
     #[must_use]
-    pub fn saved(&self) -> &HardState {
-        &self.saved
+    pub fn saved_hard_state(&self) -> &HardState {
+        &self.saved_hard_state
     }
 
     /// Returns whether this member votes and may become leader.
     #[must_use]
     pub fn is_voter(&self) -> bool {
-        self.saved.membership.voters.contains(&self.me)
+        self.saved_hard_state.membership.voters.contains(&self.me)
     }
 
     /// Returns whether a write may be accepted now: the member is the leader, holds the lease, has appended its term's
@@ -369,7 +369,7 @@ impl Raft {
 
     /// Sends a message that makes a promise, as soon as the current hard state is on disk.
     pub(super) fn send_after_save(&mut self, to: MemberId, message: Message) {
-        if self.hard_state == self.saved {
+        if self.hard_state == self.saved_hard_state {
             return self.send(to, message);
         }
         let kind = std::mem::discriminant(&message);
@@ -384,11 +384,11 @@ impl Raft {
             return;
         }
         self.saving = None;
-        let before = std::mem::replace(&mut self.saved, hard_state);
-        if self.saved == self.hard_state {
+        let before = std::mem::replace(&mut self.saved_hard_state, hard_state);
+        if self.saved_hard_state == self.hard_state {
             self.outbox.append(&mut self.awaiting_save);
         }
-        if self.saved.membership != before.membership {
+        if self.saved_hard_state.membership != before.membership {
             self.members_changed = true;
             self.on_membership_saved(now);
         }
@@ -411,9 +411,9 @@ impl Raft {
         self.clear_log_loss_if_caught_up(log);
         self.report_role(actions);
         if std::mem::take(&mut self.members_changed) {
-            actions.push(Action::Members { membership: self.saved.membership.clone() });
+            actions.push(Action::MembershipChanged { membership: self.saved_hard_state.membership.clone() });
         }
-        if self.hard_state != self.saved
+        if self.hard_state != self.saved_hard_state
             && self.saving.is_none()
             && self.save_retry_at.is_none()
             && !self.has_disk_failed
@@ -435,7 +435,9 @@ impl Raft {
             // Report the leader only once its term is on disk. The caller starts to replicate from a reported leader.
             // If a crash then made this member forget the term, it could follow an older leader and truncate bytes that
             // it had acknowledged to the newer one.
-            _ if self.saved.term == term && !self.has_disk_failed => ReportedRole::Follower(term, self.leader),
+            _ if self.saved_hard_state.term == term && !self.has_disk_failed => {
+                ReportedRole::Follower(term, self.leader)
+            }
             _ => ReportedRole::Follower(term, None),
         };
         if role == self.reported_role {
@@ -458,6 +460,6 @@ impl Raft {
 
     /// Returns whether `members` includes a majority of the voters in the saved membership.
     pub(super) fn is_quorum(&self, members: &BTreeSet<MemberId>) -> bool {
-        self.saved.membership.is_quorum(members)
+        self.saved_hard_state.membership.is_quorum(members)
     }
 }

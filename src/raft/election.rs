@@ -10,7 +10,7 @@
 //! value in `asked`, the field that otherwise repeats the requested term. The value is 0 for a conditional pre-vote,
 //! and the message's own term for a conditional vote.
 //!
-//! `hard_state` is the member's current term, vote and membership, and `saved` is the copy of them on disk.
+//! `hard_state` is the member's current term, vote and membership, and may not be on disk yet.
 
 use std::collections::BTreeSet;
 
@@ -129,7 +129,7 @@ impl Raft {
     fn start_election_if_pre_vote_won(&mut self, now: Moment, log: LogEnd) -> bool {
         // Votes are counted against the saved membership, so no election starts while a newer one is being saved. A
         // later pre-vote starts it instead.
-        let is_membership_saved = self.hard_state.membership == self.saved.membership;
+        let is_membership_saved = self.hard_state.membership == self.saved_hard_state.membership;
         let wins = matches!(&self.state, State::PreCandidate(tally) if self.has_won_pre_vote(now, tally, log));
         if wins && is_membership_saved {
             self.start_election(now, false, log);
@@ -143,7 +143,7 @@ impl Raft {
     /// voters could otherwise elect one of themselves, and that log would be truncated.
     fn has_won_pre_vote(&self, now: Moment, tally: &VoteTally, log: LogEnd) -> bool {
         let needs_unanimity = log.end == PhysicalOffset(0) && now < self.bootstrap_until;
-        self.is_elected_by(tally) && (!needs_unanimity || tally.is_unanimous(&self.saved.membership))
+        self.is_elected_by(tally) && (!needs_unanimity || tally.is_unanimous(&self.saved_hard_state.membership))
     }
 
     /// Returns whether a majority would vote for this member, but some of those voters may have lost acknowledged data.
@@ -162,7 +162,7 @@ impl Raft {
     fn is_elected_by(&self, tally: &VoteTally) -> bool {
         let all_votes = || tally.trusted.union(&tally.conditional).copied().collect();
         self.is_quorum(&tally.trusted)
-            || tally.is_unanimous(&self.saved.membership)
+            || tally.is_unanimous(&self.saved_hard_state.membership)
             || self.has_never_known_leader() && self.is_quorum(&all_votes())
     }
 
@@ -180,7 +180,7 @@ impl Raft {
 
     /// Sends vote or pre-vote requests to the voters that have not granted one.
     fn request_votes(&mut self, log: LogEnd) {
-        let membership = self.saved.membership.clone();
+        let membership = self.saved_hard_state.membership.clone();
         let (tally, message) = match &self.state {
             State::PreCandidate(tally) => {
                 let term = self.hard_state.term.next();
@@ -191,7 +191,7 @@ impl Raft {
             }
             State::Follower | State::Leader(_) => return,
         };
-        let voters = self.saved.membership.voters.iter().copied();
+        let voters = self.saved_hard_state.membership.voters.iter().copied();
         let pending: Vec<MemberId> = voters.filter(|voter| *voter != self.me && !tally.has_vote_from(*voter)).collect();
         for voter in pending {
             self.send_after_save(voter, message.clone());
@@ -328,7 +328,8 @@ impl Raft {
     pub(super) fn count_own_vote(&mut self, now: Moment) {
         let resend_at = now.plus(self.resend_interval_millis());
         let State::Candidate(tally) = &mut self.state else { return };
-        let is_saved = self.saved.term == self.hard_state.term && self.saved.voted_for == Some(self.me);
+        let is_saved =
+            self.saved_hard_state.term == self.hard_state.term && self.saved_hard_state.voted_for == Some(self.me);
         if is_saved && !tally.has_vote_from(self.me) {
             tally.resend_at = resend_at;
             let save_millis = now.since(tally.started_at);

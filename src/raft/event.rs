@@ -19,7 +19,7 @@ pub struct Options {
     pub election_max_millis: i64,
     /// In a leadership transfer, how long the successor may take to catch up and be elected. Writes are refused
     /// meanwhile.
-    pub transfer_millis: i64,
+    pub transfer_timeout_millis: i64,
 }
 
 impl Default for Options {
@@ -29,7 +29,7 @@ impl Default for Options {
             heartbeat_millis: 200,
             election_min_millis: 1_000,
             election_max_millis: 2_000,
-            transfer_millis: 1_000,
+            transfer_timeout_millis: 1_000,
         }
     }
 }
@@ -108,7 +108,7 @@ pub enum Event {
         term: Term,
     },
     /// On a follower: the replication link is established and the logs have been compared.
-    Following {
+    LeaderLinkEstablished {
         /// Term of the replication link.
         term: Term,
         /// End offset of the leader's log when it accepted the link.
@@ -144,13 +144,13 @@ pub enum Event {
     /// Requests a leadership transfer. This happens on an operator's request, when `preferredLeaderId` names another
     /// member, or when the leader's disk is full. Call [`super::Raft::check_transfer`] first, because a refused request
     /// is silently ignored.
-    Transfer {
+    TransferLeadership {
         /// The intended successor.
         to: MemberId,
     },
     /// Requests a membership change on the leader. Call [`super::Raft::check_change`] first, because a refused request
     /// is silently ignored.
-    Change {
+    ChangeMembership {
         /// The change to apply.
         change: MemberChange,
     },
@@ -188,7 +188,7 @@ pub enum Action {
         leader: Option<MemberId>,
     },
     /// The membership has changed and is on disk.
-    Members {
+    MembershipChanged {
         /// The new membership.
         membership: Membership,
     },

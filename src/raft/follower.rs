@@ -1,8 +1,8 @@
 //! Follower behaviour: handling of the leader's heartbeats, of leadership transfer requests, and of the end of the
 //! leader's process.
 //!
-//! `hard_state` is the member's current term, vote and membership, and `saved` is the copy of them on disk. A leader's
-//! lease is the period after a heartbeat in which its followers refuse to vote.
+//! `hard_state` is the member's current term, vote and membership, and may not be on disk yet. A leader's lease is the
+//! period after a heartbeat in which its followers refuse to vote.
 
 use super::core::State;
 use super::{LogEnd, MemberId, Membership, Message, Raft, Term};
@@ -48,14 +48,19 @@ impl Raft {
     fn respond_to_heartbeat(&mut self, to: MemberId, sent: Moment) {
         let (term, membership, has_disk_space) =
             (self.hard_state.term, self.hard_state.membership.id, self.has_disk_space);
-        if self.saved.term == term && self.saved != self.hard_state {
+        if self.saved_hard_state.term == term && self.saved_hard_state != self.hard_state {
             // The term is on disk, but another change is still being saved. Respond at once with the saved membership,
             // or the leader could step down while it waits for a slow disk. This early response claims that the disk is
             // full (`has_room: false`), so that the leader does not transfer leadership to this member during the
             // write. The second response, below, reports the real value once the write has finished.
             self.send(
                 to,
-                Message::HeartbeatAnswer { term, sent, membership: self.saved.membership.id, has_room: false },
+                Message::HeartbeatAnswer {
+                    term,
+                    sent,
+                    membership: self.saved_hard_state.membership.id,
+                    has_room: false,
+                },
             );
         }
         self.send_after_save(to, Message::HeartbeatAnswer { term, sent, membership, has_room: has_disk_space });
@@ -83,7 +88,7 @@ impl Raft {
     /// Handles [`Message::TakeOver`]: the leader has stopped writing for the rest of its term and has waited for this
     /// member to catch up.
     pub(super) fn on_take_over(&mut self, now: Moment, from: MemberId, term: Term, log: LogEnd) {
-        let is_saved = self.hard_state == self.saved;
+        let is_saved = self.hard_state == self.saved_hard_state;
         let is_from_leader =
             term == self.hard_state.term && self.leader == Some(from) && matches!(self.state, State::Follower);
         if is_from_leader && is_saved && self.is_voter() && self.hard_state.suspected_log_loss.is_none() {

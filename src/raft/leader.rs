@@ -1,8 +1,7 @@
 //! Leader behaviour: heartbeats, follower progress and commits.
 //!
-//! `hard_state` is the member's current term, vote and membership, and `saved` is the copy of them on disk. A
-//! replication link is the connection that carries log bytes to a follower. A transfer hands leadership over to another
-//! member.
+//! `hard_state` is the member's current term, vote and membership, and may not be on disk yet. A replication link is
+//! the connection that carries log bytes to a follower. A transfer hands leadership over to another member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +18,7 @@ pub struct Progress {
     /// replication link reports an offset in this term.
     pub matched: PhysicalOffset,
     /// Send time of the newest heartbeat that the member has acknowledged.
-    pub acked_heartbeat: Option<Moment>,
+    pub acked_heartbeat_sent_at: Option<Moment>,
     /// Id of the membership that the member has on disk.
     pub membership: MembershipId,
     /// Whether the member's disk had space for messages at its last response.
@@ -55,10 +54,13 @@ impl Raft {
     /// Becomes the leader of the current term.
     pub(super) fn become_leader(&mut self, now: Moment) {
         assert!(
-            self.saved.term == self.hard_state.term && self.saved.voted_for == Some(self.me),
+            self.saved_hard_state.term == self.hard_state.term && self.saved_hard_state.voted_for == Some(self.me),
             "elected before its own vote was saved"
         );
-        assert_eq!(self.saved.membership, self.hard_state.membership, "elected while a membership change was unsaved");
+        assert_eq!(
+            self.saved_hard_state.membership, self.hard_state.membership,
+            "elected while a membership change was unsaved"
+        );
         self.leader = None;
         self.last_leader_contact = None;
         self.vote_extension_millis = 0;
@@ -111,7 +113,7 @@ impl Raft {
     fn send_heartbeats(&mut self, now: Moment) {
         let State::Leader(leader_state) = &mut self.state else { return };
         leader_state.next_heartbeat_at = now.plus(self.options.heartbeat_millis);
-        let membership = self.saved.membership.clone();
+        let membership = self.saved_hard_state.membership.clone();
         let mut others: BTreeSet<MemberId> = membership.members().chain(leader_state.leaving.iter().copied()).collect();
         others.remove(&self.me);
         let message =
@@ -139,12 +141,12 @@ impl Raft {
             return;
         }
         if leader_state.leaving.contains(&from) {
-            if membership >= self.saved.membership.id {
+            if membership >= self.saved_hard_state.membership.id {
                 leader_state.leaving.remove(&from);
             }
         } else if let Some(progress) = progress_entry(leader_state, from) {
-            if progress.acked_heartbeat <= Some(sent) {
-                (progress.acked_heartbeat, progress.has_disk_space) = (Some(sent), has_disk_space);
+            if progress.acked_heartbeat_sent_at <= Some(sent) {
+                (progress.acked_heartbeat_sent_at, progress.has_disk_space) = (Some(sent), has_disk_space);
             }
             progress.membership = progress.membership.max(membership);
         }
@@ -181,18 +183,18 @@ impl Raft {
     /// Returns the offset that a majority of the voters has reached.
     pub(super) fn replicated_end(&self, leader_state: &LeaderState) -> PhysicalOffset {
         let matched = leader_state.progress.iter().map(|(member, progress)| (*member, progress.matched)).collect();
-        majority_matched(&self.saved.membership, self.me, leader_state.durable, &matched)
+        majority_matched(&self.saved_hard_state.membership, self.me, leader_state.durable, &matched)
     }
 
     /// Returns whether the saved membership's id carries the current term and a majority of the voters has that
     /// membership on disk.
     pub(super) fn is_membership_saved_by_majority(&self, leader_state: &LeaderState) -> bool {
-        let id = self.saved.membership.id;
+        let id = self.saved_hard_state.membership.id;
         let has_membership = |member: &MemberId| match *member == self.me {
             true => true,
             false => leader_state.progress.get(member).is_some_and(|progress| progress.membership == id),
         };
-        let voters = self.saved.membership.voters.iter().copied();
+        let voters = self.saved_hard_state.membership.voters.iter().copied();
         id.term == self.hard_state.term && self.is_quorum(&voters.filter(has_membership).collect())
     }
 

@@ -16,7 +16,7 @@ impl Raft {
     /// Returns the latest send time such that a majority has acknowledged a heartbeat sent then or later. `acked_at`
     /// gives the send time of the newest heartbeat that a member has acknowledged.
     fn quorum_acked_at(&self, now: Moment, acked_at: impl Fn(MemberId) -> Option<Moment>) -> Option<Moment> {
-        self.saved
+        self.saved_hard_state
             .membership
             .quorum_value(|member| if member == self.me { Some(now) } else { acked_at(member) })
             .flatten()
@@ -25,7 +25,7 @@ impl Raft {
     /// Returns whether the leader's lease is valid, so that no other member can have been elected.
     pub(super) fn holds_lease(&self, now: Moment, leader_state: &LeaderState) -> bool {
         let acked_at =
-            |member: MemberId| leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat);
+            |member: MemberId| leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat_sent_at);
         self.quorum_acked_at(now, acked_at).is_some_and(|since| now.since(since) < self.options.lease_millis())
     }
 
@@ -34,7 +34,7 @@ impl Raft {
     /// a full election timeout to respond.
     pub(super) fn step_down_deadline(&self, now: Moment, leader_state: &LeaderState) -> Moment {
         let acked_at = |member: MemberId| {
-            let acked_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat);
+            let acked_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat_sent_at);
             Some(acked_at.map_or(leader_state.voters_since, |acked_at| acked_at.max(leader_state.voters_since)))
         };
         self.quorum_acked_at(now, acked_at).unwrap_or(leader_state.voters_since).plus(self.options.election_min_millis)

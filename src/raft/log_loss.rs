@@ -73,7 +73,7 @@ impl Raft {
     /// Returns the suspected log loss that is recorded on disk, if any.
     #[must_use]
     pub fn suspected_log_loss(&self) -> Option<SuspectedLogLoss> {
-        self.saved.suspected_log_loss
+        self.saved_hard_state.suspected_log_loss
     }
 
     /// Returns whether this member's vote counts towards a majority, rather than only in a unanimous election.
@@ -90,7 +90,7 @@ impl Raft {
     /// one. A majority for this member therefore shows that the group never had a leader and has no data to lose.
     pub(super) fn has_never_known_leader(&self) -> bool {
         self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
-            && self.saved.membership.id.term == Term(0)
+            && self.saved_hard_state.membership.id.term == Term(0)
     }
 
     /// Returns whether to ignore a leader's heartbeat. A member that lost its state may have forgotten voting for a
@@ -107,8 +107,9 @@ impl Raft {
             && self.recovery.ignore_leaders_until.is_some_and(|until| now < until)
     }
 
-    /// Handles [`super::Event::Following`]: records the end of the leader's log as the offset to catch up to.
-    pub(super) fn on_following(&mut self, term: Term, end: PhysicalOffset) {
+    /// Handles [`super::Event::LeaderLinkEstablished`]: records the end of the leader's log as the offset to catch up
+    /// to.
+    pub(super) fn on_leader_link_established(&mut self, term: Term, end: PhysicalOffset) {
         if term == self.hard_state.term {
             self.recovery.catch_up_target = Some((term, end));
         }

@@ -84,14 +84,15 @@ impl Raft {
         // The marker is the first record of the leader's term.
         let has_committed = leader_state.term_start.is_some_and(|term_start| self.committed >= term_start.marker_end);
         let is_replicated = self.replicated_end(leader_state) >= self.committed;
-        let is_saved = self.hard_state.membership == self.saved.membership;
+        let is_saved = self.hard_state.membership == self.saved_hard_state.membership;
         if !(has_committed && is_replicated && is_saved && self.is_membership_saved_by_majority(leader_state)) {
             return Err(ChangeRefused::PreviousChangePending);
         }
-        self.saved.membership.with_change(change)
+        self.saved_hard_state.membership.with_change(change)
     }
 
-    /// Handles [`super::Event::Change`]. The new membership takes effect as soon as the leader has it on disk.
+    /// Handles [`super::Event::ChangeMembership`]. The new membership takes effect as soon as the leader has it on
+    /// disk.
     pub(super) fn change_membership(&mut self, change: MemberChange) {
         if let Ok(next) = self.check_change(change) {
             self.hard_state.membership = next;
@@ -100,7 +101,7 @@ impl Raft {
 
     /// Puts a new membership into effect after it has been saved.
     pub(super) fn on_membership_saved(&mut self, now: Moment) {
-        let membership = &self.saved.membership;
+        let membership = &self.saved_hard_state.membership;
         let State::Leader(leader_state) = &mut self.state else {
             // Abandon any election: its pre-votes were granted for the old membership, and this member may no longer be
             // a voter.

@@ -33,10 +33,10 @@
 //! | lastApplied | the offset up to which consume queues are built, at most the commit offset | 5.3 |
 //! | no-op at the start of a term | the marker, [`Event::TermOpened`] | 8 |
 //! | pre-vote; leader steps down without a quorum | `election.rs`; `lease.rs` | thesis 9.6; 6.2 |
-//! | leadership transfer, TimeoutNow | [`Event::Transfer`], [`Message::TakeOver`]: `transfer.rs` | thesis 3.10 |
+//! | transfer, TimeoutNow | [`Event::TransferLeadership`], [`Message::TakeOver`]: `transfer.rs` | thesis 3.10 |
 //! | learner (non-voting member) | [`Membership::learners`] | thesis 4.2.1 |
 //! | stable storage | not assumed; a member may lose acknowledged data: `log_loss.rs` | 5.1 |
-//! | one server at a time (C-old, C-new) | [`Event::Change`]: `membership_change.rs`, no log record | thesis 4.1 |
+//! | one server at a time | [`Event::ChangeMembership`]: `membership_change.rs`, no log record | thesis 4.1 |
 //!
 //! The log has Java's format, so it cannot hold membership records. The membership is stored beside the log and
 //! propagated separately, ordered by (term, version), as in MongoDB (Schultz, Dardik, Tripakis: Design and Analysis of

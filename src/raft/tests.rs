@@ -101,10 +101,10 @@ fn a_voter_with_a_live_leader_ignores_vote_requests() {
 fn a_pre_vote_changes_nothing() {
     let is_pre_vote_granted = |raft: &mut Raft, now, term| {
         let membership = member().membership().clone();
-        let saved = raft.saved().clone();
+        let saved = raft.saved_hard_state().clone();
         let message = Message::PreVote { term: Term(term), log: LOG, membership: membership.clone() };
         let actual = responses(raft, now, 1, message);
-        assert_eq!(raft.saved(), &saved);
+        assert_eq!(raft.saved_hard_state(), &saved);
         let response = |granted| Message::PreVoteAnswer { term: Term(2), asked: Term(term), granted, membership };
         actual == [response(true)]
     };
@@ -227,7 +227,7 @@ fn an_added_voter_gets_an_election_timeout_to_respond() {
     save_all(&mut raft, 0, pending);
     handle(&mut raft, 0, Event::TermOpened { term: Term(3), start: PhysicalOffset(90), end: PhysicalOffset(100) });
     handle(&mut raft, 0, Event::Durable { end: PhysicalOffset(100) });
-    let pending = handle(&mut raft, 60_000, Event::Change { change: MemberChange::AddVoter(MemberId(1)) });
+    let pending = handle(&mut raft, 60_000, Event::ChangeMembership { change: MemberChange::AddVoter(MemberId(1)) });
     save_all(&mut raft, 60_000, pending);
     assert_eq!((raft.role(), raft.membership().voters.len()), (Role::Leader, 2));
     assert!(!raft.may_accept_writes(Moment(60_000)), "the new voter has not acknowledged a heartbeat yet");
@@ -278,7 +278,7 @@ fn a_member_with_suspected_log_loss_votes_conditionally() {
             }
         };
         assert_eq!(responses(&mut raft, at, 1, request_vote(3)), [response], "{log_loss:?} at {at}");
-        assert_eq!(raft.saved().voted_for, Some(MemberId(1)));
+        assert_eq!(raft.saved_hard_state().voted_for, Some(MemberId(1)));
         assert_eq!(responses(&mut raft, at, 2, request_vote(3)), vote_response(3, false));
     };
     // The arguments are the suspected loss, the time, and whether the vote is trusted rather than conditional.
@@ -293,7 +293,8 @@ fn a_member_with_suspected_log_loss_votes_conditionally() {
 #[test]
 fn conditional_votes_count_only_when_unanimous() {
     let check = |own_loss: Option<SuspectedLogLoss>, trusted: &[u32], conditional: &[u32], expected: Role| {
-        let mut hard_state = HardState { term: Term(2), suspected_log_loss: own_loss, ..member().saved().clone() };
+        let mut hard_state =
+            HardState { term: Term(2), suspected_log_loss: own_loss, ..member().saved_hard_state().clone() };
         hard_state.membership.id.term = Term(1);
         let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1);
         let mut pending = Vec::new();
@@ -329,7 +330,10 @@ fn conditional_votes_count_only_when_unanimous() {
         }
         assert_eq!(raft.role(), expected, "{own_loss:?} {trusted:?} {conditional:?}");
         assert_eq!(raft.needs_all_voters(), expected != Role::Leader);
-        assert_eq!(raft.saved().suspected_log_loss.is_none(), expected == Role::Leader || own_loss.is_none());
+        assert_eq!(
+            raft.saved_hard_state().suspected_log_loss.is_none(),
+            expected == Role::Leader || own_loss.is_none()
+        );
     };
     // The arguments are the candidate's own suspected log loss, the members whose votes are trusted, the members whose
     // votes are conditional, and the expected role.
@@ -359,11 +363,11 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
         !clears_log_loss(durable(100)) && !clears_log_loss(matched(100)),
         "the leader's end offset is not known yet"
     );
-    assert!(!clears_log_loss(Event::Following { term: Term(1), end: PhysicalOffset(50) }));
-    assert!(clears_log_loss(Event::Following { term: Term(2), end: PhysicalOffset(90) }));
+    assert!(!clears_log_loss(Event::LeaderLinkEstablished { term: Term(1), end: PhysicalOffset(50) }));
+    assert!(clears_log_loss(Event::LeaderLinkEstablished { term: Term(2), end: PhysicalOffset(90) }));
     let mut raft = member_with_log_loss(SuspectedLogLoss::Tail);
     responses(&mut raft, 0, 1, heartbeat(2, 0));
-    handle(&mut raft, 0, Event::Following { term: Term(2), end: PhysicalOffset(90) });
+    handle(&mut raft, 0, Event::LeaderLinkEstablished { term: Term(2), end: PhysicalOffset(90) });
     for event in [matched(100), durable(80), matched(89), durable(100)] {
         assert_eq!(
             handle(&mut raft, 0, event),

@@ -50,7 +50,7 @@ impl Raft {
         if to == self.me {
             return Err(TransferRefused::AlreadyLeader);
         }
-        if !self.saved.membership.voters.contains(&to) {
+        if !self.saved_hard_state.membership.voters.contains(&to) {
             return Err(TransferRefused::NotVoter);
         }
         match leader_state.progress.get(&to).is_some_and(|progress| self.is_responsive(now, *progress)) {
@@ -60,7 +60,7 @@ impl Raft {
     }
 
     fn is_responsive(&self, now: Moment, progress: Progress) -> bool {
-        progress.acked_heartbeat.is_some_and(|acked_at| now.since(acked_at) < self.options.lease_millis())
+        progress.acked_heartbeat_sent_at.is_some_and(|acked_at| now.since(acked_at) < self.options.lease_millis())
     }
 
     /// Returns whether a responsive follower lacks data below `end`. A leader that is shutting down waits for such a
@@ -70,7 +70,7 @@ impl Raft {
         self.progress().any(|(_, progress)| progress.matched < end && self.is_responsive(now, progress))
     }
 
-    /// Handles [`super::Event::Transfer`].
+    /// Handles [`super::Event::TransferLeadership`].
     pub(super) fn begin_transfer_if_allowed(&mut self, now: Moment, to: MemberId) {
         if self.check_transfer(now, to).is_ok() {
             self.set_transfer(now, to);
@@ -78,7 +78,7 @@ impl Raft {
     }
 
     fn set_transfer(&mut self, now: Moment, to: MemberId) {
-        let deadline = now.plus(self.options.transfer_millis);
+        let deadline = now.plus(self.options.transfer_timeout_millis);
         if let State::Leader(leader_state) = &mut self.state {
             leader_state.transfer = Some(Transfer { to, deadline, is_take_over_sent: false });
         }
@@ -137,8 +137,10 @@ impl Raft {
     /// Returns the other voter that has replicated the most.
     fn most_advanced_voter(&self) -> Option<MemberId> {
         let State::Leader(leader_state) = &self.state else { return None };
-        let voters = &self.saved.membership.voters;
+        let voters = &self.saved_hard_state.membership.voters;
         let others = leader_state.progress.iter().filter(|(member, _)| **member != self.me && voters.contains(member));
-        others.max_by_key(|(_, progress)| (progress.matched, progress.acked_heartbeat)).map(|(member, _)| *member)
+        others
+            .max_by_key(|(_, progress)| (progress.matched, progress.acked_heartbeat_sent_at))
+            .map(|(member, _)| *member)
     }
 }

@@ -84,7 +84,7 @@ impl Listener {
             service,
             transport: Arc::clone(transport),
             tasks: tasks.clone(),
-            open: Arc::default(),
+            open_connections: Arc::default(),
         };
         let registration = PortRegistration::new(&port);
         tasks.spawn(TaskKind::Listener, owner, port.run(self.socket, self.greeter, registration));
@@ -100,7 +100,7 @@ pub(super) struct Port {
     pub(super) service: Arc<dyn Service>,
     pub(super) transport: Arc<Transport>,
     pub(super) tasks: Tasks,
-    pub(super) open: Arc<OpenConnections>,
+    pub(super) open_connections: Arc<OpenConnections>,
 }
 
 impl Port {
@@ -117,7 +117,7 @@ impl Port {
             tokio::select! {
                 biased;
                 () = &mut cancelled => break,
-                _ = sweep.tick() => self.open.sweep(&self.transport),
+                _ = sweep.tick() => self.open_connections.sweep(&self.transport),
                 accept_result = acceptor.next() => match accept_result {
                     Ok(accepted) => match &greeter {
                         Some(greeter) => self.greet(accepted, Arc::clone(greeter)),
@@ -131,7 +131,7 @@ impl Port {
         // Close the port before draining (finishing the responses of open connections), so that new clients go
         // elsewhere and the port is free for its next owner.
         drop((registration, acceptor));
-        self.open.drain(self.transport.limits().drain).await;
+        self.open_connections.drain(self.transport.limits().drain).await;
     }
 
     /// Runs the greeter in its own task, so that a slow peer delays no other.
@@ -147,7 +147,7 @@ impl Port {
             if port.tasks.is_cancelled() {
                 // The listener may already have drained its connections for the shutdown, so this late one must be
                 // drained here.
-                port.open.drain(port.transport.limits().drain).await;
+                port.open_connections.drain(port.transport.limits().drain).await;
             }
         });
     }
@@ -158,7 +158,7 @@ impl Port {
         let remote = stream.remote();
         let (service, transport) = (Arc::clone(&self.service), &self.transport);
         let is_from_reserve = permit.is_from(transport.server_reserve());
-        match Driver::new((stream, stage), service, &self.open, &self.counters, (transport, permit)) {
+        match Driver::new((stream, stage), service, &self.open_connections, &self.counters, (transport, permit)) {
             Ok(driver) if is_from_reserve => {
                 drop(self.tasks.spawn(TaskKind::Connection, &self.owner, run_on_probation(driver)));
             }

@@ -59,7 +59,11 @@ struct LocalConnection {
 pub(super) fn connect(caller: Endpoint, port: &Port, permit: Permit) -> Connection {
     let connection = caller.connection.clone();
     let server_side = Connection::new(connection.local(), connection.remote(), &port.transport, &port.counters);
-    let link = LocalConnection { caller, port: Endpoint::new(server_side, &port.service, &port.open), _permit: permit };
+    let link = LocalConnection {
+        caller,
+        port: Endpoint::new(server_side, &port.service, &port.open_connections),
+        _permit: permit,
+    };
     // Spawn in the port's task group, so that the port waits for the task when it closes, and the task's CPU time
     // counts towards the broker that owns the port.
     drop(port.tasks.spawn(TaskKind::Connection, &port.owner, link.run()));
@@ -135,7 +139,7 @@ impl Endpoint {
         self.reservation.poll(context);
         let mut count = 0;
         while count < TRANSFER_BATCH_MAX
-            && let Some(bytes) = other.pending.front().map(Outgoing::weight)
+            && let Some(bytes) = other.pending.front().map(Outgoing::charged_bytes)
             && self.has_capacity(context)
             && self.reservation.may_receive(context, &*self.service, &self.connection, bytes)
             && let Some(command) = other.pending.pop_front()

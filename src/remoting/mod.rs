@@ -37,6 +37,7 @@ mod activity;
 mod backpressure;
 mod budget;
 mod client;
+mod command_size;
 mod connection;
 mod counters;
 mod driver;
@@ -54,7 +55,6 @@ mod request;
 mod reservation;
 mod security;
 mod transport;
-mod weight;
 
 pub use client::Client;
 pub use connection::{Connection, ConnectionId};

@@ -1,5 +1,5 @@
 //! The send buffer of a connection. Headers and small bodies are coalesced, and large bodies are written without
-//! copying. The weight of a command is the number of bytes charged to the memory limits while it is queued.
+//! copying.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -35,8 +35,8 @@ pub(super) struct BufferedSocket {
 }
 
 impl BufferedSocket {
-    /// Writes as much of `commands` as the socket accepts now. Returns their weight if everything was written, or
-    /// `None` if the connection's task must handle a remainder or an error.
+    /// Writes as much of `commands` as the socket accepts now. Returns their charged bytes if everything was written,
+    /// or `None` if the connection's task must handle a remainder or an error.
     pub(super) fn write_now(&mut self, commands: VecDeque<Outgoing>, connection: &Connection) -> Option<usize> {
         self.outbound.append(commands, connection.counters());
         // A no-op waker is enough: if the socket is full, the connection's task retries and registers its own waker.
@@ -52,15 +52,15 @@ impl BufferedSocket {
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
     pieces: VecDeque<Bytes>,
-    /// The total weight of the commands from which `pieces` were encoded.
-    weight: usize,
+    /// The bytes charged to the memory limits for the commands from which `pieces` were encoded.
+    charged_bytes: usize,
 }
 
 impl Outbound {
     /// Returns whether everything has been written and flushed. An empty `pieces` is not enough, because TLS may still
     /// buffer the last bytes.
     pub(super) fn is_empty(&self) -> bool {
-        self.weight == 0
+        self.charged_bytes == 0
     }
 
     /// Encodes `commands` and appends them to the buffer.
@@ -71,7 +71,7 @@ impl Outbound {
         add(&counters.frames_out, commands.len());
         let mut coalesced = BytesMut::with_capacity(commands.len() * HEADER_BYTES_ESTIMATE);
         for command in commands {
-            self.weight += command.weight();
+            self.charged_bytes += command.charged_bytes();
             let command = command.build();
             frame::encode_head(&command, &mut coalesced);
             for piece in command.body.pieces() {
@@ -88,7 +88,8 @@ impl Outbound {
         }
     }
 
-    /// Writes until nothing is left (ready) or the socket is full (pending). Returns the weight of what was written.
+    /// Writes until nothing is left (ready) or the socket is full (pending). Returns the bytes charged for what was
+    /// written.
     pub(super) fn poll_flush(
         &mut self,
         context: &mut Context<'_>,
@@ -107,7 +108,7 @@ impl Outbound {
         }
         self.pieces = VecDeque::new();
         ready!(Pin::new(stream).poll_flush(context))?;
-        Poll::Ready(Ok(std::mem::take(&mut self.weight)))
+        Poll::Ready(Ok(std::mem::take(&mut self.charged_bytes)))
     }
 
     fn poll_write(&self, context: &mut Context<'_>, stream: &mut Stream) -> Poll<io::Result<usize>> {

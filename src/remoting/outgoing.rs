@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use super::weight::{BASE_WEIGHT, or_too_long_error, weight};
+use super::command_size::{BASE_CHARGED_BYTES, charged_bytes, or_too_long_error};
 use crate::protocol::codes::{response, version};
 use crate::protocol::command::{Command, FLAG_RESPONSE, Serialization};
 
@@ -52,11 +52,11 @@ impl Outgoing {
         }
     }
 
-    /// Returns the weight: the bytes that count against the memory limits until the frame is written.
-    pub(super) fn weight(&self) -> usize {
+    /// Returns the bytes that count against the memory limits until the frame is written.
+    pub(super) fn charged_bytes(&self) -> usize {
         match self {
-            Outgoing::Built(command) => weight(command),
-            Outgoing::Lazy(_, response) => BASE_WEIGHT + response.held_bytes(),
+            Outgoing::Built(command) => charged_bytes(command),
+            Outgoing::Lazy(_, response) => BASE_CHARGED_BYTES + response.held_bytes(),
         }
     }
 

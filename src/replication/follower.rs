@@ -138,7 +138,7 @@ impl Follower {
         (self.last_sent, self.last_received) = (now, now);
         (self.reported_offset, self.has_received_frame) = (None, false);
         self.overlap_end = None;
-        self.rejected_writes_at_open = log.rejected_frames;
+        self.rejected_writes_at_open = log.rejected_writes;
         self.next_frame_offset = (log.end.0 > 0).then_some(log.end);
         self.epoch = log.epochs.newest().map_or(0, |epoch| epoch.number);
         let broker = log.controller_mode.map_or(self.broker_id, |controller_mode| controller_mode.id);
@@ -263,11 +263,11 @@ impl Follower {
         if log.term != self.term {
             return Err(LinkCloseReason::TermMismatch { link_term: self.term, current_term: log.term });
         }
-        if log.rejected_frames != self.rejected_writes_at_open {
+        if log.rejected_writes != self.rejected_writes_at_open {
             // The log rejected an append or a truncation. Delay the reconnect, because a new link would fail just as
             // quickly.
             self.consecutive_failures = self.consecutive_failures.max(1);
-            return Err(LinkCloseReason::AppendRejected);
+            return Err(LinkCloseReason::WriteRejected);
         }
         let idle_millis = now.since(self.last_received);
         if idle_millis >= self.options.idle_timeout_millis {
@@ -349,7 +349,7 @@ mod tests {
             segment_bytes: 1_000,
             epochs: Arc::new(Epochs::new(epochs(list))),
             epochs_saved: true,
-            rejected_frames: 0,
+            rejected_writes: 0,
             leader_contacts: None,
             accepts_followers: true,
             term: None,
@@ -423,8 +423,8 @@ mod tests {
         assert_eq!(follower.step(Moment(5_003), &log(150, 150, &[(1, 0)])), Ok(report(1, 150)));
         let expected = LinkCloseReason::UnexpectedOffset { at: PhysicalOffset(200), expected: PhysicalOffset(150) };
         assert_eq!(follower.on_frame(Moment(5_004), &header(1, 200, 50)), Err(expected));
-        let refused = LogState { rejected_frames: 1, ..log(150, 150, &[(1, 0)]) };
-        assert_eq!(follower.step(Moment(5_004), &refused), Err(LinkCloseReason::AppendRejected));
+        let refused = LogState { rejected_writes: 1, ..log(150, 150, &[(1, 0)]) };
+        assert_eq!(follower.step(Moment(5_004), &refused), Err(LinkCloseReason::WriteRejected));
         // Without the delay, two brokers in one process would reconnect in a busy loop until the log accepts frames.
         let mut disconnected = follower.clone();
         disconnected.on_disconnected(Moment(5_004));

@@ -55,13 +55,13 @@ impl LeaderEndpoint {
 /// The task that replicates a leader's log to one broker. `T` is the broker's information about the leader.
 pub struct FollowerTask<T> {
     /// Name of the broker, for logging.
-    pub owner: Arc<str>,
+    pub broker_label: Arc<str>,
     /// Clock and tasks.
     pub env: Env,
     /// The state of the local log, as published by the broker.
-    pub log: watch::Receiver<LogState>,
+    pub log_state: watch::Receiver<LogState>,
     /// Mailbox for sending link events to the broker.
-    pub broker: mailbox::Sender<LinkEvent>,
+    pub link_events: mailbox::Sender<LinkEvent>,
     /// The broker's current information about the leader.
     pub leader_source: watch::Receiver<T>,
     /// Extracts the leader's location from that information.
@@ -112,7 +112,7 @@ impl<T> FollowerTask<T> {
     async fn reconnect_loop(&mut self) -> Result<(), DisconnectReason> {
         let mut follower = Follower::new(self.options, self.id, self.now());
         loop {
-            let state = self.log.borrow_and_update().clone();
+            let state = self.log_state.borrow_and_update().clone();
             match follower.step(self.now(), &state) {
                 Ok(Step::Connect) => {}
                 Ok(Step::Wait { until }) => {
@@ -131,7 +131,7 @@ impl<T> FollowerTask<T> {
             {
                 tokio::select! {
                     changed = self.leader_source.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
-                    changed = self.log.changed(), if leader.is_known() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
+                    changed = self.log_state.changed(), if leader.is_known() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
                 }
                 continue;
             }
@@ -172,7 +172,7 @@ impl<T> FollowerTask<T> {
                 changed.map_err(|_| DisconnectReason::BrokerStopped)?;
                 follower.on_leader_changed(self.now());
             }
-            changed = self.log.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
+            changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
             () = tokio::time::sleep(delay) => {}
         }
         Ok(())
@@ -184,7 +184,7 @@ impl<T> FollowerTask<T> {
         leader: &LeaderEndpoint,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
         // Abandon the attempt if the term changes, because a replaced leader may never respond.
-        let mut log = self.log.clone();
+        let mut log = self.log_state.clone();
         let replaced = async move { log.wait_for(|log| log.term != leader.term).await.is_ok() };
         let (link, dialect, leader_info) = tokio::select! {
             connected = self.connect(follower, leader) => connected?,
@@ -202,7 +202,7 @@ impl<T> FollowerTask<T> {
         leader: &LeaderEndpoint,
     ) -> Result<(Link, Dialect, Option<LeaderInfo>), DisconnectReason> {
         if let Some(local_link) = &leader.local_link {
-            let state = self.log.borrow_and_update().clone();
+            let state = self.log_state.borrow_and_update().clone();
             let hello = follower.on_connected(self.now(), &state);
             let accepted = local_link.connect(hello).await?;
             self.reconcile_log(follower, &accepted.welcome).await?;
@@ -216,7 +216,7 @@ impl<T> FollowerTask<T> {
         let connecting = async { self.security.secure(self.kind, address, Stream::connect(address).await?).await };
         let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connecting);
         let mut stream = connecting.await.map_err(|_| DisconnectReason::Timeout)?.map_err(LinkError::from)?;
-        let state = self.log.borrow_and_update().clone();
+        let state = self.log_state.borrow_and_update().clone();
         let hello = follower.on_connected(self.now(), &state);
         let idle_timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());
         // In Controller mode, a Java master uses the AutoSwitchHA protocol.
@@ -236,7 +236,7 @@ impl<T> FollowerTask<T> {
         let hello = if is_learner { hello.encode_as_learner() } else { hello.encode() };
         let handshake = async {
             // Use a single write, because a Java master takes the last eight bytes of one read as the start offset.
-            self.security.send_first(address, &mut stream, &hello).await.map_err(tcp::to_link_error)?;
+            self.security.send_first_message(address, &mut stream, &hello).await.map_err(tcp::to_link_error)?;
             tcp::read_handshake_response(&mut stream).await
         };
         let handshake = tokio::time::timeout(idle_timeout, handshake).await;
@@ -264,20 +264,20 @@ impl<T> FollowerTask<T> {
 
     /// Truncates the local log to the part that it shares with the leader.
     async fn reconcile_log(&mut self, follower: &mut Follower, welcome: &Welcome) -> Result<(), DisconnectReason> {
-        let state = self.log.borrow_and_update().clone();
+        let state = self.log_state.borrow_and_update().clone();
         let result = follower.on_welcome(self.now(), welcome, &state)?;
         let epochs = Epochs::new(welcome.epochs.iter().copied());
         let term = welcome.reign.map(|leader_info| leader_info.term);
         let Some(to) = result.truncate_to else { return self.finish_handshake(epochs, welcome).await };
-        tracing::debug!(broker = %self.owner, from = %state.end, %to, leader = %welcome.end, "the local log has diverged from the leader's");
+        tracing::debug!(broker = %self.broker_label, from = %state.end, %to, leader = %welcome.end, "the local log has diverged from the leader's");
         self.notify_broker(LinkEvent::Truncate { to, term }).await?;
         // Wait until the log is truncated, the broker rejects the truncation, or the term changes.
         let is_done =
-            |log: &LogState| log.end <= to || log.rejected_frames != state.rejected_frames || log.term != term;
-        let log = self.log.wait_for(is_done).await.map_err(|_| DisconnectReason::BrokerStopped)?.clone();
+            |log: &LogState| log.end <= to || log.rejected_writes != state.rejected_writes || log.term != term;
+        let log = self.log_state.wait_for(is_done).await.map_err(|_| DisconnectReason::BrokerStopped)?.clone();
         check_term(term, &log)?;
         if log.end != to {
-            return Err(LinkCloseReason::AppendRejected.into());
+            return Err(LinkCloseReason::WriteRejected.into());
         }
         self.finish_handshake(epochs, welcome).await
     }
@@ -296,7 +296,7 @@ impl<T> FollowerTask<T> {
     async fn adopt_epochs(&mut self, epochs: Epochs, term: Option<Term>) -> Result<(), DisconnectReason> {
         self.notify_broker(LinkEvent::AdoptEpochs { epochs: epochs.clone(), term }).await?;
         let is_done = |log: &LogState| log.epochs_saved && *log.epochs == epochs || log.term != term;
-        let log = self.log.wait_for(is_done).await.map_err(|_| DisconnectReason::BrokerStopped)?.clone();
+        let log = self.log_state.wait_for(is_done).await.map_err(|_| DisconnectReason::BrokerStopped)?.clone();
         Ok(check_term(term, &log)?)
     }
 
@@ -307,7 +307,7 @@ impl<T> FollowerTask<T> {
         mut link: Link,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
         loop {
-            let state = self.log.borrow_and_update().clone();
+            let state = self.log_state.borrow_and_update().clone();
             let until = match follower.step(self.now(), &state)? {
                 Step::Report(report) => {
                     link.reports.send(report).await?;
@@ -319,7 +319,7 @@ impl<T> FollowerTask<T> {
             let delay = self.time_until(until);
             tokio::select! {
                 biased;
-                changed = self.log.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
+                changed = self.log_state.changed() => changed.map_err(|_| DisconnectReason::BrokerStopped)?,
                 frame = link.frames.next() => {
                     let frame = frame?;
                     follower.on_frame(self.now(), &frame.header)?;
@@ -344,7 +344,7 @@ impl<T> FollowerTask<T> {
     }
 
     async fn notify_broker(&self, event: LinkEvent) -> Result<(), DisconnectReason> {
-        self.broker.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
+        self.link_events.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
     }
 
     fn now(&self) -> Moment {

@@ -62,17 +62,17 @@ impl Traffic {
 /// The task that serves one broker's log to its followers.
 pub struct LeaderTask {
     /// Name of the broker, for logging.
-    pub owner: Arc<str>,
+    pub broker_label: Arc<str>,
     /// Clock and tasks.
     pub env: Env,
     /// Read access to the commit log.
     pub view: View,
     /// This broker's quota of the blocking thread pool, for reading parts of the log that are not in memory.
-    pub share: PoolShare,
+    pub io_share: PoolShare,
     /// The state of the log, as published by the broker.
-    pub log: watch::Receiver<LogState>,
+    pub log_state: watch::Receiver<LogState>,
     /// Mailbox for sending link events to the broker.
-    pub broker: mailbox::Sender<LinkEvent>,
+    pub link_events: mailbox::Sender<LinkEvent>,
     /// Timeouts and limits of the links.
     pub options: LinkOptions,
     /// The address on which the leader serves client requests.
@@ -99,11 +99,11 @@ impl LeaderTask {
     /// Creates the task for one broker.
     #[must_use]
     pub fn new(
-        owner: Arc<str>,
+        broker_label: Arc<str>,
         env: Env,
-        (view, share): (View, PoolShare),
-        log: watch::Receiver<LogState>,
-        broker: mailbox::Sender<LinkEvent>,
+        (view, io_share): (View, PoolShare),
+        log_state: watch::Receiver<LogState>,
+        link_events: mailbox::Sender<LinkEvent>,
         (options, request_address): (LinkOptions, SocketAddr),
         security: LinkSecurity,
     ) -> Arc<LeaderTask> {
@@ -111,12 +111,12 @@ impl LeaderTask {
             ConnectionLimit::new(SESSIONS_MAX, WhenFull::Close("the broker has reached its fixed limit of slaves"));
         let next_session_id = AtomicU64::new(0);
         Arc::new(LeaderTask {
-            owner,
+            broker_label,
             env,
             view,
-            share,
-            log,
-            broker,
+            io_share,
+            log_state,
+            link_events,
             options,
             request_address,
             security,
@@ -131,11 +131,11 @@ impl LeaderTask {
         let (mut acceptor, handshakes) = match listener {
             Listener::Port(port) => {
                 let timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());
-                let (acceptor, handshakes) = LinkSecurity::listen(port, &self.owner, timeout);
+                let (acceptor, handshakes) = LinkSecurity::listen(port, &self.broker_label, timeout);
                 (acceptor, Some(handshakes))
             }
             Listener::Forwarded(streams) => {
-                (Acceptor::from_handoff(streams, &self.owner, &self.connection_limit), None)
+                (Acceptor::from_handoff(streams, &self.broker_label, &self.connection_limit), None)
             }
         };
         let cancelled = self.env.tasks.cancelled();
@@ -143,9 +143,9 @@ impl LeaderTask {
         loop {
             tokio::select! {
                 () = &mut cancelled => return,
-                () = self.broker.closed() => return,
+                () = self.link_events.closed() => return,
                 Some(connect_request) = local_connects.recv() => {
-                    if self.accepts_connections() && let Ok(permit) = self.connection_limit.admit(&self.owner, None) {
+                    if self.accepts_connections() && let Ok(permit) = self.connection_limit.admit(&self.broker_label, None) {
                         self.spawn_session(permit, Arc::clone(&self).serve_local(connect_request));
                     }
                 }
@@ -167,11 +167,11 @@ impl LeaderTask {
         let admitted = async { security.admit(security.accept(stream).await?, LinkKind::Replication).await };
         match handshakes.run(remote.ip(), admitted).await {
             Ok(stream) => {
-                if let Ok(permit) = self.connection_limit.admit(&self.owner, Some(remote)) {
+                if let Ok(permit) = self.connection_limit.admit(&self.broker_label, Some(remote)) {
                     self.on_accepted(AcceptedConnection { stream, permit });
                 }
             }
-            Err(error) => security.report_not_admitted(&self.owner, remote, &error),
+            Err(error) => security.report_not_admitted(&self.broker_label, remote, &error),
         }
     }
 
@@ -179,7 +179,7 @@ impl LeaderTask {
         match self.accepts_connections() {
             true => self.spawn_session(permit, Arc::clone(self).serve_tcp(stream)),
             false => {
-                tracing::debug!(broker = %self.owner, remote = %stream.remote(), "a follower connected before this broker accepts followers")
+                tracing::debug!(broker = %self.broker_label, remote = %stream.remote(), "a follower connected before this broker accepts followers")
             }
         }
     }
@@ -188,13 +188,13 @@ impl LeaderTask {
     /// has no term, always allows it, because it learns of its slaves from their hellos before it starts replicating to
     /// them. A DLedger member that is not the leader has no use for a follower's hello.
     fn accepts_connections(&self) -> bool {
-        let log = self.log.borrow();
+        let log = self.log_state.borrow();
         log.accepts_followers || log.term.is_none()
     }
 
     fn spawn_session(self: &Arc<Self>, permit: Permit, serving: impl Future<Output = ()> + Send + 'static) {
         let leader = Arc::clone(self);
-        drop(self.env.tasks.spawn(TaskKind::Replication, &self.owner, async move {
+        drop(self.env.tasks.spawn(TaskKind::Replication, &self.broker_label, async move {
             tokio::select! {
                 () = serving => {}
                 () = leader.env.tasks.cancelled() => {}
@@ -206,7 +206,7 @@ impl LeaderTask {
     async fn serve_tcp(self: Arc<Self>, mut stream: Stream) {
         let remote = stream.remote();
         let idle_timeout = Duration::from_millis(self.options.idle_timeout_millis.unsigned_abs());
-        let is_controller_mode = self.log.borrow().controller_mode.is_some();
+        let is_controller_mode = self.log_state.borrow().controller_mode.is_some();
         if is_controller_mode
             && tokio::time::timeout(idle_timeout, auto_switch::is_auto_switch_peer(&mut stream)).await == Ok(true)
         {
@@ -221,7 +221,7 @@ impl LeaderTask {
             }
         };
         let (dialect, replica, term, first_report) = match hello_kind {
-            FollowerHello::Java(_) if !self.log.borrow().accepts_followers => {
+            FollowerHello::Java(_) if !self.log_state.borrow().accepts_followers => {
                 return self.reject(remote, &LinkCloseReason::TermMismatch { link_term: None, current_term: None });
             }
             FollowerHello::Java(report) => (Dialect::Java, Replica::Host(remote.ip()), None, Some(report)),
@@ -254,7 +254,7 @@ impl LeaderTask {
         let Ok(Ok((SlaveFrame::Hello { broker, from_last_file, is_learner }, reports))) = opened else {
             return self.reject(remote, &"expected the handshake of a broker with enableControllerMode");
         };
-        let log = self.log.borrow().clone();
+        let log = self.log_state.borrow().clone();
         if !log.accepts_followers {
             return self.reject(remote, &LinkCloseReason::TermMismatch { link_term: log.term, current_term: log.term });
         }
@@ -273,7 +273,7 @@ impl LeaderTask {
         let welcome = match self.build_welcome(connect_request.hello) {
             Ok(welcome) => welcome,
             Err(reason) => {
-                tracing::debug!(broker = %self.owner, replica = %connect_request.hello.broker, %reason, "follower rejected");
+                tracing::debug!(broker = %self.broker_label, replica = %connect_request.hello.broker, %reason, "follower rejected");
                 return;
             }
         };
@@ -300,17 +300,17 @@ impl LeaderTask {
             let address = (hello.port > 0).then(|| SocketAddr::new(host, hello.port).to_string());
             let event = LinkEvent::SlaveConnected { slave: hello.broker, address, end: hello.end };
             // The event does not matter if the broker has stopped.
-            let _send_result = self.broker.send(event).await;
+            let _send_result = self.link_events.send(event).await;
         }
     }
 
     fn reject(&self, remote: SocketAddr, reason: &dyn std::fmt::Display) {
-        match self.log.borrow().accepts_followers {
+        match self.log_state.borrow().accepts_followers {
             true => {
-                tracing::warn!(broker = %self.owner, %remote, %reason, "closed a connection that did not complete a slave's handshake")
+                tracing::warn!(broker = %self.broker_label, %remote, %reason, "closed a connection that did not complete a slave's handshake")
             }
             false => {
-                tracing::debug!(broker = %self.owner, %remote, %reason, "a follower connected before this broker accepts followers")
+                tracing::debug!(broker = %self.broker_label, %remote, %reason, "a follower connected before this broker accepts followers")
             }
         }
     }
@@ -318,8 +318,8 @@ impl LeaderTask {
     /// Builds the response to a follower's hello. The follower's term must equal this leader's, because the log state
     /// in the response is valid only for that term.
     fn build_welcome(&self, hello: Hello) -> Result<Welcome, LinkCloseReason> {
-        tracing::debug!(broker = %self.owner, replica = %hello.broker, end = %hello.end, "received a slave's hello");
-        let log = self.log.borrow();
+        tracing::debug!(broker = %self.broker_label, replica = %hello.broker, end = %hello.end, "received a slave's hello");
+        let log = self.log_state.borrow();
         if hello.term != log.term || !log.accepts_followers {
             return Err(LinkCloseReason::TermMismatch { link_term: hello.term, current_term: log.term });
         }
@@ -360,12 +360,12 @@ impl LeaderTask {
             other => matches!(other, DisconnectReason::Link(LinkError::Frame(_))),
         };
         match is_unexpected {
-            true => tracing::warn!(broker = %self.owner, ?replica, ?remote, %reason, "slave rejected"),
-            false => tracing::info!(broker = %self.owner, ?replica, ?remote, %reason, "slave disconnected"),
+            true => tracing::warn!(broker = %self.broker_label, ?replica, ?remote, %reason, "slave rejected"),
+            false => tracing::info!(broker = %self.broker_label, ?replica, ?remote, %reason, "slave disconnected"),
         }
         if was_announced {
             // The event does not matter if the broker has stopped.
-            let _send_result = self.broker.send(LinkEvent::FollowerClosed { session: id }).await;
+            let _send_result = self.link_events.send(LinkEvent::FollowerClosed { session: id }).await;
         }
     }
 
@@ -381,7 +381,7 @@ impl LeaderTask {
             Err(error) => return Err(DisconnectReason::Read(error.to_string())),
         }
         let view = self.view.clone();
-        let read = self.share.run(move || view.read_log_bytes(at, max, ReadMode::Blocking)).await;
+        let read = self.io_share.run(move || view.read_log_bytes(at, max, ReadMode::Blocking)).await;
         match read {
             Ok(Ok(bytes)) => Ok(bytes),
             Ok(Err(error)) => Err(DisconnectReason::Read(error.to_string())),
@@ -408,7 +408,7 @@ impl ActiveSession<'_> {
         reports: &mut ReportSource,
         frames: &mut FrameSink,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
-        let mut log = self.leader.log.clone();
+        let mut log = self.leader.log_state.clone();
         if let Some(report) = first_report {
             let state = log.borrow().clone();
             self.on_report(report, &state).await?;
@@ -468,11 +468,11 @@ impl ActiveSession<'_> {
         } else {
             self.is_announced_to_broker = true;
             let (replica, remote, term) = self.peer;
-            tracing::info!(broker = %self.leader.owner, ?replica, ?remote, from = %self.traffic.next_offset(), "slave started replicating");
+            tracing::info!(broker = %self.leader.broker_label, ?replica, ?remote, from = %self.traffic.next_offset(), "slave started replicating");
             let session = Session { replica, remote, since: now, start_offset: end, acknowledged: end, term };
             LinkEvent::FollowerOpened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
         };
-        self.leader.broker.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
+        self.leader.link_events.send(event).await.map_err(|_| DisconnectReason::BrokerStopped)
     }
 
     fn publish_next_offset(&self) {

@@ -55,7 +55,7 @@ pub struct LogState {
     /// Whether the epochs are on disk.
     pub epochs_saved: bool,
     /// Total number of appends and truncations that this broker's store has rejected while it followed a leader.
-    pub rejected_frames: u64,
+    pub rejected_writes: u64,
     /// A counter that increases with each contact with the leader, or `None` if the broker follows no leader or does
     /// not know yet whether its log matches the leader's.
     pub leader_contacts: Option<u64>,
@@ -158,7 +158,7 @@ pub enum LinkCloseReason {
     NoCommonEpoch,
     /// The follower's store rejected an append of the received bytes, or a truncation.
     #[error("the received data could not be appended; see the broker's log output")]
-    AppendRejected,
+    WriteRejected,
     /// The link's term differs from that of this member or its peer, or the leader has stepped down.
     #[error("{}", describe_term_mismatch(*.link_term, *.current_term))]
     TermMismatch {
@@ -403,7 +403,7 @@ mod tests {
             segment_bytes: 1_000,
             epochs: Arc::new(Epochs::new([epoch(1, 0), epoch(3, 2_150)])),
             epochs_saved: true,
-            rejected_frames: 0,
+            rejected_writes: 0,
             leader_contacts: None,
             accepts_followers: true,
             term: None,

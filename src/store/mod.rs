@@ -84,7 +84,7 @@ pub mod timers;
 pub use commit_log::prepared::PreparedMessages;
 pub(crate) use commit_log::record;
 pub use commit_log::segments::ReadMode;
-pub use consume_queue::lite_deletions::{LITE_DELETIONS, LiteDeletion};
+pub use consume_queue::lite_deletions::{LITE_DELETIONS_QUEUE, LiteDeletion};
 pub use consume_queue::lmq::LMQ_QUEUE_ID;
 pub use consume_queue::queue::{Range, Unit};
 pub use dispatch::dispatcher::Arrival;

@@ -1,7 +1,7 @@
 //! The options with which a store is opened.
 
 use super::files::owner::StoreOwner;
-use crate::config::{DelayLevels, STORE_FILES, StoreOptions, Timers};
+use crate::config::{DelayLevels, STORE_OPEN_FILES_MAX, StoreOptions, Timers};
 
 /// The physical memory size assumed if the caller does not supply one.
 const DEFAULT_PHYSICAL_MEMORY_BYTES: u64 = 4 << 30;
@@ -24,7 +24,7 @@ pub struct Options {
     /// do not become readable, neither at run time nor in recovery. Records that were already readable stay so.
     pub commit_offset_source: Option<CommitOffsetSource>,
     /// Whether committed data may still be truncated, because a Controller may elect a replica that lacks it.
-    pub revocable_commits: bool,
+    pub may_truncate_committed: bool,
     /// Whether the store is resyncing: it has discarded its log in order to replicate it afresh from another broker.
     /// Its commit log may then be missing even though queues exist.
     pub is_resyncing: bool,
@@ -52,9 +52,9 @@ impl Options {
             delay_levels,
             timers: None,
             physical_memory_bytes: DEFAULT_PHYSICAL_MEMORY_BYTES,
-            open_files_max: STORE_FILES,
+            open_files_max: STORE_OPEN_FILES_MAX,
             commit_offset_source: None,
-            revocable_commits: false,
+            may_truncate_committed: false,
             is_resyncing: false,
             owner: None,
         }

@@ -55,8 +55,8 @@ pub(super) struct Shared {
     /// The log offsets up to which the disk space limits allow writes: one for producers' sends, and one for pending
     /// work, such as the delivery of delayed messages. They are copies of the owning task's
     /// [`super::retention::disk_limits::ByteLimits`].
-    pub(super) sends_until: AtomicI64,
-    pub(super) pending_until: AtomicI64,
+    pub(super) send_limit_offset: AtomicI64,
+    pub(super) pending_work_limit_offset: AtomicI64,
     /// The offset below which retention wants to delete the log but has to wait. Records there that are still needed,
     /// such as undelivered delayed messages, must first be copied to the end of the log. It is 0 if retention is not
     /// waiting.
@@ -97,8 +97,8 @@ impl Shared {
             newest_time: AtomicI64::new(0),
             disks: Mutex::new(Disks { log: DiskSpace { total: 0, available: 0 }, queues: None }),
             is_full: AtomicBool::new(false),
-            sends_until: AtomicI64::new(i64::MAX),
-            pending_until: AtomicI64::new(0),
+            send_limit_offset: AtomicI64::new(i64::MAX),
+            pending_work_limit_offset: AtomicI64::new(0),
             expiring_before: AtomicI64::new(0),
             options,
         })

@@ -177,7 +177,7 @@ impl Store {
 
     /// Rejects all appends until `Store::on_epoch_saved`. Used by a master that started without disk space to save its
     /// new epoch, the number of its period as master.
-    pub fn await_epoch(&mut self) {
+    pub fn reject_appends_until_epoch_saved(&mut self) {
         self.awaits_epoch = true;
     }
 
@@ -297,13 +297,13 @@ impl Store {
         let mut output = ReputOutput {
             arrivals,
             tail_growth: 0,
-            restarted: Vec::new(),
+            restarted_queues: Vec::new(),
             metadata_changes,
             deleted_topics: Vec::new(),
         };
         let result = self.reput.advance(&self.shared, confirmed, records_max, origin, &mut output);
         self.maintenance.tail_units = self.maintenance.tail_units.saturating_add_signed(output.tail_growth);
-        self.maintenance.queues_to_trim.append(&mut output.restarted);
+        self.maintenance.queues_to_trim.append(&mut output.restarted_queues);
         if !output.deleted_topics.is_empty() {
             self.maintenance.unsynced_files.retain(|_, file| !file.queue.is_deleted());
             self.maintenance.topics_to_delete.append(&mut output.deleted_topics);

@@ -160,11 +160,12 @@ impl AdminClient {
         };
         let found = if follow { None } else { self.look_up_in_indexes(&brokers, topic, &source.filter).await };
         if let Some(found) = found {
-            let mut messages = found.report_to(&mut errors);
+            let mut messages = found.collect_errors_into(&mut errors);
             messages.retain(|message| !matches!(new_queue_start, Position::Time(time) if message.stored_at < time.0));
             reader.ready.extend(messages.into_iter().map(ReadEvent::Message));
         } else {
-            let cursors = open_cursors(&source, &brokers, from, &BTreeSet::new()).await.report_to(&mut errors);
+            let cursors =
+                open_cursors(&source, &brokers, from, &BTreeSet::new()).await.collect_errors_into(&mut errors);
             reader.queues = cursors.iter().map(|cursor| (cursor.broker.name.clone(), cursor.queue)).collect();
             reader.total = cursors.iter().map(Cursor::remaining).sum();
             reader.backlog = cursors;
@@ -310,7 +311,7 @@ impl Reader {
             let primaries = source.admin.brokers_to_query_for(&source.topic, &Scope::default()).await;
             let Partial { value: brokers, mut errors } =
                 primaries.unwrap_or_else(|error| Partial { value: Vec::new(), errors: vec![error] });
-            let cursors = open_cursors(&source, &brokers, from, &known).await.report_to(&mut errors);
+            let cursors = open_cursors(&source, &brokers, from, &known).await.collect_errors_into(&mut errors);
             LiveEvent::Refreshed(Partial { value: (brokers, cursors), errors })
         };
         self.live.push(refresh.boxed());

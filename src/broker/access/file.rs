@@ -35,7 +35,7 @@ pub enum LoadError {
     Migration(String),
     /// A user from the configuration is invalid.
     #[error("the user {name:?} of the configuration cannot be created: {reason}")]
-    Seed {
+    InvalidConfiguredUser {
         /// The user's name.
         name: String,
         /// The error.

@@ -155,7 +155,7 @@ impl Ledger {
     }
 
     /// Returns whether the user exists or is remembered as deleted.
-    pub(super) fn knows(&self, name: &str) -> bool {
+    pub(super) fn has_user_or_deletion(&self, name: &str) -> bool {
         self.0.contains_key(name)
     }
 
@@ -390,7 +390,7 @@ mod tests {
         ledger.delete(Stamp(4), "y");
         ledger.trim_to(TOMBSTONE_OVERHEAD_BYTES + 1);
         assert_eq!(describe(&ledger), ["u:p Topic:b"]);
-        assert!(!ledger.knows("x") && ledger.knows("y"));
+        assert!(!ledger.has_user_or_deletion("x") && ledger.has_user_or_deletion("y"));
         assert_eq!(ledger.0["u"].user.as_ref().unwrap().entries.len(), 1);
     }
 

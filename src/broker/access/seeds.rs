@@ -16,7 +16,12 @@ use crate::protocol::body::access::UserInfo;
 use crate::protocol::ids::Millis;
 
 /// Adds the configured users, except those that already exist or were deleted. Blocks on disk I/O.
-pub(super) fn add_seeds(ledger: &mut Ledger, config: &Broker, disk: &dyn Disk, now: Millis) -> Result<(), LoadError> {
+pub(super) fn add_configured_users(
+    ledger: &mut Ledger,
+    config: &Broker,
+    disk: &dyn Disk,
+    now: Millis,
+) -> Result<(), LoadError> {
     let broker = &config.identity;
     let (mut table, _) = ledger.to_table();
     let configured = configured_users(config)?;
@@ -26,13 +31,13 @@ pub(super) fn add_seeds(ledger: &mut Ledger, config: &Broker, disk: &dyn Disk, n
         if table.user(name).is_some() {
             continue;
         }
-        if ledger.knows(name) {
+        if ledger.has_user_or_deletion(name) {
             tracing::warn!(%broker, user = name, "a user of the configuration was deleted and is not created again; use createUser or remove it from the configuration");
             continue;
         }
         table
             .add(user.clone())
-            .map_err(|error| LoadError::Seed { name: name.to_owned(), reason: error.to_string() })?;
+            .map_err(|error| LoadError::InvalidConfiguredUser { name: name.to_owned(), reason: error.to_string() })?;
         ledger.put(Stamp::seed(now), user);
         tracing::info!(%broker, user = name, is_super = user.is_super, "created a user from the configuration");
     }
@@ -59,7 +64,8 @@ fn configured_users(config: &Broker) -> Result<AccessTable, LoadError> {
         if table.user(&info.username).is_none() {
             let is_caller_super = true;
             let created = table.create_user(&info, is_caller_super);
-            created.map_err(|error| LoadError::Seed { name: info.username, reason: error.to_string() })?;
+            created
+                .map_err(|error| LoadError::InvalidConfiguredUser { name: info.username, reason: error.to_string() })?;
         }
     }
     Ok(table)

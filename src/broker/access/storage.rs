@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::file::{self, Content, LoadError};
 use super::ledger::to_json;
-use super::seeds::add_seeds;
+use super::seeds::add_configured_users;
 use crate::auth::{AccessTable, SharedTable};
 use crate::broker::error::Error;
 use crate::config::Broker;
@@ -102,7 +102,7 @@ impl Storage {
         let started_empty = loaded.is_none();
         let (stored, is_intact) = loaded.unwrap_or((Content::default(), true));
         let mut content = stored.clone();
-        add_seeds(&mut content.users, config, &*disk, now)?;
+        add_configured_users(&mut content.users, config, &*disk, now)?;
         let (sender, snapshots) = watch::channel(Arc::default());
         let is_saved = is_intact && content == stored;
         let mut state = State { content, is_saved, is_closed: false, disk, dir, table, snapshots: sender };

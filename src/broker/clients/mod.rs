@@ -42,7 +42,7 @@ pub struct Clients {
     pub locks: Locks,
     /// Queue lock requests that wait until a majority of the brokers with this broker name has granted them
     /// (`lockInStrictMode`).
-    pub votes: LockVotes<RequestId>,
+    pub lock_votes: LockVotes<RequestId>,
 }
 
 impl Clients {

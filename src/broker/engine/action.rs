@@ -37,7 +37,7 @@ use crate::broker::send::handler::reply::PendingReply;
 
 pub use super::request::RequestId;
 pub use crate::broker::metadata::persistence::ConfigFile;
-pub use crate::broker::offsets::reset_plan::OffsetSearch;
+pub use crate::broker::offsets::reset_plan::ResetLookup;
 
 /// A side effect. `Machine` carries out those that change the store, and the broker's actor task all others.
 #[derive(Debug)]
@@ -111,7 +111,7 @@ pub enum Action {
     /// Looks up a timestamp's offset in several queues. The result is `Event::OffsetsFound`.
     FindOffsets {
         /// The search.
-        search: Box<OffsetSearch>,
+        search: Box<ResetLookup>,
     },
     /// Sends a one-way request to a client.
     NotifyClient {
@@ -125,7 +125,7 @@ pub enum Action {
         /// The connections of the producer group.
         producers: Vec<ConnectionId>,
         /// The index of the recipient among the permitted producers, taken modulo their count.
-        index: usize,
+        recipient_index: usize,
         /// The request.
         command: Command,
     },
@@ -174,7 +174,7 @@ pub enum Action {
     /// Runs a computation outside the broker's actor, and passes the resulting event to the core.
     Compute(Computation<Event>),
     /// Frees a large table outside the broker's actor, by running the computation that owns it.
-    Free(Computation<()>),
+    DropOnComputePool(Computation<()>),
     /// Writes the epoch file. The result is `Event::EpochsSaved`.
     SaveEpochs {
         /// The whole file.
@@ -283,7 +283,7 @@ pub enum Action {
         /// The message.
         message: Box<NewMessage>,
         /// The number of write queues that the message's topic has on this broker.
-        queues: i32,
+        write_queue_count: i32,
         /// What to do with the result.
         then: AfterEscape,
     },

@@ -67,7 +67,7 @@ impl Turn {
     /// Returns whether `name` is a `%LMQ%` group and `enableLmq` is set. Such a group needs no entry in the group
     /// table.
     #[must_use]
-    pub fn serves_light_group(&self, name: &str) -> bool {
+    pub fn serves_lmq_group(&self, name: &str) -> bool {
         self.config.store.lmq && crate::protocol::lmq::is_light_group(name)
     }
 

@@ -232,7 +232,7 @@ impl Core {
             Event::ConnectionClosed(connection) => self.on_connection_closed(connection, actions),
             Event::CongestionCleared(connection) => self.pop.on_connection_drained(connection),
             Event::PullCompleted(pulled) => self.on_pull_completed(&pulled),
-            Event::Pop(scanned) => pop::handler::on_scan_result(self, scanned, actions),
+            Event::PopScanned(scanned) => pop::handler::on_scan_result(self, scanned, actions),
             Event::PullEmpty { pull, read } => {
                 on_empty_pull(&mut self.consumption, &self.ha, &mut self.stats, &self.turn, pull, &read, actions)
             }
@@ -253,7 +253,7 @@ impl Core {
             Event::Replication(incoming) => self.on_replication(now, incoming, actions),
             Event::EpochsSaved { result } => self.on_epochs_saved(result),
             Event::SlavesSaved { result } => self.ha.group.slaves.on_written(self.turn.time.steady, result.is_ok()),
-            Event::ReplicaFileSaved { file, result } => self.on_replica_file_saved(file, result, actions),
+            Event::ReplicaFileSaved { file, result } => self.on_controller_mode_file_saved(file, result, actions),
             Event::Raft(event) => self.handle_raft_event(now, event, actions),
             Event::StoreFailed { reason } => self.on_store_failed(now, &reason, actions),
             Event::MetadataFetched(fetched) => self.adopt_table(now, fetched, None, actions),
@@ -378,8 +378,8 @@ impl Core {
         read_again(due_pulls, actions);
         advance_pre_online(&mut self.schedule, &mut self.ha, &self.turn, actions);
         self.pause_while_stepped_down(actions);
-        self.tick_member(now, actions);
-        self.tick_replica(actions);
+        self.tick_dledger_member(now, actions);
+        self.tick_controller_replica(actions);
         self.process_deferred_queries(now, actions);
         transactions::handler::maintain(self, actions);
         pop::handler::run_maintenance(self, actions);
@@ -465,7 +465,7 @@ impl Core {
         for pull in self.consumption.pending_pulls.release_connection(connection) {
             // The connection is closed, so this response is never delivered. It only makes the actor drop its entry for
             // the request.
-            actions.push(Action::Reply { to: pull.to, response: ok() });
+            actions.push(Action::Reply { to: pull.request_id, response: ok() });
         }
     }
 
@@ -523,7 +523,7 @@ impl Core {
                 lock::on_vote_response(&mut self.clients, &self.ha, &self.turn, to, response, actions)
             }
             AfterCall::QueueEnds => self.ha.queue_ends.on_response(&self.turn, response, actions),
-            AfterCall::ControllerMode(request) => self.on_replica_response((request, response), actions),
+            AfterCall::ControllerMode(request) => self.on_controller_mode_response((request, response), actions),
             AfterCall::TimerProgress => {
                 response.iter().for_each(|response| on_checkpoint_response(&mut self.schedule, response))
             }
@@ -586,13 +586,13 @@ impl Core {
         self.store_failure = Some(reason.to_owned());
         self.handle_raft_event(now, raft::Event::DiskFailed { reason: reason.to_owned() }, actions);
         self.fail_durability_waiters(&Error::Append(AppendError::Poisoned(reason.to_owned())), actions);
-        self.stop_replica(actions);
+        self.stop_controller_replica(actions);
     }
 
     fn on_stopping(&mut self, now: Millis, actions: &mut Vec<Action>) {
         // Raft has no event for a shutdown. A disk failure has the desired effect: a leader gives up its role.
         self.handle_raft_event(now, raft::Event::DiskFailed { reason: "the broker stops".to_owned() }, actions);
-        self.stop_replica(actions);
+        self.stop_controller_replica(actions);
         self.pop.begin_shutdown(&self.turn, actions);
         // `None` releases the waiting lite requests of all connections.
         lite::handler::on_connection_closed(self, None, actions);

@@ -22,7 +22,7 @@ use crate::broker::ha::member_group::Members;
 use crate::broker::ha::replication::catch_up::UpstreamStatus;
 use crate::broker::ha::slave_sync::Fetched;
 use crate::broker::metadata::persistence::ConfigFile;
-use crate::broker::offsets::reset_plan::OffsetSearch;
+use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::broker::pull::long_poll::Pull;
 use crate::broker::send::handler::reply::PendingReply;
 
@@ -47,7 +47,7 @@ pub enum Event {
     /// A reader responded to a pull with messages.
     PullCompleted(PullCompleted),
     /// A store read for POP requests finished.
-    Pop(crate::broker::pop::PopScanResult),
+    PopScanned(crate::broker::pop::PopScanResult),
     /// A reader found nothing for a pull.
     PullEmpty {
         /// The pull.
@@ -92,7 +92,7 @@ pub enum Event {
     /// A search for offsets by timestamp finished.
     OffsetsFound {
         /// The search.
-        search: Box<OffsetSearch>,
+        search: Box<ResetLookup>,
         /// The offset of each queue.
         offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
     },
@@ -206,7 +206,7 @@ impl Event {
     #[must_use]
     pub fn bytes_for(&self, connection: ConnectionId) -> usize {
         match self {
-            Event::Pop(scanned) => scanned.bytes_for(connection),
+            Event::PopScanned(scanned) => scanned.bytes_for(connection),
             Event::LiteRead(found) => found.bytes(),
             _ => 0,
         }

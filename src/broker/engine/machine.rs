@@ -86,7 +86,7 @@ pub enum Input {
     /// A job of the store has ended.
     Job(JobDone),
     /// A job of the store will never end, because it panicked.
-    JobLost,
+    JobPanicked,
 }
 
 /// The inputs of one turn. Arrival order is preserved within each list, but not between lists.
@@ -141,7 +141,7 @@ pub struct Machine {
     /// The commit log and the files derived from it.
     pub store: Store,
     /// The number of appends and truncations that replication requested and that could not be applied.
-    rejected_log_changes: u64,
+    rejected_writes: u64,
     failure: Option<String>,
     scratch: Scratch,
 }
@@ -185,7 +185,7 @@ impl Machine {
     /// Creates a machine from the store and core that [`crate::broker::runtime::startup`] opened.
     #[must_use]
     pub fn new(store: Store, core: Core) -> Machine {
-        Machine { core, store, rejected_log_changes: 0, failure: None, scratch: Scratch::default() }
+        Machine { core, store, rejected_writes: 0, failure: None, scratch: Scratch::default() }
     }
 
     /// Runs one turn: handles the inputs, their consequences, and any work that is due. Requests may be left over if
@@ -235,7 +235,7 @@ impl Machine {
     /// Returns the state of the commit log that is published to replication links.
     #[must_use]
     pub fn log_state(&self) -> LogState {
-        self.core.ha.log_state(&self.core.turn, &self.store, self.rejected_log_changes)
+        self.core.ha.log_state(&self.core.turn, &self.store, self.rejected_writes)
     }
 
     fn handle_input(&mut self, now: Now, input: Input, actions: &mut Vec<Action>, host: &mut impl Host) {
@@ -246,14 +246,14 @@ impl Machine {
                 let (result, _) =
                     host.write(LogWrite::Replicated, || apply_replication((core, store), now, incoming, actions));
                 if let Err(error) = result {
-                    self.rejected_log_changes += 1;
+                    self.rejected_writes += 1;
                     if let ReplicationError::Fatal(reason) = error {
                         self.failure = Some(reason);
                     }
                 }
             }
             Input::Replication(incoming) => self.core.handle(now, Event::Replication(incoming), actions),
-            Input::JobLost => self.failure = Some("a store job panicked; see the log".to_owned()),
+            Input::JobPanicked => self.failure = Some("a store job panicked; see the log".to_owned()),
             Input::Job(done) => {
                 if done.is_disk_check() {
                     // Tell retention which part of the log POP still needs.
@@ -280,7 +280,7 @@ impl Machine {
                     &self.core.turn,
                     format!("diverged: cannot quarantine the log data that the master lacks: {error}"),
                 );
-                self.rejected_log_changes += 1;
+                self.rejected_writes += 1;
             }
             event => tracing::info!(broker = %self.core.turn.identity, ?event, "store"),
         }

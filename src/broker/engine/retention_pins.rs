@@ -20,10 +20,12 @@ use crate::store::{Backlog, Priority};
 /// ([`crate::store::View::expiring_before`]) once those have been copied forward and the copies are durable.
 pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> Backlog {
     Backlog {
-        half_message: Some(consumption.offsets.get(TRANSACTION_HALF, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default()),
+        oldest_half_offset: Some(
+            consumption.offsets.get(TRANSACTION_HALF, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default(),
+        ),
         // Delayed messages are copied forward as timer messages. With timers disabled they cannot be copied, so they
         // are left out.
-        delay_levels: schedule.delays.undelivered().filter(|_| turn.config.timers.enabled).collect(),
+        oldest_delayed_offsets: schedule.delays.undelivered().filter(|_| turn.config.timers.enabled).collect(),
     }
 }
 

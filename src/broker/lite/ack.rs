@@ -138,7 +138,7 @@ impl Lite {
         if group.is_exclusive() || group.resets_offset_on_unsubscribe() {
             return Err(stale_handle_error());
         }
-        let serial = context.turn.view.lite_serial(&pair.topic);
+        let serial = context.turn.view.lite_queue_incarnation(&pair.topic);
         context.effects.push(LiteEffect::Scan(Arc::new(InheritedAck { request_id, delivery, serial })));
         Ok(None)
     }
@@ -155,7 +155,7 @@ impl Lite {
         let is_valid = self.journal.is_replayed()
             && self.inherited_handles.is_valid(&delivery)
             && self.leases.get(pair).is_none()
-            && context.turn.view.lite_serial(&pair.topic) == serial
+            && context.turn.view.lite_queue_incarnation(&pair.topic) == serial
             && context.offsets.committed(pair, LMQ_QUEUE_ID) == Some(*offset);
         let response = match is_same_message {
             Ok(true) if is_valid => {

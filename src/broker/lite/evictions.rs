@@ -14,7 +14,7 @@ use super::subscriptions::LiteConsumer;
 use crate::protocol::ids::QueueId;
 
 /// The journal queue that holds eviction records.
-pub(super) const LITE_EVICTIONS: QueueId = QueueId(1);
+pub(super) const LITE_EVICTIONS_QUEUE: QueueId = QueueId(1);
 
 /// The maximum number of remembered evictions. Beyond it the oldest are dropped, since most belong to clients that no
 /// longer run.

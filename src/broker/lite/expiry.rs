@@ -17,7 +17,7 @@ use crate::broker::metadata::snapshot::TableSnapshot;
 use crate::env::INLINE_ITEMS_MAX;
 use crate::protocol::body::topic::TopicConfig;
 use crate::protocol::ids::{Millis, Moment, QueueOffset};
-use crate::store::{LITE_DELETIONS, LMQ_QUEUE_ID, LiteDeletion, ReadError, ReadMode, View};
+use crate::store::{LITE_DELETIONS_QUEUE, LMQ_QUEUE_ID, LiteDeletion, ReadError, ReadMode, View};
 
 /// The maximum number of queues that one sweep deletes.
 const EXPIRED_PER_SWEEP_MAX: usize = 1_000;
@@ -71,7 +71,9 @@ impl Scan for ExpirySweep {
         let mut expired = Vec::new();
         for (parent, cutoff) in self.parents() {
             for queue in view.lite_queues(Some(parent)) {
-                let Some(serial) = view.lite_serial(&queue).filter(|_| expired.len() < EXPIRED_PER_SWEEP_MAX) else {
+                let Some(serial) =
+                    view.lite_queue_incarnation(&queue).filter(|_| expired.len() < EXPIRED_PER_SWEEP_MAX)
+                else {
                     continue;
                 };
                 let end = view.queue_range(&queue, LMQ_QUEUE_ID).max;
@@ -102,7 +104,8 @@ impl Lite {
         // Wait until the store has dispatched the records of earlier masters and all deletion records. Until then, the
         // sweep could see an old queue that those records delete and recreate, and would expire the new queue in its
         // place.
-        if !self.journal.has_dispatched_earlier_records(view) || journal::has_undispatched_records(view, LITE_DELETIONS)
+        if !self.journal.has_dispatched_earlier_records(view)
+            || journal::has_undispatched_records(view, LITE_DELETIONS_QUEUE)
         {
             return;
         }
@@ -126,13 +129,14 @@ impl Lite {
             self.sweeps.next_due = self.sweeps.next_due.min(turn.time.steady.plus(BACKLOG_PAUSE_MILLIS));
         }
         expired.retain(|ExpiredQueue { queue, serial, max_offset: end }| {
-            turn.view.lite_serial(queue) == Some(*serial) && turn.view.next_queue_offset(queue, LMQ_QUEUE_ID) == *end
+            turn.view.lite_queue_incarnation(queue) == Some(*serial)
+                && turn.view.next_queue_offset(queue, LMQ_QUEUE_ID) == *end
         });
         if !expired.is_empty() {
             tracing::info!(broker = %turn.identity, count = expired.len(), "lite topics have expired");
             let lines =
                 expired.iter().map(|old| LiteDeletion::Expired { queue: &old.queue, end: old.max_offset }.to_string());
-            journal::write(context, LITE_DELETIONS, lines);
+            journal::write(context, LITE_DELETIONS_QUEUE, lines);
         }
     }
 }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use smallvec::smallvec;
 
 use super::LiteEffect;
-use super::evictions::{Evictions, LITE_EVICTIONS};
+use super::evictions::{Evictions, LITE_EVICTIONS_QUEUE};
 use super::subscriptions::Queues;
 use super::{Lite, LiteContext, ReadOutcome};
 use crate::broker::engine::event::Event;
@@ -32,7 +32,7 @@ use crate::protocol::lite;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
 use crate::store::{
-    Append, LITE_DELETIONS, LMQ_QUEUE_ID, LiteDeletion, NewMessage, ReadError, ReadMode, ScanLimit, View,
+    Append, LITE_DELETIONS_QUEUE, LMQ_QUEUE_ID, LiteDeletion, NewMessage, ReadError, ReadMode, ScanLimit, View,
 };
 
 /// The maximum body size of a journal record.
@@ -86,7 +86,7 @@ impl Journal {
 
     /// Schedules a replay, if one is needed, after a journal record was dispatched.
     pub(super) fn on_arrival(&mut self, queue: QueueId, now: Moment) {
-        if self.replay == ReplayState::Waiting || self.replay == ReplayState::Done && queue == LITE_DELETIONS {
+        if self.replay == ReplayState::Waiting || self.replay == ReplayState::Done && queue == LITE_DELETIONS_QUEUE {
             self.replay = ReplayState::Due(now);
         }
     }
@@ -142,7 +142,7 @@ impl Scan for JournalScan {
             return Err(ReadError::WouldBlock);
         }
         let mut batch = ReplayBatch::default();
-        let next = read_records(view, LITE_DELETIONS, self.from, |record| {
+        let next = read_records(view, LITE_DELETIONS_QUEUE, self.from, |record| {
             for deletion in LiteDeletion::parse_all(record.body) {
                 match deletion {
                     LiteDeletion::Expired { queue, .. } if survived_deletion(view, queue, record.physical_offset)? => {}
@@ -186,10 +186,10 @@ fn survived_deletion(view: &View, queue: &str, deletion_offset: PhysicalOffset) 
 }
 
 fn read_evictions(view: &View) -> Result<Evictions, ReadError> {
-    let range = view.queue_range(LITE_JOURNAL, LITE_EVICTIONS);
+    let range = view.queue_range(LITE_JOURNAL, LITE_EVICTIONS_QUEUE);
     let (mut evictions, mut from) = (Evictions::default(), range.min.max(range.max + -EVICTION_RECORDS_MAX));
     loop {
-        let next = read_records(view, LITE_EVICTIONS, from, |record| {
+        let next = read_records(view, LITE_EVICTIONS_QUEUE, from, |record| {
             evictions.replay(record.body);
             Ok(())
         })?;
@@ -208,19 +208,20 @@ impl Lite {
             return;
         }
         if !journal.has_dispatched_earlier_records(view)
-            && (has_undispatched_records(view, LITE_DELETIONS) || has_undispatched_records(view, LITE_EVICTIONS))
+            && (has_undispatched_records(view, LITE_DELETIONS_QUEUE)
+                || has_undispatched_records(view, LITE_EVICTIONS_QUEUE))
         {
             journal.replay = ReplayState::Waiting;
             return;
         }
-        let end = view.queue_range(LITE_JOURNAL, LITE_DELETIONS).max;
-        let from = journal.next_deletion_offset.unwrap_or_else(|| context.offsets.lite_deletions());
+        let end = view.queue_range(LITE_JOURNAL, LITE_DELETIONS_QUEUE).max;
+        let from = journal.next_deletion_offset.unwrap_or_else(|| context.offsets.applied_lite_deletion_count());
         let with_evictions =
-            journal.next_deletion_offset.is_none() && view.queue_range(LITE_JOURNAL, LITE_EVICTIONS).max.0 > 0;
+            journal.next_deletion_offset.is_none() && view.queue_range(LITE_JOURNAL, LITE_EVICTIONS_QUEUE).max.0 > 0;
         if from > end {
             // The saved offset is beyond the end of the journal, whose tail was lost. Move it back, because new records
             // will reuse those queue offsets.
-            context.offsets.commit(context.turn.time.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, end);
+            context.offsets.commit(context.turn.time.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, end);
         }
         if from < end || with_evictions {
             journal.replay = ReplayState::Reading;
@@ -256,7 +257,7 @@ impl Lite {
             self.leases.revoke_matching(is_deleted);
         }
         if next.0 > 0 {
-            context.offsets.commit(now.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, next);
+            context.offsets.commit(now.wall, LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, next);
         }
         if let Some(evictions) = evictions {
             self.evictions = evictions;

@@ -50,7 +50,7 @@ use crate::broker::engine::effects::Effects;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::broker::offsets::reset_order::RecentOffsetChanges;
-use crate::broker::offsets::reset_plan::OffsetSearch;
+use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, QueueId};
 use crate::protocol::lite;
@@ -183,7 +183,7 @@ enum ReadOutcome {
     /// A subscription request whose start offsets have been looked up.
     Subscription(subscription_ctl::SubscriptionRequest),
     /// An administrator's offset reset, with the target offset in each queue.
-    Reset(OffsetSearch, Result<offset_reset::ResolvedOffsets, String>),
+    Reset(ResetLookup, Result<offset_reset::ResolvedOffsets, String>),
     /// The queues that a sweep, the periodic search for expired lite topics, has found. The `u64`, here and in the next
     /// two variants, is the value of `Lite::generation` when the read started.
     Expired(u64, Vec<expiry::ExpiredQueue>),
@@ -220,7 +220,7 @@ pub enum LiteEffect {
     /// Append a record to the journal of lite topics. No request waits for it.
     AppendJournal(Append),
     /// Look up the offsets for a timestamp in the parent topic's own queues, to finish an offset reset.
-    ResetParentOffsets(Box<OffsetSearch>),
+    ResetParentOffsets(Box<ResetLookup>),
     /// Send a one-way request to a client.
     NotifyClient {
         /// The client's connection.

@@ -12,7 +12,7 @@ use super::{Lite, LiteContext, ReadOutcome};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
-use crate::broker::offsets::reset_plan::OffsetSearch;
+use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::broker::offsets::{PAIRS_MAX, TopicGroup};
 use crate::protocol::body::lite::{OffsetKind, OffsetOption};
 use crate::protocol::headers::offset::Boundary;
@@ -45,7 +45,7 @@ pub(super) fn resolve_offsets(
 ) -> Result<ResolvedOffsets, ReadError> {
     let mut resolved = ResolvedOffsets::new();
     for queue in queues {
-        let Some(serial) = view.lite_serial(&queue) else { continue };
+        let Some(serial) = view.lite_queue_incarnation(&queue) else { continue };
         let offset = match time {
             Some(time) => view.offset_by_time(&queue, LMQ_QUEUE_ID, time, Boundary::Lower, ReadMode::Blocking)?,
             None => view.queue_range(&queue, LMQ_QUEUE_ID).max,
@@ -57,7 +57,7 @@ pub(super) fn resolve_offsets(
 
 /// The offset lookup for an administrator's reset of a group in all lite topics of a parent.
 #[derive(Debug)]
-pub(super) struct ResetScan(pub(super) OffsetSearch);
+pub(super) struct ResetScan(pub(super) ResetLookup);
 
 impl Scan for ResetScan {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
@@ -105,7 +105,7 @@ impl Lite {
     pub(super) fn reset(
         &mut self,
         context: &mut LiteContext<'_>,
-        search: OffsetSearch,
+        search: ResetLookup,
         resolved: ResolvedOffsets,
     ) -> Result<(), Error> {
         context.catalogue.group(&search.group)?;
@@ -164,6 +164,6 @@ impl Lite {
 
 impl ResolvedOffset {
     fn offset_if_current(self, context: &LiteContext<'_>, queue: &str) -> Option<QueueOffset> {
-        (context.turn.view.lite_serial(queue) == Some(self.serial)).then_some(self.offset)
+        (context.turn.view.lite_queue_incarnation(queue) == Some(self.serial)).then_some(self.offset)
     }
 }

@@ -210,7 +210,7 @@ impl Lite {
         while let Some(pair) = self.leases.pop_expired(now) {
             self.subscriptions.mark_ready(&pair.topic, Some(&pair.group));
         }
-        while let Some(wildcard) = self.subscriptions.wildcards_to_list.pop_first() {
+        while let Some(wildcard) = self.subscriptions.wildcards_awaiting_queue_list.pop_first() {
             self.running_listings += 1;
             context.effects.push(LiteEffect::Scan(Arc::new(WildcardListing { generation: self.generation, wildcard })));
         }

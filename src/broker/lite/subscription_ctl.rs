@@ -15,7 +15,7 @@ use std::sync::Arc;
 use super::LiteEffect;
 use super::attributes;
 use super::attributes::LiteGroup;
-use super::evictions::LITE_EVICTIONS;
+use super::evictions::LITE_EVICTIONS_QUEUE;
 use super::offset_reset;
 use super::offset_reset::{RESET_TO_FIRST, ResolvedOffsets};
 use super::subscriptions::{LiteConsumer, Queues, SubscriptionOrigin};
@@ -91,7 +91,7 @@ impl Lite {
                 request.start_offsets.get(index).unwrap_or(&no_offsets),
             )
         });
-        journal::write(context, LITE_EVICTIONS, self.evictions.take_pending_lines());
+        journal::write(context, LITE_EVICTIONS_QUEUE, self.evictions.take_pending_lines());
         let response = outcome.map_or_else(|error| error.to_response(), |()| ok());
         context.effects.push(LiteEffect::Reply { to: request.request_id, response });
     }

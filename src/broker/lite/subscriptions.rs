@@ -64,7 +64,7 @@ pub(super) struct Subscriptions {
     wildcards: BTreeMap<TopicGroup, ReadyQueues>,
     /// Wildcard subscriptions for which the parent's existing queues must still be read from the store and marked as
     /// ready.
-    pub(super) wildcards_to_list: BTreeSet<TopicGroup>,
+    pub(super) wildcards_awaiting_queue_list: BTreeSet<TopicGroup>,
     /// Consumers that have a new ready queue or a new poll.
     pub(super) woken_consumers: BTreeSet<LiteConsumer>,
     /// Keys of `wildcards` that have a new ready queue.
@@ -149,7 +149,7 @@ impl Subscriptions {
             subscriber.ready_queues.add(queue);
         } else if !self.wildcards.contains_key(&wildcard) {
             self.wildcards.insert(wildcard.clone(), ReadyQueues::default());
-            self.wildcards_to_list.insert(wildcard);
+            self.wildcards_awaiting_queue_list.insert(wildcard);
         }
         self.woken_consumers.insert(consumer.clone());
     }
@@ -214,7 +214,8 @@ impl Subscriptions {
                 self.woken_consumers.insert(consumer);
             }
         }
-        self.wildcards_to_list.extend(self.wildcards.keys().filter(|wildcard| *wildcard.group == *group).cloned());
+        self.wildcards_awaiting_queue_list
+            .extend(self.wildcards.keys().filter(|wildcard| *wildcard.group == *group).cloned());
     }
 
     /// Handles the store's list of the queues that a wildcard covers: marks them as ready and wakes the wildcard's

@@ -55,7 +55,7 @@ impl Catalogue {
         turn: &Turn,
         name: &str,
     ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
-        if turn.serves_light_group(name) && self.groups.get(name).is_none() {
+        if turn.serves_lmq_group(name) && self.groups.get(name).is_none() {
             let config = SubscriptionGroupConfig { group_name: name.to_owned(), ..SubscriptionGroupConfig::default() };
             return Ok((name.into(), Arc::new(config)));
         }
@@ -84,10 +84,10 @@ impl Catalogue {
             // A slave never adds a group, and a `%LMQ%` group is never added. System groups are created despite the
             // shortage, because other servers depend on them.
             let is_exempt =
-                turn.is_slave() || turn.serves_light_group(name) || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
+                turn.is_slave() || turn.serves_lmq_group(name) || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
             !is_exempt && turn.config.topics.auto_create_group && self.groups.get(name).is_none()
         })?;
-        self.require_group_for_retry(turn, name)
+        self.get_or_create_group_ignoring_memory(turn, name)
     }
 
     /// Like [`Catalogue::get_or_create_group`], but ignores a memory shortage, because an accepted message must reach
@@ -95,7 +95,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// The group does not exist and may not be created.
-    pub fn require_group_for_retry(
+    pub fn get_or_create_group_ignoring_memory(
         &mut self,
         turn: &Turn,
         name: &str,
@@ -107,7 +107,7 @@ impl Catalogue {
     /// uncommitted metadata changes, does not store a missing group and returns default settings for it. With
     /// `enableLmq`, every broker treats a missing `%LMQ%` group that way, even if automatic creation is off.
     fn find_or_create_group(&mut self, turn: &Turn, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
-        if turn.serves_light_group(name) {
+        if turn.serves_lmq_group(name) {
             return self.group_or_light_group(turn, name).ok();
         }
         let auto_create = turn.config.topics.auto_create_group;

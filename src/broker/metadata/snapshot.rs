@@ -33,7 +33,7 @@ pub struct TableSnapshot<C> {
 #[derive(Debug)]
 pub struct Differences {
     /// Identifies the state of the local table for which `names` is valid.
-    pub(super) local: TableRevision,
+    pub(super) local_revision: TableRevision,
     pub(super) names: Vec<Arc<str>>,
 }
 
@@ -86,13 +86,13 @@ impl<C: Clone + PartialEq> TableSnapshot<C> {
             Some((name, local)) => (**local != *config).then(|| Arc::clone(name)),
             None => Some(name.as_str().into()),
         });
-        Differences { local: (self.change_count, self.version), names: removed.chain(changed).collect() }
+        Differences { local_revision: (self.change_count, self.version), names: removed.chain(changed).collect() }
     }
 
     /// Returns the names whose entries differ from the master's. They are taken from `known`, an earlier comparison,
     /// unless the table has changed since.
     pub(super) fn differing_names(&self, master: &BTreeMap<String, C>, known: Option<Differences>) -> Vec<Arc<str>> {
-        let current = known.filter(|known| known.local == (self.change_count, self.version));
+        let current = known.filter(|known| known.local_revision == (self.change_count, self.version));
         current.unwrap_or_else(|| self.compare(master)).names
     }
 }

@@ -87,8 +87,8 @@ impl Core {
             put_latency: self.stats.put_latency().clone(),
             creation_latency: self.metadata.creation_latency.histograms().collect(),
             held_pulls: self.consumption.pending_pulls.len() + self.pop.held_poll_count(),
-            pops: self.pop.metrics(now),
-            flush_waiters: self.responses.waiters.len(),
+            pop_metrics: self.pop.metrics(now),
+            durability_waiters: self.responses.waiters.len(),
             replicas_in_sync: self.ha.replicas_in_sync(&self.turn),
             replicas_expected: self.ha.replicas_expected(&self.turn),
             replica_lags: self.ha.replica_lags(&self.turn),
@@ -248,10 +248,12 @@ impl Core {
 
 impl HaState {
     /// Returns whether this broker reports consumer lag. Only the replica that serves consumers does, so a slave
-    /// reports it only while its master is unreachable. A DLedger follower (`log.member` is set) does not report it.
+    /// reports it only while its master is unreachable. A DLedger follower does not report it.
     fn reports_lag(&self, turn: &Turn) -> bool {
         self.performs_master_duties(turn)
-            || turn.is_slave() && self.log.member.is_none() && self.upstream_status() == UpstreamStatus::Unreachable
+            || turn.is_slave()
+                && self.log.raft_member.is_none()
+                && self.upstream_status() == UpstreamStatus::Unreachable
     }
 }
 

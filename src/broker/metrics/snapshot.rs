@@ -89,9 +89,9 @@ pub struct Snapshot {
     /// Number of pull and POP long polls that wait for a message.
     pub held_pulls: usize,
     /// POP metrics; `None` if POP is not in use on this broker.
-    pub pops: Option<PopMetrics>,
+    pub pop_metrics: Option<PopMetrics>,
     /// Number of responses that wait for a flush or for replication.
-    pub flush_waiters: usize,
+    pub durability_waiters: usize,
     /// Number of slaves or followers that are in sync.
     pub replicas_in_sync: usize,
     /// Expected number of slaves or followers.

@@ -21,7 +21,7 @@ pub struct Histogram {
 #[derive(Debug, Default)]
 pub struct StageMetrics {
     /// Time from the arrival of a request until the actor takes it.
-    pub queue: Histogram,
+    pub mailbox_wait: Histogram,
     /// Duration of the single write for all appends of a batch.
     pub append: Histogram,
     /// Duration of a commit log flush, from submission to completion.

@@ -12,7 +12,7 @@ use crate::env::{Computation, INLINE_ITEMS_MAX};
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
-use crate::store::LITE_DELETIONS;
+use crate::store::LITE_DELETIONS_QUEUE;
 
 impl ConsumerOffsets {
     /// Adopts the master's offsets. Topic-group pairs that the master has dropped since the last sync are removed.
@@ -107,8 +107,8 @@ impl ConsumerOffsets {
     /// Returns how many lite topic deletions have been applied to this table. Each deletion of a lite topic is a record
     /// in a system topic, the lite journal. The count is stored in this table as a consumer offset in that topic.
     #[must_use]
-    pub fn lite_deletions(&self) -> QueueOffset {
-        self.get(LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS).unwrap_or_default()
+    pub fn applied_lite_deletion_count(&self) -> QueueOffset {
+        self.get(LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE).unwrap_or_default()
     }
 
     /// Removes the pairs that another table has deleted, unless this table already knows of the deletion. `committed`
@@ -134,7 +134,7 @@ impl ConsumerOffsets {
     ) -> usize {
         // If the slave has missed lite topic deletions, ignore its lite topic offsets, because they may belong to lite
         // topics that no longer exist.
-        let lacks_deletions = slave.lite_deletions() < self.lite_deletions();
+        let lacks_deletions = slave.applied_lite_deletion_count() < self.applied_lite_deletion_count();
         let is_current =
             |topic: &str| topic_exists(lite::topic_of(topic)) && !(lacks_deletions && lite::split(topic).is_some());
         let ConsumerOffsets { committed, version, rewinds, lacks_rewind_records, .. } = slave;

@@ -32,7 +32,7 @@ use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::lite;
 use crate::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP, is_lmq};
-use crate::store::LITE_DELETIONS;
+use crate::store::LITE_DELETIONS_QUEUE;
 use pair_table::PairTable;
 use resets::Rewinds;
 use unlogged::UnloggedEntries;
@@ -423,11 +423,11 @@ impl ConsumerOffsets {
         // A member that applies this record may meanwhile have deleted some of its lite topics, and the record would
         // bring their offsets back. The record therefore says how many lite topic deletions it reflects, so that the
         // member can repeat the later ones (see `apply`). That count is stored as a consumer offset in the queue
-        // `LITE_DELETIONS` of the topic `LITE_JOURNAL`.
+        // `LITE_DELETIONS_QUEUE` of the topic `LITE_JOURNAL`.
         if table.keys().any(|key| lite::split(&key.topic).is_some()) {
             let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
-            let count = self.committed(&key, LITE_DELETIONS).unwrap_or(DELETED_OFFSET);
-            table.entry(key).or_default().insert(LITE_DELETIONS, count);
+            let count = self.committed(&key, LITE_DELETIONS_QUEUE).unwrap_or(DELETED_OFFSET);
+            table.entry(key).or_default().insert(LITE_DELETIONS_QUEUE, count);
         }
         table
     }
@@ -441,15 +441,15 @@ impl ConsumerOffsets {
 
     /// Merges an offset record from a DLedger group's commit log into the table.
     ///
-    /// The count of applied lite topic deletions ([`ConsumerOffsets::lite_deletions`]) becomes the lower of the table's
-    /// and the record's, so that the deletions that the record does not reflect are applied again. A record never
-    /// raises the count, because this member must apply every deletion itself: it may hold offsets of a deleted lite
-    /// topic that the leader never had, and the leader's records would not remove those.
+    /// The count of applied lite topic deletions ([`ConsumerOffsets::applied_lite_deletion_count`]) becomes the lower
+    /// of the table's and the record's, so that the deletions that the record does not reflect are applied again. A
+    /// record never raises the count, because this member must apply every deletion itself: it may hold offsets of a
+    /// deleted lite topic that the leader never had, and the leader's records would not remove those.
     pub fn apply(&mut self, table: OffsetTable) {
         for (key, mut queues) in table {
             if *key.topic == *LITE_JOURNAL && *key.group == *LITE_JOURNAL_GROUP {
-                let local_count = self.committed(&key, LITE_DELETIONS).unwrap_or(DELETED_OFFSET);
-                queues.entry(LITE_DELETIONS).and_modify(|count| *count = local_count.min(*count));
+                let local_count = self.committed(&key, LITE_DELETIONS_QUEUE).unwrap_or(DELETED_OFFSET);
+                queues.entry(LITE_DELETIONS_QUEUE).and_modify(|count| *count = local_count.min(*count));
             }
             let is_empty = self.committed.update(&key, |local_offsets| {
                 local_offsets.extend(queues);

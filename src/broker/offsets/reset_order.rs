@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::reset_plan::OffsetSearch;
+use super::reset_plan::ResetLookup;
 use crate::broker::engine::request::RequestId;
 use crate::broker::error::Error;
 use crate::protocol::ids::QueueId;
@@ -30,8 +30,8 @@ struct OffsetChange {
 
 impl RecentOffsetChanges {
     /// Remembers that `reset` has taken effect.
-    pub fn record_reset(&mut self, reset: &OffsetSearch) {
-        let OffsetSearch { request_id: request, group, topic, queues, .. } = reset.clone();
+    pub fn record_reset(&mut self, reset: &ResetLookup) {
+        let ResetLookup { request_id: request, group, topic, queues, .. } = reset.clone();
         self.push(OffsetChange { request, group: Some(group), topic: Some(topic), queues: Some(queues) });
     }
 
@@ -52,7 +52,7 @@ impl RecentOffsetChanges {
     ///
     /// # Errors
     /// A request that arrived later has already changed the group's offset in one of the same queues.
-    pub fn check_not_superseded(&self, reset: &OffsetSearch) -> Result<(), Error> {
+    pub fn check_not_superseded(&self, reset: &ResetLookup) -> Result<(), Error> {
         let supersedes = |change: &OffsetChange| {
             change.request > reset.request_id
                 && change.group.as_ref().is_none_or(|group| *group == reset.group)
@@ -71,9 +71,9 @@ impl RecentOffsetChanges {
 mod tests {
     use super::*;
 
-    fn reset(request: u64, group: &str, queue: i32) -> OffsetSearch {
+    fn reset(request: u64, group: &str, queue: i32) -> ResetLookup {
         let queues = vec![QueueId(queue)];
-        OffsetSearch { request_id: RequestId(request), group: group.into(), topic: "t".into(), queues, time: None }
+        ResetLookup { request_id: RequestId(request), group: group.into(), topic: "t".into(), queues, time: None }
     }
 
     #[test]

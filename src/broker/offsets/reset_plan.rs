@@ -5,7 +5,7 @@
 //! whose offset does not change counts as skipped only if the whole request is a skip: no queue moves backwards, and
 //! either some queue moves forwards or the target is the current end of all queues. For example, a rewind to a past
 //! time leaves an idle queue at its end, but must not discard that queue's retries. The store lookup that precedes a
-//! reset to a time, `OffsetSearch`, is also defined here.
+//! reset to a time, `ResetLookup`, is also defined here.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub fn skipped_queues(target: ResetTarget, resets: &[QueueReset], now: Millis) -
 
 /// A store lookup of the queue offsets that correspond to the timestamp of an offset reset.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OffsetSearch {
+pub struct ResetLookup {
     /// The request that waits for the result.
     pub request_id: RequestId,
     /// The group whose offsets will be reset.

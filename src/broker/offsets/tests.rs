@@ -226,9 +226,9 @@ fn an_offset_record_does_not_raise_the_count_of_applied_lite_deletions() {
     let (mut former_leader, mut leader) = (ConsumerOffsets::default(), ConsumerOffsets::default());
     former_leader.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
     leader.set_change_logging(true);
-    leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, QueueOffset(1));
+    leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, QueueOffset(1));
     former_leader.apply(leader.take_unlogged(usize::MAX));
-    assert_eq!(former_leader.lite_deletions(), QueueOffset(0));
+    assert_eq!(former_leader.applied_lite_deletion_count(), QueueOffset(0));
 }
 
 /// The member's table already reflects a deletion when an older record brings the deleted offset back. The count of
@@ -240,11 +240,11 @@ fn an_older_offset_record_lowers_the_count_of_applied_lite_deletions() {
     leader.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
     let record = leader.take_unlogged(usize::MAX);
     leader.remove_lite_topics(Millis(2), &[], &["t"]);
-    leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, QueueOffset(1));
+    leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, QueueOffset(1));
     let mut member = copy(&leader);
-    assert_eq!(member.lite_deletions(), QueueOffset(1));
+    assert_eq!(member.applied_lite_deletion_count(), QueueOffset(1));
     member.apply(record);
-    assert_eq!(member.lite_deletions(), QueueOffset(0));
+    assert_eq!(member.applied_lite_deletion_count(), QueueOffset(0));
 }
 
 #[test]

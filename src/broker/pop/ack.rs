@@ -168,7 +168,7 @@ impl PopService {
             false => ChangeInvisibleResponse { pop_time, invisible_time, revive_qid: DEFAULT_REVIVE_QUEUE },
         };
         self.add_checkpoint(Checkpoint {
-            is_suspended: header.suspend,
+            skips_attempt_count: header.suspend,
             attempt_id,
             ..Checkpoint::new(key, smallvec![lease], now.steady)
         });

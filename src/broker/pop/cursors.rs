@@ -70,7 +70,7 @@ impl PopService {
     /// Commits the group's offset, now or in a later round, after its cursor has advanced or one of its leases has
     /// ended.
     pub fn on_cursor_moved(&mut self, queue: &GroupQueue, cx: &mut Context<'_>) {
-        self.commit_rounds.on_cursor_moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
+        self.offset_commits.on_cursor_moved(cx.turn.time.wall, queue, self.leases.cursor_mut(queue), cx.offsets);
     }
 
     /// Moves the cursor to the committed offset. The leases of ordered messages are released. Other in-flight messages
@@ -96,8 +96,8 @@ impl PopService {
 
     fn reset_queue_state(&mut self, queue: &GroupQueue, offsets_to_release: Vec<QueueOffset>) {
         offsets_to_release.into_iter().for_each(|offset| self.release(queue, offset));
-        self.commit_rounds.forget(queue);
-        self.journal.queue_offset_reset(queue);
+        self.offset_commits.forget(queue);
+        self.journal.enqueue_offset_reset(queue);
         self.polls.invalidate_read(&queue.topic_group);
     }
 
@@ -164,7 +164,7 @@ impl PopService {
                 CheckpointKey { pop_time, invisible_time: 0, revive_queue: DEFAULT_REVIVE_QUEUE, ..checkpoint.key };
             let leases = checkpoint.leases.iter().map(|lease| Lease { delivered_at: pop_time, ..*lease }).collect();
             let expired = Checkpoint::new(key, leases, cx.turn.time.steady);
-            self.add_checkpoint(Checkpoint { is_suspended: checkpoint.is_suspended, ..expired });
+            self.add_checkpoint(Checkpoint { skips_attempt_count: checkpoint.skips_attempt_count, ..expired });
         }
     }
 
@@ -186,7 +186,7 @@ impl PopService {
                 finished.into_iter().for_each(|offset| self.release(&queue, offset));
                 // Messages of this queue may have been copied to a retry topic, and the copies may not be durable yet.
                 // The offset is therefore not committed before the next commit round.
-                self.commit_rounds.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
+                self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
                 self.on_cursor_moved(&queue, cx);
             }
         }

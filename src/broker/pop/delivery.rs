@@ -134,7 +134,7 @@ impl PopService {
                 let previous = previous.and_then(|_| self.leases.find(queue, lease.offset));
                 *lease = previous.map_or(*lease, |(.., lease)| lease);
                 if !batch.is_duplicate {
-                    let counts_as_attempt = previous.is_some_and(|(_, checkpoint, _)| !checkpoint.is_suspended);
+                    let counts_as_attempt = previous.is_some_and(|(_, checkpoint, _)| !checkpoint.skips_attempt_count);
                     (lease.delivered_at, lease.redeliveries) =
                         (pop_time, lease.redeliveries.saturating_add(counts_as_attempt.into()));
                 }

@@ -146,7 +146,7 @@ impl PopService {
         // Delay the offset commit until the next periodic commit round (`inflight/offset_commit.rs`), because a
         // checkpoint that is yet to be applied may hold in-flight messages at lower offsets, which the commit must not
         // pass.
-        self.commit_rounds.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
+        self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
         self.on_cursor_moved(&queue, cx);
     }
 

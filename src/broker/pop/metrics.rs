@@ -21,7 +21,7 @@ impl PopState {
         Some(PopMetrics {
             checkpoints: service.leases.checkpoints().len(),
             // These consumer offsets wait for their checkpoints to become durable.
-            uncommitted_offsets: service.commit_rounds.pending_count(),
+            uncommitted_offsets: service.offset_commits.pending_count(),
             overdue_checkpoints: service.leases.expired().count(),
             overdue_millis: oldest_overdue
                 .map_or(0, |checkpoint| now.since(checkpoint.key.visible_at()).max(0).unsigned_abs()),

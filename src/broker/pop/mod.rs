@@ -96,7 +96,7 @@ impl PopState {
 
     /// Returns the content to write to `consumerOrderInfo.json` at shutdown, or `None` if no group has popped.
     #[must_use]
-    pub fn order_info_to_import(&self, now: Millis) -> Option<Vec<u8>> {
+    pub fn export_order_info(&self, now: Millis) -> Option<Vec<u8>> {
         self.leases().filter(|leases| !leases.cursors().is_empty()).map(|leases| order_info::write(leases, now))
     }
 

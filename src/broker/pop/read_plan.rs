@@ -102,7 +102,7 @@ impl PopService {
         for WaitingPoll { poll, may_be_duplicate, .. } in
             poll_queue.waiting.iter_mut().filter(|waiting| waiting.may_be_duplicate)
         {
-            if poll.recipient().is_some_and(|connection| self.congested.contains_key(&connection)) {
+            if poll.recipient().is_some_and(|connection| self.congested_connections.contains_key(&connection)) {
                 continue;
             }
             for (id, checkpoint) in
@@ -251,7 +251,9 @@ impl PopService {
             let mut backlog_indexes: Vec<usize> = (0..shared_backlog_count)
                 .filter(|backlog_index| read.backlogs[*backlog_index].can_serve(poll))
                 .collect();
-            if let Some(skipped_groups) = poll.recipient().and_then(|connection| self.congested.get_mut(&connection)) {
+            if let Some(skipped_groups) =
+                poll.recipient().and_then(|connection| self.congested_connections.get_mut(&connection))
+            {
                 // Like a pull, the poll waits for buffer space as long as there are messages for it.
                 skipped_groups.insert(read.topic_group.clone());
                 *was_congested = true;

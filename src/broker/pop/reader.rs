@@ -158,7 +158,7 @@ impl ReadMessages {
     }
 
     fn event(&self, initial_offsets: Vec<(GroupQueue, QueueOffset)>, batches: Result<Vec<PollBatch>, String>) -> Event {
-        Event::Pop(PopScanResult {
+        Event::PopScanned(PopScanResult {
             service_id: self.service_id,
             output: ScanOutput::Messages(ReadResult {
                 topic_group: self.topic_group.clone(),
@@ -221,7 +221,7 @@ impl Scan for ReadMessages {
     /// Reports congested connections (those without buffer space for responses) instead of waiting for them. The read
     /// serves a whole group, so one slow member must not delay it.
     fn postponed_event(&self, congested: Vec<ConnectionId>) -> Option<Event> {
-        Some(Event::Pop(PopScanResult {
+        Some(Event::PopScanned(PopScanResult {
             service_id: self.service_id,
             output: ScanOutput::Congested(self.topic_group.clone(), congested),
         }))

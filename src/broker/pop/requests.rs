@@ -109,9 +109,10 @@ impl PopService {
             late_millis: (remaining_millis < -LATE_TOLERANCE_MILLIS).then(|| remaining_millis.saturating_neg()),
             is_over_limit: is_full && remaining_millis > 0,
         };
-        if let Some(late_millis) = poll.late_millis.filter(|_| cx.turn.time.steady >= self.next_late_warning) {
+        if let Some(late_millis) = poll.late_millis.filter(|_| cx.turn.time.steady >= self.next_expired_poll_warning_at)
+        {
             // Log a warning, because the Java client does not show the remark of the response.
-            self.next_late_warning = cx.turn.time.steady.plus(LATE_WARNING_INTERVAL_MILLIS);
+            self.next_expired_poll_warning_at = cx.turn.time.steady.plus(LATE_WARNING_INTERVAL_MILLIS);
             tracing::warn!(broker = %cx.turn.identity, client = %client.remote, topic_group = %topic_group, late_millis,
                 "a poll arrived after its poll time, so it is not held and a pop gets no messages; check whether the \
                  client's clock is behind");

@@ -218,8 +218,7 @@ impl PopService {
             properties::set(&mut properties_text, key::ORIGIN_QUEUE_ID, &queue.id.to_string());
         }
         ((copy.topic, copy.queue), copy.properties) = (destination, properties_text.into());
-        // If the consumer suspended the message, this redelivery does not count as an attempt.
-        let attempts = lease.redeliveries.saturating_add((!checkpoint.is_suspended).into());
+        let attempts = lease.redeliveries.saturating_add((!checkpoint.skips_attempt_count).into());
         copy.reconsume_times = copy.reconsume_times.saturating_add(attempts);
         let (builder, topic) = (self.record_builder(cx.turn), Arc::clone(&copy.topic));
         let mut records: SmallVec<_> =
@@ -249,13 +248,13 @@ impl PopService {
         cx.stats.record_revive(&queue.topic_group);
         self.leases.release(&queue, lease.offset);
         // Keep retention from deleting the original until the copy is durable.
-        self.commit_rounds.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);
+        self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);
         self.on_cursor_moved(&queue, cx);
         self.polls.wake_for_physical_topic(&queue.topic_group);
     }
 
     /// Handles the result of copying a message to the topic of kept messages. A failed copy is retried later.
-    pub fn on_kept_copy_appended(
+    pub fn on_retention_copy_appended(
         &mut self,
         id: CheckpointId,
         lease: Lease,
@@ -276,7 +275,7 @@ impl PopService {
                 (existing.kept_offset, existing.physical_offset) = (Some(appended.queue_offset), appended.physical[0]);
             }
         });
-        self.commit_rounds.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);
+        self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);
         self.rewrite_checkpoint(id);
     }
 }
@@ -351,10 +350,16 @@ impl Scan for ReadMessagesToCopy {
                 break;
             }
         }
-        Ok(Event::Pop(PopScanResult { service_id: self.service_id, output: ScanOutput::MessagesToCopy(Ok(to_copy)) }))
+        Ok(Event::PopScanned(PopScanResult {
+            service_id: self.service_id,
+            output: ScanOutput::MessagesToCopy(Ok(to_copy)),
+        }))
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        Event::Pop(PopScanResult { service_id: self.service_id, output: ScanOutput::MessagesToCopy(Err(reason)) })
+        Event::PopScanned(PopScanResult {
+            service_id: self.service_id,
+            output: ScanOutput::MessagesToCopy(Err(reason)),
+        })
     }
 }

@@ -144,7 +144,7 @@ impl ReviveLog {
     }
 
     /// Returns whether the revive queue that mqcontainer writes to has records after its committed offset.
-    pub fn has_unfinished(&self, view: &View, offsets: &ConsumerOffsets) -> bool {
+    pub fn has_unfinished_records(&self, view: &View, offsets: &ConsumerOffsets) -> bool {
         self.committed_replay_start(DEFAULT_REVIVE_QUEUE, offsets)
             < view.queue_range(&self.topic_group.topic, DEFAULT_REVIVE_QUEUE).max
     }
@@ -186,7 +186,7 @@ impl ReviveLog {
 impl PopService {
     /// Starts reading the next revive records. The first time that none are left, the initial replay is complete and
     /// `is_loaded` is set.
-    pub fn read_log(&mut self, cx: &mut Context<'_>) {
+    pub fn read_revive_log(&mut self, cx: &mut Context<'_>) {
         if self.revive_log.awaited_dispatch.take_if(|end| cx.turn.view.dispatched() >= *end).is_some() {
             self.revive_log.open(cx);
         }
@@ -311,7 +311,7 @@ impl ReadReviveBatch {
         read_error: Option<String>,
     ) -> Event {
         let found = ScanOutput::ReviveRecords(ReviveBatch { queue: self.from.0, next, records, read_error });
-        Event::Pop(PopScanResult { service_id: self.service_id, output: found })
+        Event::PopScanned(PopScanResult { service_id: self.service_id, output: found })
     }
 }
 

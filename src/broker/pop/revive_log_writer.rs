@@ -80,7 +80,7 @@ impl Journal {
         self.resets.is_empty() && self.checkpoints.is_empty() && self.acks.is_empty()
     }
 
-    pub fn queue_offset_reset(&mut self, queue: &GroupQueue) {
+    pub fn enqueue_offset_reset(&mut self, queue: &GroupQueue) {
         self.resets.push(queue.clone());
     }
 

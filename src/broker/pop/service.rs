@@ -56,17 +56,17 @@ pub(super) struct PopService {
     pub polls: Polls,
     /// Connections that are not reading their responses, each with the groups and topics whose polls were skipped
     /// because of that.
-    pub congested: BTreeMap<ConnectionId, BTreeSet<TopicGroup>>,
+    pub congested_connections: BTreeMap<ConnectionId, BTreeSet<TopicGroup>>,
     pub revive_log: ReviveLog,
     pub journal: Journal,
-    pub commit_rounds: OffsetCommits,
+    pub offset_commits: OffsetCommits,
     pub revive_state: ReviveState,
     /// The state for checkpoints and acks that reach the revive topic as timer messages. An *early ack* is one that
     /// arrived before its checkpoint.
     pub timer_records: TimerRecords,
     /// The earliest time for the next warning about a request whose `pollTime` had already run out when it arrived.
     /// This limits the rate of those warnings.
-    pub next_late_warning: Moment,
+    pub next_expired_poll_warning_at: Moment,
     read_results: Vec<ReadResult>,
     next_commit_round: Moment,
 }
@@ -84,13 +84,13 @@ impl PopService {
             is_handed_over: false,
             leases: LeaseTable::default(),
             polls: Polls::default(),
-            congested: BTreeMap::new(),
+            congested_connections: BTreeMap::new(),
             revive_log: ReviveLog::new(cx.turn),
             journal: Journal::default(),
-            commit_rounds: OffsetCommits::default(),
+            offset_commits: OffsetCommits::default(),
             revive_state: ReviveState::default(),
             timer_records: TimerRecords::default(),
-            next_late_warning: cx.turn.time.steady,
+            next_expired_poll_warning_at: cx.turn.time.steady,
             read_results: Vec::new(),
             next_commit_round: cx.turn.time.steady,
         }
@@ -109,7 +109,7 @@ impl PopService {
             ScanOutput::Messages(read_result) => self.read_results.push(read_result),
             ScanOutput::Congested(topic_group, connections) => {
                 for connection in connections {
-                    self.congested.entry(connection).or_default();
+                    self.congested_connections.entry(connection).or_default();
                 }
                 self.read_results.push(ReadResult {
                     topic_group,
@@ -162,7 +162,7 @@ impl PopService {
         let can_serve_polls = self.polls.has_woken() && self.may_read();
         let deadlines = [
             (can_serve_polls || !self.journal.is_empty()).then_some(Moment(0)),
-            (self.commit_rounds.is_round_in_progress() || self.needs_commit_round()).then_some(self.next_commit_round),
+            (self.offset_commits.is_round_in_progress() || self.needs_commit_round()).then_some(self.next_commit_round),
             self.revive_log.next_deadline(),
             self.polls.next_deadline(),
             self.leases.next_to_expire().map(|(until, _)| until),
@@ -172,7 +172,7 @@ impl PopService {
     }
 
     fn needs_commit_round(&self) -> bool {
-        self.commit_rounds.has_changes() || self.revive_log.needs_commit || self.timer_records.has_early_acks()
+        self.offset_commits.has_changes() || self.revive_log.needs_commit || self.timer_records.has_early_acks()
     }
 
     fn begin_commit_round(&mut self, progress: BrokerProgress, cx: &Context<'_>) {
@@ -180,23 +180,25 @@ impl PopService {
         if is_due {
             self.next_commit_round = cx.turn.time.steady.plus(COMMIT_INTERVAL_MILLIS);
         }
-        if self.needs_commit_round() && (self.is_stopping || is_due && !self.commit_rounds.is_round_in_progress()) {
+        if self.needs_commit_round() && (self.is_stopping || is_due && !self.offset_commits.is_round_in_progress()) {
             self.rewrite_old_checkpoints();
             self.forget_early_acks(progress);
             let mut replay_starts = self.revive_log.take_replay_starts(&self.leases);
             self.timer_records.lower_replay_starts(&mut replay_starts);
-            self.commit_rounds.begin(&self.leases, replay_starts);
+            self.offset_commits.begin(&self.leases, replay_starts);
         }
     }
 
     fn finish_commit_round(&mut self, progress: BrokerProgress, cx: &mut Context<'_>) {
-        if !self.commit_rounds.is_round_in_progress() {
+        if !self.offset_commits.is_round_in_progress() {
             return;
         }
         // During a shutdown, everything dispatched counts as durable, because the broker flushes all that it has
         // written before it stops.
         let durable_end = if self.is_stopping { cx.turn.view.dispatched() } else { progress.durable_end };
-        let Some(round) = self.commit_rounds.finish_if_durable(cx.turn.view.log_range().1, durable_end) else { return };
+        let Some(round) = self.offset_commits.finish_if_durable(cx.turn.view.log_range().1, durable_end) else {
+            return;
+        };
         for (queue, position) in round.offsets {
             let cursor = self.leases.cursor_mut(&queue);
             if !offset_commit::commit(cx.turn.time.wall, &queue, position, cursor, cx.offsets) {
@@ -235,8 +237,8 @@ impl PopState {
 
     /// Resumes the polls of a congested connection that has buffer space again.
     pub fn on_connection_drained(&mut self, connection: ConnectionId) {
-        let Some(PopService { congested, polls, .. }) = self.service.as_deref_mut() else { return };
-        if let Some(skipped_groups) = congested.remove(&connection) {
+        let Some(PopService { congested_connections, polls, .. }) = self.service.as_deref_mut() else { return };
+        if let Some(skipped_groups) = congested_connections.remove(&connection) {
             skipped_groups.iter().for_each(|topic_group| polls.wake(topic_group));
         }
     }

@@ -94,7 +94,7 @@ impl Core {
         let TopicGroup { topic, group } = topic_group;
         let pull = Box::new(Pull {
             retry_filter,
-            to,
+            request_id: to,
             connection: client.connection,
             group,
             topic,
@@ -187,12 +187,11 @@ impl HaState {
     /// to its consume queues) the records of earlier masters. In a DLedger group, it holds for every member except a
     /// leader that has a valid leader lease (a period in which no other leader can be elected), has committed an entry
     /// of its own term, and has dispatched everything committed.
-    pub(crate) fn may_lag(&self, turn: &Turn) -> bool {
+    pub(crate) fn may_have_incomplete_queues(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.controller_replica() {
             return self.is_fenced(turn) || !replica.has_dispatched_earlier_epochs(turn.view.dispatched());
         }
-        // Only a broker in a DLedger group is a Raft member.
-        let Some(member) = &self.log.member else { return false };
+        let Some(member) = &self.log.raft_member else { return false };
         let committed = member.raft().committed();
         let has_committed_in_epoch = self.log.epoch_log.epochs().newest().is_some_and(|epoch| committed > epoch.start);
         !(member.has_leader_lease() && has_committed_in_epoch && turn.view.dispatched() >= committed)
@@ -210,7 +209,12 @@ fn response_policy_for(ha: &HaState, turn: &Turn, settings: &SubscriptionGroupCo
         master_online: ha.is_master_available(turn),
         corrects_offsets: turn.config.requests.slave_corrects_offsets,
     });
-    PullResponsePolicy { hot_read_broker: hot_broker, cold_read_broker: cold_broker, slave, may_lag: ha.may_lag(turn) }
+    PullResponsePolicy {
+        hot_read_broker: hot_broker,
+        cold_read_broker: cold_broker,
+        slave,
+        may_have_incomplete_queues: ha.may_have_incomplete_queues(turn),
+    }
 }
 
 /// Releases all held pulls when this slave's master is back online, so that their consumers are redirected to it (Java:
@@ -262,7 +266,7 @@ pub(in crate::broker) fn on_empty_pull(
 ) {
     // This broker may have lost leadership since the pull arrived, so its queues may now end before the consumer's
     // offset.
-    pull.response_policy.may_lag |= ha.may_lag(turn);
+    pull.response_policy.may_have_incomplete_queues |= ha.may_have_incomplete_queues(turn);
     let is_at_end = read.status == GetStatus::OffsetOverflowOne;
     if let Some(search) = &mut pull.sql_search
         && read.status == GetStatus::NoMatchedMessage
@@ -278,7 +282,7 @@ pub(in crate::broker) fn on_empty_pull(
         let has_skipped = is_at_end && pull.sql_search.as_ref().is_some_and(SqlSearch::has_skipped);
         let status = if has_skipped { GetStatus::NoMatchedMessage } else { read.status };
         let read = ReadResult { status, ..read.clone() };
-        actions.push(Action::Reply { to: pull.to, response: pull_response(&pull, &read, Bytes::new()) });
+        actions.push(Action::Reply { to: pull.request_id, response: pull_response(&pull, &read, Bytes::new()) });
         return;
     }
     // A message may have arrived since the read. The pull was not held yet and missed that wakeup, so read again
@@ -292,7 +296,7 @@ pub(in crate::broker) fn on_empty_pull(
         return;
     }
     if let Err(pull) = consumption.pending_pulls.hold(pull) {
-        actions.push(Action::Reply { to: pull.to, response: pull_response(&pull, read, Bytes::new()) });
+        actions.push(Action::Reply { to: pull.request_id, response: pull_response(&pull, read, Bytes::new()) });
     }
 }
 
@@ -352,15 +356,19 @@ impl PullOutcome {
     /// consumer to it unless the read is cold. A slave does not correct an out-of-range consumer offset unless
     /// `offsetCheckInSlave` is set.
     fn from_read(pull: &Pull, read: &ReadResult) -> PullOutcome {
-        let PullResponsePolicy { hot_read_broker: hot_broker, cold_read_broker: cold_broker, slave, may_lag } =
-            pull.response_policy;
+        let PullResponsePolicy {
+            hot_read_broker: hot_broker,
+            cold_read_broker: cold_broker,
+            slave,
+            may_have_incomplete_queues,
+        } = pull.response_policy;
         let code = response_code(read.status, pull.from);
         let mut outcome = PullOutcome {
             code,
             suggested_broker: if read.is_cold { cold_broker } else { hot_broker },
             next: read.next,
         };
-        if may_lag && code == response::PULL_OFFSET_MOVED && pull.from > read.max {
+        if may_have_incomplete_queues && code == response::PULL_OFFSET_MOVED && pull.from > read.max {
             (outcome.code, outcome.next) = (response::PULL_NOT_FOUND, pull.from);
         }
         let Some(slave) = slave else { return outcome };
@@ -438,9 +446,9 @@ mod tests {
 
     /// Builds a pull from offset 5 that suggests broker 0 for hot reads (recent messages) and broker 2 for cold reads
     /// (old messages), as with `slaveReadEnable`.
-    fn pull(slave: Option<SlavePullPolicy>, may_lag: bool) -> Pull {
+    fn pull(slave: Option<SlavePullPolicy>, may_have_incomplete_queues: bool) -> Pull {
         Pull {
-            to: RequestId(1),
+            request_id: RequestId(1),
             connection: crate::remoting::ConnectionId(1),
             group: "g".into(),
             topic: "t".into(),
@@ -453,7 +461,12 @@ mod tests {
             hold_until: None,
             topic_sys_flag: 0,
             group_sys_flag: 0,
-            response_policy: PullResponsePolicy { hot_read_broker: 0, cold_read_broker: 2, slave, may_lag },
+            response_policy: PullResponsePolicy {
+                hot_read_broker: 0,
+                cold_read_broker: 2,
+                slave,
+                may_have_incomplete_queues,
+            },
         }
     }
 
@@ -474,11 +487,11 @@ mod tests {
 
     #[test]
     fn a_lagging_member_does_not_rewind_consumers() {
-        let check = |may_lag: bool, status: GetStatus, max: i64, expected: (i32, i64, i64)| {
+        let check = |may_have_incomplete_queues: bool, status: GetStatus, max: i64, expected: (i32, i64, i64)| {
             assert_eq!(
-                outcome_fields(&pull(None, may_lag), status, false, max),
+                outcome_fields(&pull(None, may_have_incomplete_queues), status, false, max),
                 expected,
-                "{may_lag} {status:?} {max}"
+                "{may_have_incomplete_queues} {status:?} {max}"
             );
         };
         check(false, GetStatus::OffsetOverflowBadly, 3, (21, 0, 3));

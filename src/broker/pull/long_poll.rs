@@ -40,7 +40,7 @@ type PullsByTag = BTreeSet<(Option<i64>, RequestId)>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pull {
     /// The request to respond to.
-    pub to: RequestId,
+    pub request_id: RequestId,
     /// The connection on which the request arrived.
     pub connection: ConnectionId,
     /// The consumer group.
@@ -83,7 +83,7 @@ pub struct PullResponsePolicy {
     pub slave: Option<SlavePullPolicy>,
     /// Whether another replica may already have delivered messages that are not in this broker's queues yet. If so, a
     /// consumer that is ahead of this broker waits instead of being rewound.
-    pub may_lag: bool,
+    pub may_have_incomplete_queues: bool,
 }
 
 /// Settings that determine how a slave responds to pulls.
@@ -121,9 +121,9 @@ impl PendingPulls {
             return Err(pull);
         }
         self.by_queue.entry((Arc::clone(&pull.topic), pull.queue)).or_default().extend(tag_index_keys(&pull));
-        self.by_connection.insert((pull.connection, pull.to));
-        self.by_deadline.insert((deadline, pull.to));
-        self.held.insert(pull.to, *pull);
+        self.by_connection.insert((pull.connection, pull.request_id));
+        self.by_deadline.insert((deadline, pull.request_id));
+        self.held.insert(pull.request_id, *pull);
         Ok(())
     }
 
@@ -184,7 +184,7 @@ impl PendingPulls {
             .held
             .values()
             .filter(|pull| topic.is_none_or(|topic| *topic == *pull.topic))
-            .map(|pull| pull.to)
+            .map(|pull| pull.request_id)
             .collect();
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
@@ -192,7 +192,7 @@ impl PendingPulls {
     /// Releases a group's pulls on a topic after an offset reset.
     pub fn release_group(&mut self, topic: &str, group: &str) -> Vec<Pull> {
         let is_of_group = |pull: &&Pull| *pull.topic == *topic && *pull.group == *group;
-        let ids: Vec<RequestId> = self.held.values().filter(is_of_group).map(|pull| pull.to).collect();
+        let ids: Vec<RequestId> = self.held.values().filter(is_of_group).map(|pull| pull.request_id).collect();
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
@@ -246,7 +246,7 @@ fn tag_index_keys(pull: &Pull) -> impl Iterator<Item = (Option<i64>, RequestId)>
         TagFilter::Codes(codes) if codes.len() <= INDEXED_TAGS_MAX => &codes[..],
         _ => &[],
     };
-    codes.iter().copied().map(Some).chain(codes.is_empty().then_some(None)).map(|code| (code, pull.to))
+    codes.iter().copied().map(Some).chain(codes.is_empty().then_some(None)).map(|code| (code, pull.request_id))
 }
 
 #[cfg(test)]
@@ -257,7 +257,7 @@ mod tests {
     /// connection 1.
     fn pull(id: u64, topic: &str, from: i64, tags: TagFilter, until: i64) -> Box<Pull> {
         Box::new(Pull {
-            to: RequestId(id),
+            request_id: RequestId(id),
             connection: ConnectionId(id % 2),
             group: "g".into(),
             topic: topic.into(),
@@ -276,7 +276,7 @@ mod tests {
 
     fn ids(pulls: Vec<Pull>) -> Vec<u64> {
         assert!(pulls.iter().all(|pull| pull.hold_until.is_none()), "a woken pull is not held again");
-        pulls.iter().map(|pull| pull.to.0).collect()
+        pulls.iter().map(|pull| pull.request_id.0).collect()
     }
 
     fn four_held_pulls() -> PendingPulls {

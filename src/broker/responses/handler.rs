@@ -87,7 +87,7 @@ impl Core {
         let topics = &self.metadata.topics;
         let is_topic_saved = || topics.revision_of(topic).is_some_and(|revision| topics.is_revision_saved(revision));
         if durability.is_immediate()
-            && required_slaves(&self.turn, ChangeKind::Message(None)) == 0
+            && required_slaves(&self.turn, ChangeKind::TopicOfSend(None)) == 0
             && (self.is_saved(ConfigFile::Topics) || is_topic_saved())
         {
             return actions.push(Action::RespondLazily { to, lazy_response: response });
@@ -107,7 +107,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         if durability.is_immediate() {
-            return self.respond_when_slaves_synced(ChangeKind::Message(topic_revision), to, response, actions);
+            return self.respond_when_slaves_synced(ChangeKind::TopicOfSend(topic_revision), to, response, actions);
         }
         let appended_at = self.turn.time.steady;
         let waiting = AwaitingDurability { to, response, appended_at, is_best_effort: false, topic_revision };
@@ -141,7 +141,7 @@ impl Core {
                 continue;
             }
             self.stats.record_put_latency_millis(self.turn.time.steady.since(appended_at));
-            self.respond_when_slaves_synced(ChangeKind::Message(topic_revision), to, response, actions);
+            self.respond_when_slaves_synced(ChangeKind::TopicOfSend(topic_revision), to, response, actions);
         }
     }
 
@@ -179,7 +179,7 @@ impl Core {
             self.respond_when_persisted(change, to, response, actions);
         }
         for pull in self.consumption.pending_pulls.release_all(None) {
-            actions.push(Action::Reply { to: pull.to, response: not_found_response(&self.turn, &pull) });
+            actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.turn, &pull) });
         }
     }
 
@@ -191,10 +191,10 @@ impl Core {
         response: Command,
         actions: &mut Vec<Action>,
     ) {
-        let is_dledger_member = self.ha.log.member.is_some();
+        let is_dledger_member = self.ha.log.raft_member.is_some();
         if is_dledger_member {
             return match change {
-                ChangeKind::Message(_) => actions.push(Action::Reply { to, response }),
+                ChangeKind::TopicOfSend(_) => actions.push(Action::Reply { to, response }),
                 ChangeKind::Metadata(ConfigFile::Topics | ConfigFile::Groups) => {
                     self.metadata.uncommitted.defer_response(to, response)
                 }
@@ -204,14 +204,14 @@ impl Core {
         let options = &self.turn.config.replication;
         let slaves = required_slaves(&self.turn, change);
         let revisions = match change {
-            ChangeKind::Message(Some(revision)) => Revisions { topics: revision, ..Revisions::default() },
+            ChangeKind::TopicOfSend(Some(revision)) => Revisions { topics: revision, ..Revisions::default() },
             _ => self.revisions(),
         };
         if self.responses.slave_sync.is_synced(self.turn.time.steady, slaves, revisions) {
             return self.respond_when_persisted(change, to, response, actions);
         }
         let timeout = i64::try_from(options.slave_timeout.as_millis()).unwrap_or(i64::MAX);
-        let timeout = if matches!(change, ChangeKind::Message(_)) {
+        let timeout = if matches!(change, ChangeKind::TopicOfSend(_)) {
             timeout
         } else {
             timeout.min(METADATA_SYNC_TIMEOUT_MILLIS_MAX)
@@ -228,7 +228,7 @@ impl Core {
     pub(crate) fn release_synced_responses(&mut self, actions: &mut Vec<Action>) {
         for (is_synced, (to, change, response)) in self.responses.slave_sync.take_completed(self.turn.time.steady) {
             let response = match change {
-                ChangeKind::Message(_) if !is_synced => topic_sync_timeout_response(response),
+                ChangeKind::TopicOfSend(_) if !is_synced => topic_sync_timeout_response(response),
                 // Report success: the change is applied, and admin tools treat any other code as a failure.
                 ChangeKind::Metadata(file) if !is_synced => {
                     if self.responses.slave_sync.allow_timeout_warning(self.turn.time.steady) {
@@ -238,7 +238,7 @@ impl Core {
                     }
                     response
                 }
-                ChangeKind::Message(_) | ChangeKind::Metadata(_) => response,
+                ChangeKind::TopicOfSend(_) | ChangeKind::Metadata(_) => response,
             };
             self.respond_when_persisted(change, to, response, actions);
         }
@@ -253,8 +253,10 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         let ready = match change {
-            ChangeKind::Message(Some(revision)) if self.metadata.topics.is_revision_saved(revision) => Some(response),
-            ChangeKind::Message(revision) => {
+            ChangeKind::TopicOfSend(Some(revision)) if self.metadata.topics.is_revision_saved(revision) => {
+                Some(response)
+            }
+            ChangeKind::TopicOfSend(revision) => {
                 let topics = &self.metadata.topics;
                 let is_dirty = !topics.has_begun_saving(revision.unwrap_or(topics.change_count()));
                 self.responses.metadata_writes.respond_when_saved(ConfigFile::Topics, is_dirty, to, response)
@@ -287,12 +289,12 @@ impl Core {
     /// Returns the revision of each metadata table: the number of times that it has changed.
     pub(crate) fn revisions(&self) -> Revisions {
         // Members of a DLedger group get topics and groups from the commit log, so those two counts stay 0.
-        let uses_slave_sync = self.ha.log.member.is_none();
+        let uses_slave_sync = self.ha.log.raft_member.is_none();
         Revisions {
             topics: if uses_slave_sync { self.metadata.topics.change_count() } else { 0 },
             groups: if uses_slave_sync { self.metadata.groups.change_count() } else { 0 },
             consumer_offsets: self.consumption.offsets.change_count(),
-            delay_offsets: self.schedule.delays.changes(),
+            delay_offsets: self.schedule.delays.change_count(),
         }
     }
 
@@ -330,7 +332,7 @@ fn required_slaves(turn: &Turn, change: ChangeKind) -> usize {
         Role::SyncMaster => (turn.config.replication.in_sync as usize).saturating_sub(1),
         Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
     };
-    slaves_required_for_metadata(turn, matches!(change, ChangeKind::Message(_))).unwrap_or(slaves)
+    slaves_required_for_metadata(turn, matches!(change, ChangeKind::TopicOfSend(_))).unwrap_or(slaves)
 }
 
 /// Turns a successful send into FLUSH_SLAVE_TIMEOUT: the message is stored, but too few slaves confirmed its topic.

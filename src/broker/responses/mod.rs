@@ -34,7 +34,7 @@ pub struct AwaitingDurability {
     /// Whether the gate is [`ResponseGate::BestEffort`].
     pub is_best_effort: bool,
     /// The revision of the topic table that must be durable too, because the send may have auto-created its topic. See
-    /// [`ChangeKind::Message`].
+    /// [`ChangeKind::TopicOfSend`].
     pub topic_revision: Option<u64>,
 }
 
@@ -95,7 +95,7 @@ pub enum ChangeKind {
     /// The request was a send, which may have auto-created its topic. The value is the revision (change count) of the
     /// topic table at which that topic last changed, and the response waits until this revision is durable. With
     /// `None`, it waits for all changes made so far.
-    Message(Option<u64>),
+    TopicOfSend(Option<u64>),
 }
 
 /// A response that waits for slaves to have a topic or group.

@@ -27,7 +27,7 @@ use crate::broker::engine::action::AfterRecord;
 use crate::broker::engine::event::{DelayedEntry, Event, PullCompleted};
 use crate::broker::engine::scan::Scan;
 use crate::broker::error::Error;
-use crate::broker::offsets::reset_plan::OffsetSearch;
+use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::broker::pull::handler;
 use crate::broker::pull::long_poll::Pull;
 use crate::broker::scheduled::delay::copies::find_copied_originals;
@@ -54,8 +54,8 @@ const INLINE_READ_MESSAGES_MAX: i64 = 4;
 
 /// The result of trying to read a pull inline.
 pub(crate) enum InlineRead {
-    /// Messages were found. Holds the response and, in `pulled`, the statistics for the core.
-    Found { slot: ReplySlot, response: Command, pulled: PullCompleted },
+    /// Messages were found. Holds the response and, in `completion`, the statistics for the core.
+    Found { slot: ReplySlot, response: Command, completion: PullCompleted },
     /// No messages were found. Holds the report for the core.
     Empty(Inbound),
     /// A reader task will read and respond.
@@ -74,11 +74,11 @@ pub(crate) struct Readers {
     large_response_lock: Arc<tokio::sync::Mutex<()>>,
     /// Decodes large heartbeats, which must not wait behind a series of large responses.
     compute_queue: ComputeQueue,
-    results: Sender<Inbound>,
+    inbound_sender: Sender<Inbound>,
     /// Completed pulls not yet reported to the actor. They only update statistics, so they do not wake it.
     completed_pulls: Arc<Mutex<Vec<PullCompleted>>>,
     /// The broker's name in logs and task accounting.
-    owner: Arc<str>,
+    broker_label: Arc<str>,
 }
 
 impl Readers {
@@ -86,8 +86,8 @@ impl Readers {
         view: View,
         tasks: Tasks,
         (io_share, weight): (PoolShare, usize),
-        results: Sender<Inbound>,
-        owner: Arc<str>,
+        inbound_sender: Sender<Inbound>,
+        broker_label: Arc<str>,
     ) -> Readers {
         let (cold_read_permits, completed_pulls) =
             (Arc::new(Semaphore::new(COLD_READS_PER_IO_WEIGHT * weight)), Arc::default());
@@ -100,9 +100,9 @@ impl Readers {
             cold_read_permits,
             large_response_lock,
             compute_queue,
-            results,
+            inbound_sender,
             completed_pulls,
-            owner,
+            broker_label,
         }
     }
 
@@ -139,8 +139,8 @@ impl Readers {
             if batch.read.status != GetStatus::Found {
                 return InlineRead::Empty(Inbound::PullEmpty { pull, read: batch.read, slot });
             }
-            let (pulled, response) = build_pull_response(&pull, batch);
-            return InlineRead::Found { slot, response, pulled };
+            let (completion, response) = build_pull_response(&pull, batch);
+            return InlineRead::Found { slot, response, completion };
         }
         self.pull(pull, slot);
         InlineRead::Deferred
@@ -309,15 +309,16 @@ impl Readers {
 
     /// Notifies the actor when a connection has outbound capacity again.
     pub(super) fn notify_when_capacity_frees(&self, connection: Connection) {
-        let results = self.results.clone();
+        let inbound_sender = self.inbound_sender.clone();
         self.spawn(async move {
             let permit = connection.acquire_read_permit().await;
-            let _send_result = results.send(Inbound::CongestionCleared { connection: connection.id(), permit }).await;
+            let _send_result =
+                inbound_sender.send(Inbound::CongestionCleared { connection: connection.id(), permit }).await;
         });
     }
 
     /// Looks up the offsets for a timestamp and reports them to the core.
-    pub(super) fn find_offsets(&self, search: Box<OffsetSearch>) {
+    pub(super) fn find_offsets(&self, search: Box<ResetLookup>) {
         let readers = self.clone();
         self.spawn(async move {
             let owned_search = search.clone();
@@ -375,12 +376,12 @@ impl Readers {
 
     /// Sends a result to the actor, or drops it if the actor has ended.
     async fn report(&self, inbound: Inbound) {
-        let _send_result = self.results.send(inbound).await;
+        let _send_result = self.inbound_sender.send(inbound).await;
     }
 
     fn spawn(&self, read: impl Future<Output = ()> + Send + 'static) {
         // The task is detached, because it delivers its own result.
-        drop(self.tasks.spawn(TaskKind::Read, &self.owner, read));
+        drop(self.tasks.spawn(TaskKind::Read, &self.broker_label, read));
     }
 }
 
@@ -465,7 +466,7 @@ pub fn read_delayed_entries(
 /// [`ReadError`].
 pub fn offsets_by_time(
     view: &View,
-    search: &OffsetSearch,
+    search: &ResetLookup,
     read_mode: ReadMode,
 ) -> Result<Vec<(crate::protocol::ids::QueueId, QueueOffset)>, ReadError> {
     let offset = |queue| match search.time {
@@ -484,9 +485,9 @@ mod tests {
     #[tokio::test]
     async fn a_large_query_that_reads_from_disk_does_not_block_table_responses() {
         let (broker, io_pool) = (TestBroker::new(), IoPool::start(1, 16).unwrap());
-        let (results, _inbound) = mailbox::bounded(1);
+        let (inbound_sender, _inbound) = mailbox::bounded(1);
         let view = broker.machine.store.view();
-        let readers = Readers::new(view, Tasks::new(), (io_pool.share(1, 1), 1), results, "test".into());
+        let readers = Readers::new(view, Tasks::new(), (io_pool.share(1, 1), 1), inbound_sender, "test".into());
         let (lock, was_locked) = (Arc::clone(&readers.large_response_lock), Arc::new(Mutex::new(Vec::new())));
         let recorded = Arc::clone(&was_locked);
         let read = readers.read_large(INLINE_ITEMS_MAX + 1, move |_, read_mode| {

@@ -31,7 +31,7 @@ pub(crate) struct ReplicationTasks<'a> {
     /// The broker's initial role and id.
     pub(crate) role_and_id: (Role, BrokerId),
     /// The broker's name, which identifies it in logs and task accounting.
-    pub(crate) owner: &'a Arc<str>,
+    pub(crate) broker_label: &'a Arc<str>,
     /// An environment whose tasks end with the broker.
     pub(crate) env: &'a Env,
     /// The log state that the actor publishes.
@@ -49,7 +49,7 @@ impl ReplicationTasks<'_> {
         client: Client,
         upstream: watch::Receiver<Upstream>,
         (is_acting_master, users_synced_with): (watch::Receiver<bool>, Option<watch::Receiver<Option<String>>>),
-        results: Sender<Inbound>,
+        inbound_sender: Sender<Inbound>,
     ) {
         if self.role_and_id.0 == Role::Slave {
             let clock = Arc::clone(&self.env.clock);
@@ -57,11 +57,11 @@ impl ReplicationTasks<'_> {
             let sync_task = SlaveSyncTask::new(
                 (self.config, self.role_and_id.1),
                 (client, upstream, self.log_state.clone()),
-                (is_acting_master, results),
+                (is_acting_master, inbound_sender),
                 users_synced_with,
                 (clock, self.env.tasks.compute_pool().clone()),
             );
-            drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, sync_task.run()));
+            drop(self.env.tasks.spawn(TaskKind::SlaveMetadataSync, self.broker_label, sync_task.run()));
         }
     }
 
@@ -71,11 +71,11 @@ impl ReplicationTasks<'_> {
         &self,
         client: Client,
         upstream: watch::Receiver<Upstream>,
-        results: Sender<Inbound>,
+        inbound_sender: Sender<Inbound>,
     ) {
         if self.role_and_id.0 == Role::Slave && self.config.dledger.is_none() {
-            let poller = MasterOffsetPoller::new(self.config, (client, upstream), results);
-            drop(self.env.tasks.spawn(TaskKind::Slave, self.owner, poller.run()));
+            let poller = MasterOffsetPoller::new(self.config, (client, upstream), inbound_sender);
+            drop(self.env.tasks.spawn(TaskKind::SlaveMetadataSync, self.broker_label, poller.run()));
         }
     }
 
@@ -90,21 +90,20 @@ impl ReplicationTasks<'_> {
     ) {
         if self.config.uses_elections() {
             let follower_task = self.new_follower(leader, LeaderEndpoint::clone);
-            drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, follower_task.run()));
+            drop(self.env.tasks.spawn(TaskKind::Replication, self.broker_label, follower_task.run()));
         } else if self.role_and_id.0 == Role::Slave || is_pre_online {
             let follower_task = self.new_follower(upstream, Upstream::replication_endpoint);
-            drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, follower_task.run()));
+            drop(self.env.tasks.spawn(TaskKind::Replication, self.broker_label, follower_task.run()));
         }
     }
 
     /// Creates the task that replicates the commit log. `locate` extracts the address to connect to from `source`.
     fn new_follower<T>(&self, source: watch::Receiver<T>, locate: fn(&T) -> LeaderEndpoint) -> FollowerTask<T> {
         FollowerTask {
-            owner: Arc::clone(self.owner),
+            broker_label: Arc::clone(self.broker_label),
             env: self.env.clone(),
-            log: self.log_state.clone(),
-            // The channel for link events to the broker's actor.
-            broker: self.link_events.clone(),
+            log_state: self.log_state.clone(),
+            link_events: self.link_events.clone(),
             leader_source: source,
             locate,
             options: link_options(self.config),
@@ -121,7 +120,7 @@ impl ReplicationTasks<'_> {
         let request_address = SocketAddr::new(self.config.addresses.client, self.config.ports.main);
         let options = (link_options(self.config), request_address);
         let leader_task = LeaderTask::new(
-            Arc::clone(self.owner),
+            Arc::clone(self.broker_label),
             self.env.clone(),
             log,
             self.log_state,
@@ -129,7 +128,11 @@ impl ReplicationTasks<'_> {
             options,
             self.security,
         );
-        drop(self.env.tasks.spawn(TaskKind::Replication, self.owner, leader_task.run(listener, local_connections)));
+        drop(self.env.tasks.spawn(
+            TaskKind::Replication,
+            self.broker_label,
+            leader_task.run(listener, local_connections),
+        ));
         local_link
     }
 }

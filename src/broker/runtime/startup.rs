@@ -127,7 +127,7 @@ pub struct PeerChannels {
     /// The client for requests to other brokers, such as a slave's master.
     pub client: Client,
     /// The client for requests to NameServers and Controllers, which may sign with other credentials.
-    pub server_client: Client,
+    pub namesrv_and_controller_client: Client,
     /// The address of a slave's master. It is set by the container, or by a returning master through
     /// EXCHANGE_BROKER_HA_INFO (906).
     pub upstream: Arc<watch::Sender<Upstream>>,
@@ -163,16 +163,16 @@ pub async fn start(
     let stored_users = access::load(&config, (env, &device), &peers.access).await??;
 
     let (_, id) = initial_role(&config);
-    let owner: Arc<str> = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
+    let label: Arc<str> = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
     let (requests, request_receiver) = mailbox::bounded(mailbox_limit(&config));
     let (control, control_receiver) = mailbox::bounded(CONTROL_LIMIT);
-    let (results, inbound) = mailbox::bounded(RESULTS_LIMIT);
+    let (sender, inbound) = mailbox::bounded(RESULTS_LIMIT);
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
     let (link_events, link_event_receiver) = mailbox::bounded(LINK_EVENTS_LIMIT);
     let resources = ActorResources {
-        readers: Readers::new(store.view(), env.tasks.clone(), (share.clone(), weight), results.clone(), owner.clone()),
+        readers: Readers::new(store.view(), env.tasks.clone(), (share.clone(), weight), sender.clone(), label.clone()),
         env: env.clone(),
-        owner: Arc::clone(&owner),
+        broker_label: label,
         config_dir: config.store.root.join("config"),
         mailbox: request_receiver,
         control: control_receiver,
@@ -181,7 +181,7 @@ pub async fn start(
         link_events: link_event_receiver,
         epoch_file: config.epoch_file(),
         slaves_file: config.store.slaves_file(),
-        results,
+        inbound_sender: sender,
         registration: watch::Sender::new(core.registration_info()),
         log_state: watch::Sender::new(core.ha.log_state(&core.turn, &store, 0)),
         is_following: watch::Sender::new(false),
@@ -190,7 +190,7 @@ pub async fn start(
         members: peers.members,
         upstream: peers.upstream,
         client: peers.client,
-        server_client: peers.server_client,
+        namesrv_and_controller_client: peers.namesrv_and_controller_client,
         escapes: peers.escapes,
         name_servers: peers.name_servers,
         raft_events: raft_event_receiver,
@@ -221,7 +221,7 @@ pub async fn start(
         ),
         retained_messages: store.view().retained_messages(is_user_topic),
         registrations: resources.registration.subscribe(),
-        must_check_for_replicas: core.ha.awaits_other_replicas(),
+        must_check_for_replicas: core.ha.awaits_replicas_after_empty_start(),
         presence: resources.presence.subscribe(),
         raft_status: resources.raft_status.subscribe(),
         is_following: resources.is_following.subscribe(),
@@ -238,8 +238,8 @@ fn is_user_topic(topic: &str) -> bool {
 }
 
 fn spawn_actor(machine: Machine, resources: ActorResources) -> JoinHandle<Result<Exit, Panicked>> {
-    let (tasks, owner) = (resources.env.tasks.clone(), Arc::clone(&resources.owner));
-    tasks.spawn(TaskKind::BrokerActor, &owner, Actor::new(machine, resources).run())
+    let (tasks, broker_label) = (resources.env.tasks.clone(), Arc::clone(&resources.broker_label));
+    tasks.spawn(TaskKind::BrokerActor, &broker_label, Actor::new(machine, resources).run())
 }
 
 /// Returns the capacity of the mailbox. It holds all sends, fetches and other requests that admission control lets in,
@@ -263,7 +263,7 @@ fn start_users(
         members: resources.members.clone(),
         is_following: resources.is_following.subscribe(),
     };
-    let tasks = (env.clone(), Arc::clone(&resources.owner));
+    let tasks = (env.clone(), Arc::clone(&resources.broker_label));
     Users::start((Arc::clone(config), context), tasks, storage, (&resources.client, control.clone()), sources)
 }
 
@@ -279,7 +279,7 @@ fn spawn_replication(
     let tasks = ReplicationTasks {
         config,
         role_and_id: initial_role(config),
-        owner: &resources.owner,
+        broker_label: &resources.broker_label,
         env,
         log_state: resources.log_state.subscribe(),
         link_events,
@@ -290,9 +290,9 @@ fn spawn_replication(
         resources.client.clone(),
         upstream(),
         (resources.is_acting_master.subscribe(), users.synced_master()),
-        resources.results.clone(),
+        resources.inbound_sender.clone(),
     );
-    tasks.spawn_master_poller(resources.client.clone(), upstream(), resources.results.clone());
+    tasks.spawn_master_poller(resources.client.clone(), upstream(), resources.inbound_sender.clone());
     tasks.spawn_log_follower(
         resources.leader.subscribe(),
         upstream(),
@@ -356,7 +356,7 @@ pub fn open(
     let options = store::Options {
         commit_offset_source,
         // A Controller may elect a replica that lacks committed data, so this store may have to truncate such data.
-        revocable_commits: config.controller_mode.is_some(),
+        may_truncate_committed: config.controller_mode.is_some(),
         is_resyncing: needs_resync(&**disk, config),
         owner: Some((store_owner, seed)),
         timers: Some(config.timers.clone()).filter(|timers| timers.enabled),
@@ -379,7 +379,7 @@ pub fn open(
         .map_err(|(file, error)| unreadable_error(&dir, file, &error))?;
     if is_epoch_unsaved {
         core.ha.log.epoch_log.begin_next_epoch(store.written());
-        store.await_epoch();
+        store.reject_appends_until_epoch_saved();
     }
     warn_if_stored_timers_are_disabled(config, &store);
     restore_lost_tables(&mut core.metadata, &mut core.consumption, &core.turn, now.wall, &lost_tables);

@@ -416,7 +416,7 @@ impl TestHost<'_> {
                     return Ok(Event::PullEmpty { pull, read: batch.read });
                 }
                 let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
-                self.replies.push((pull.to, handler::pull_response(&pull, &batch.read, batch.records)));
+                self.replies.push((pull.request_id, handler::pull_response(&pull, &batch.read, batch.records)));
                 Event::PullCompleted(PullCompleted {
                     topic: pull.topic,
                     group: pull.group,

@@ -124,7 +124,7 @@ impl Transactions {
         // An acting master reports its progress to the real master as a single offset, below which all half messages
         // count as forwarded. It must therefore forward them one at a time and skip none.
         let is_acting = self.role == TransactionRole::ActingMaster;
-        if !is_acting && !round.is_rescue && turn.view.bytes_available_for_pending() == 0 {
+        if !is_acting && !round.is_rescue && turn.view.bytes_available_for_pending_work() == 0 {
             // The disk is too full to store the producers' decisions.
             return self.checker.finish_round(turn);
         }

@@ -87,7 +87,7 @@ impl Transactions {
             let oldest = self.table.iter_after(None).next();
             let offsets = oldest.map_or(checkpoints.max_offsets, |half| CheckpointOffsets {
                 half_offset: half.offset,
-                op_offset: half.op_offset,
+                op_offset: half.op_search_start,
             });
             checkpoints.pending = Some((offsets, turn.view.log_range().1));
         }

@@ -55,7 +55,7 @@ pub struct EndRequest {
     pub is_check_response: bool,
     /// Whether access control requires the producer to prove that it knows the transaction's id. One of `ids` must then
     /// match even if `transactionId` is empty, and error messages do not reveal the correct id.
-    pub must_know_id: bool,
+    pub requires_matching_id: bool,
 }
 
 /// A request about one half message.
@@ -281,7 +281,7 @@ fn validate_end(turn: &Turn, end: &EndRequest, half: &PendingMessage) -> Result<
     if half.group != end.group {
         return Err(invalid_request("The producer group wrong"));
     }
-    if end.must_know_id && !end.ids.contains(&half.id) {
+    if end.requires_matching_id && !end.ids.contains(&half.id) {
         return Err(invalid_request("The transaction id wrong"));
     }
     // Compare the ids too, because after a crash or failover has truncated the commit log, another transaction may

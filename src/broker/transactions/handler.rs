@@ -78,7 +78,7 @@ pub(crate) fn handle(
             ids: [header.transaction_id.unwrap_or_default().into(), header.msg_id.into()],
             is_check_response: header.from_transaction_check,
             // If access control has authorized only the named topic, the producer must know the transaction's id.
-            must_know_id: RecordScope::is_bound_to_named_topic(command),
+            requires_matching_id: RecordScope::is_bound_to_named_topic(command),
         };
         (header.commit_log_offset, Some(end))
     };
@@ -154,7 +154,11 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     let Core { transactions, clients, consumption, turn, .. } = core;
     while may_check && let Some((group, index, command)) = transactions.next_check(turn) {
         if let Some(members) = clients.producers.members(&group) {
-            actions.push(Action::CheckTransaction { producers: members.keys().copied().collect(), index, command });
+            actions.push(Action::CheckTransaction {
+                producers: members.keys().copied().collect(),
+                recipient_index: index,
+                command,
+            });
         }
     }
     let saved = |topic| consumption.offsets.get(topic, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default();
@@ -190,8 +194,8 @@ impl From<TransactionEffect> for Action {
             TransactionEffect::Escape { message, generation, offset } => {
                 // If the other master has to create the topic, it needs enough write queues to include the message's
                 // queue.
-                let queues = message.queue.0.saturating_add(1);
-                Action::Escape { message, queues, then: AfterEscape::HalfMessage { generation, offset } }
+                let write_queue_count = message.queue.0.saturating_add(1);
+                Action::Escape { message, write_queue_count, then: AfterEscape::HalfMessage { generation, offset } }
             }
         }
     }

@@ -27,7 +27,7 @@ pub(super) struct OpenHalf {
     pub(super) physical: PhysicalOffset,
     /// Where a search of the op queue for this half message can start. Op records mark half messages as finished, and
     /// none below this offset refers to this half message or a later one.
-    pub(super) op_offset: QueueOffset,
+    pub(super) op_search_start: QueueOffset,
     /// The earliest time for a check-back. The periodic transaction check skips the half message until then.
     pub(super) due: Moment,
     /// The hash that all copies of the half message share. It is always set if the half message was read from the
@@ -45,14 +45,14 @@ impl OpenHalf {
     pub(super) fn new(
         topic: Arc<str>,
         (offset, physical): (QueueOffset, PhysicalOffset),
-        op_offset: QueueOffset,
+        op_search_start: QueueOffset,
         due: Moment,
     ) -> OpenHalf {
         OpenHalf {
             topic,
             offset,
             physical,
-            op_offset,
+            op_search_start,
             due,
             fingerprint: None,
             is_copy: false,

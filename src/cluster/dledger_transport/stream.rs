@@ -81,7 +81,7 @@ async fn exchange_greetings(
     container_id: ContainerId,
     security: &LinkSecurity,
 ) -> io::Result<ContainerId> {
-    security.send_first(address, stream, &Greeting { container: container_id.0 }.encode()).await?;
+    security.send_first_message(address, stream, &Greeting { container: container_id.0 }.encode()).await?;
     let mut response = [0; GREETING_BYTES];
     stream.read_exact(&mut response).await?;
     Ok(ContainerId(Greeting::decode(&response).map_err(io::Error::other)?.container))

@@ -209,7 +209,7 @@ pub(super) fn parse_response(kind: CallKind, registration: &Registration, respon
     // Java 4.9 responds without a body for an unknown broker, and may report "unchanged" with a version that differs
     // from this broker's.
     let differs = matches!(name_server_version, Some(Ok(version)) if version != *local_version);
-    Outcome::Changed(changed || differs)
+    Outcome::TopicsDiffer(changed || differs)
 }
 
 /// Extracts the master's addresses from a registration response.

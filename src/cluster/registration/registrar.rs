@@ -69,7 +69,7 @@ struct CallResult {
     /// NameServer does not define.
     undefined_networks: Vec<String>,
     /// If a registration failed because of a size limit, the text that names the limit.
-    size_failure: Option<String>,
+    size_limit_error: Option<String>,
 }
 
 impl Registrar {
@@ -197,7 +197,7 @@ impl Registrar {
     /// Returns why a broker cannot register with a NameServer, if the cause is a size limit. Unlike an outage, such a
     /// failure lasts until an operator acts.
     #[must_use]
-    pub fn size_failure(&self, identity: &BrokerIdentity) -> Option<String> {
+    pub fn size_limit_error(&self, identity: &BrokerIdentity) -> Option<String> {
         let failures = self.size_failures.borrow();
         let ((_, server), reason) = failures.iter().find(|((broker, _), _)| broker == identity)?;
         Some(format!("cannot register with the NameServer {server}: {reason}"))
@@ -376,8 +376,8 @@ impl RegistrarActor {
     }
 
     fn complete_call(&mut self, call: &Call, result: CallResult, now: Timestamps) {
-        let CallResult { outcome, connection, undefined_networks, size_failure } = result;
-        self.update_size_failure(call, &outcome, size_failure);
+        let CallResult { outcome, connection, undefined_networks, size_limit_error } = result;
+        self.update_size_failure(call, &outcome, size_limit_error);
         let identity = &call.payload.registration.identity;
         for network in undefined_networks {
             if self.warned_networks.insert((call.server.clone(), network.clone())) {
@@ -407,9 +407,9 @@ impl RegistrarActor {
 
     /// Records and logs that a registration failed because of a size limit. A later successful registration clears the
     /// failure.
-    fn update_size_failure(&self, call: &Call, outcome: &Outcome, size_failure: Option<String>) {
+    fn update_size_failure(&self, call: &Call, outcome: &Outcome, size_limit_error: Option<String>) {
         let key = (call.payload.registration.identity.clone(), call.server.clone());
-        let Some(reason) = size_failure else {
+        let Some(reason) = size_limit_error else {
             if call.kind == CallKind::Register && matches!(outcome, Outcome::Done | Outcome::Master(_)) {
                 self.size_failures.send_modify(|failures| drop(failures.remove(&key)));
             }
@@ -490,12 +490,12 @@ async fn build_command(compute_pool: &ComputePool, call: &Call) -> Result<Comman
 }
 
 async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) -> CallResult {
-    let (mut undefined_networks, mut size_failure) = (Vec::new(), None);
+    let (mut undefined_networks, mut size_limit_error) = (Vec::new(), None);
     let unreachable = |error: &dyn std::fmt::Display| Outcome::Unreachable(error.to_string());
     let connection = match client.connect(&call.server).await {
         Ok(connection) => connection,
         Err(error) => {
-            return CallResult { outcome: unreachable(&error), connection: None, undefined_networks, size_failure };
+            return CallResult { outcome: unreachable(&error), connection: None, undefined_networks, size_limit_error };
         }
     };
     let registration = &call.payload.registration;
@@ -505,7 +505,7 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
         _ => registration.timeout,
     };
     let outcome = match build_command(compute_pool, call).await {
-        Err(reason) => Outcome::Failed(size_failure.insert(reason).clone()),
+        Err(reason) => Outcome::Failed(size_limit_error.insert(reason).clone()),
         Ok(command) if call.kind == CallKind::Heartbeat => match connection.push(command) {
             Ok(()) => Outcome::Done,
             Err(error) => unreachable(&error),
@@ -515,19 +515,19 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
                 if call.kind == CallKind::Register && response.code == response::SUCCESS {
                     undefined_networks = calls::undefined_networks(registration, &response);
                 }
-                size_failure = response.remark.clone().filter(|remark| remark.starts_with(TABLE_FULL));
+                size_limit_error = response.remark.clone().filter(|remark| remark.starts_with(TABLE_FULL));
                 calls::parse_response(call.kind, registration, &response)
             }
             Err(error) => unreachable(&error),
         },
     };
-    if size_failure.is_some() {
+    if size_limit_error.is_some() {
         // Without a successful registration, the NameServer would expire this broker. It treats QUERY_DATA_VERSION as a
         // heartbeat, so sending one preserves the routes of the last accepted registration. If the query is lost, the
         // next registration attempt sends another.
         let _push_result = connection.push(calls::command(CallKind::Query, registration, &EncodedBody::default()));
     }
-    CallResult { outcome, connection: Some(connection), undefined_networks, size_failure }
+    CallResult { outcome, connection: Some(connection), undefined_networks, size_limit_error }
 }
 
 /// Publishes a value, waking the watchers only if it has changed.

@@ -236,17 +236,17 @@ fn lost_connection_triggers_immediate_registration() {
 fn without_force_register_a_broker_registers_only_when_its_data_version_differs() {
     let start = || [NameServers(&["n"]), UpdateUnforced("a"), done("n", "a"), Wait(30)];
     check(
-        start().into_iter().chain([Completed("n", "a", Outcome::Changed(false)), Wait(30)]),
+        start().into_iter().chain([Completed("n", "a", Outcome::TopicsDiffer(false)), Wait(30)]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &[], &["Query a at n"]],
         &["a at n"],
     );
     check(
-        start().into_iter().chain([Completed("n", "a", Outcome::Changed(true)), done("n", "a")]),
+        start().into_iter().chain([Completed("n", "a", Outcome::TopicsDiffer(true)), done("n", "a")]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &["Register a at n"], &[]],
         &["a at n"],
     );
     check(
-        start().into_iter().chain([UpdateUnforced("a"), Completed("n", "a", Outcome::Changed(false))]),
+        start().into_iter().chain([UpdateUnforced("a"), Completed("n", "a", Outcome::TopicsDiffer(false))]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &[], &["Register a at n"]],
         &["a at n"],
     );

@@ -216,7 +216,7 @@ impl Broker {
                 inflight_requests: values.number("limits.inflight_requests"),
                 cpu_weight: values.number("limits.cpu_weight"),
                 io_weight: values.number("limits.io_weight"),
-                open_files: STORE_FILES,
+                open_files: STORE_OPEN_FILES_MAX,
             },
             origin,
             advertised_port: None,
@@ -420,7 +420,11 @@ pub struct Registration {
 
 /// Maximum number of files that one store keeps open, if the process's open file limit allows it. With this value, a
 /// container with eight stores stays below the usual limit of 1024.
-pub const STORE_FILES: usize = 96;
+pub const STORE_OPEN_FILES_MAX: usize = 96;
+
+/// The former name of [`STORE_OPEN_FILES_MAX`].
+#[deprecated(note = "renamed to `STORE_OPEN_FILES_MAX`")]
+pub const STORE_FILES: usize = STORE_OPEN_FILES_MAX;
 
 /// `[broker.limits]`: one broker's share of the process.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -142,7 +142,7 @@ pub struct Http {
 
 impl Http {
     pub(in crate::config) fn from_values(values: Values) -> Http {
-        Http { listen: values.endpoint("listen"), values }
+        Http { listen: values.socket_addr("listen"), values }
     }
 }
 

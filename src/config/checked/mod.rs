@@ -25,9 +25,11 @@ use super::declarations::BrokerDeclarations;
 use super::raw::RawEntry;
 
 pub use access::{BrokerAccess, Whitelist};
+#[expect(deprecated, reason = "the former name stays reachable")]
+pub use broker::STORE_FILES;
 pub(super) use broker::parse_network_addresses;
 pub use broker::{
-    Addresses, Broker, BrokerLimits, DelayLevels, Ports, Registration, Requests, Role, STORE_FILES, Topics,
+    Addresses, Broker, BrokerLimits, DelayLevels, Ports, Registration, Requests, Role, STORE_OPEN_FILES_MAX, Topics,
 };
 pub use container::{Container, ContainerLimits, ContainerPorts, Controller, Http, LogFile, Namesrv, Proxy};
 pub use controller_mode::ControllerMode;

@@ -19,7 +19,7 @@ pub struct Security {
     pub namesrv: PortAccess,
     /// `namesrv.close_routes`: whether route and cluster queries, which are otherwise open to all, need credentials
     /// too. Implies `namesrv.is_required`.
-    pub closes_routes: bool,
+    pub routes_require_credentials: bool,
     /// `controller`: the embedded Controller's port.
     pub controller: PortAccess,
     /// `admin`: the container's admin ports.
@@ -90,7 +90,7 @@ impl Security {
             credentials: credentials("access_key", "secret_key"),
             alternate_credentials: credentials("alternate_access_key", "alternate_secret_key"),
             namesrv: port("namesrv.require_credentials", "namesrv.unsigned_addresses"),
-            closes_routes: values.bool("namesrv.close_routes"),
+            routes_require_credentials: values.bool("namesrv.close_routes"),
             controller: port("controller.require_credentials", "controller.unsigned_addresses"),
             admin: port("admin.require_credentials", "admin.unsigned_addresses"),
             ha: port("ha.require_credentials", "ha.unsigned_addresses"),

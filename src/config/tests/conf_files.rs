@@ -24,7 +24,7 @@ fn check(content: &[u8], expected: &[&str]) {
 const EXPECTED_SUMMARY: [&str; 4] = [
     "registers   nowhere",
     "",
-    "BROKER      CLUSTER         ROLE          ADDRESS         FAST   HA     FLUSH  STORE",
+    "BROKER_CONF      CLUSTER         ROLE          ADDRESS         FAST   HA     FLUSH  STORE",
     "broker-b-0  DefaultCluster  ASYNC_MASTER  10.0.0.1:20911  20909  20912  async  /home/mq/store",
 ];
 
@@ -83,7 +83,7 @@ fn a_controller_key_in_a_name_server_file_causes_a_warning_only_if_the_controlle
 #[test]
 fn a_standalone_broker_file_sets_the_limits_of_the_process() {
     let text = format!(
-        "{BROKER}limits.connections=50\nlimits.inbound_bytes=256MiB\nlimits.partial_bytes=64MiB\n\
+        "{BROKER_CONF}limits.connections=50\nlimits.inbound_bytes=256MiB\nlimits.partial_bytes=64MiB\n\
          limits.outbound_bytes=128MiB\nlimits.io_threads=2\nlimits.outbox_frames=512\n"
     );
     check(text.as_bytes(), &EXPECTED_SUMMARY);
@@ -95,7 +95,7 @@ fn a_standalone_broker_file_sets_the_limits_of_the_process() {
 #[test]
 fn an_update_that_is_saved_for_a_restart_is_not_partial() {
     let host_env = fake_host(&[], &[("HOME", "/home/mq")]);
-    let (config, _) = Config::load(Path::new("x.conf"), BROKER.as_bytes(), &host_env).unwrap();
+    let (config, _) = Config::load(Path::new("x.conf"), BROKER_CONF.as_bytes(), &host_env).unwrap();
     let is_partial = |text: &str| config.brokers[0].update_on_request(text).unwrap().is_partial();
     assert!(!is_partial("traceTopicEnable=true"));
     assert!(is_partial("traceTopicEnable=true\nmisspelled=1"));

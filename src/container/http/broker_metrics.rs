@@ -73,7 +73,7 @@ fn add_broker_totals(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snaps
         (&series::TOPIC_NUMBER, snapshot.topics as u64),
         (&series::CONSUMER_GROUP_NUMBER, snapshot.groups as u64),
         (&series::HELD_PULLS, snapshot.held_pulls as u64),
-        (&series::FLUSH_WAITERS, snapshot.flush_waiters as u64),
+        (&series::FLUSH_WAITERS, snapshot.durability_waiters as u64),
         (&series::PUTS_FAILED, snapshot.puts_failed),
         (&series::PULLS_MISSED, snapshot.pulls_missed),
     ];
@@ -118,7 +118,7 @@ fn add_timers(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
     let values = [
         (&series::TIMER_ENQUEUE_LAG, wheel.enqueue_lag),
         (&series::TIMER_ENQUEUE_LATENCY, wheel.enqueue_lag_millis),
-        (&series::TIMER_DEQUEUE_LAG, wheel.all.waiting.max(0)),
+        (&series::TIMER_DEQUEUE_LAG, wheel.totals.waiting.max(0)),
         (&series::TIMER_DEQUEUE_LATENCY, wheel.dequeue_lag_millis),
     ];
     for (family, value) in values {
@@ -138,8 +138,11 @@ fn add_timers(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
         out.add(&series::TIMING_MESSAGES, Some(owner), &labels, signed_sample(timers.waiting));
         out.add(&series::TIMER_ENQUEUED, Some(owner), &labels, to_sample(timers.enqueued));
         out.add(&series::TIMER_DEQUEUED, Some(owner), &labels, to_sample(timers.dequeued));
-        let buckets =
-            Buckets { bounds: &DELAY_BOUNDS_SECONDS, counts: &timers.delays, sum: to_sample(timers.delays_sum) };
+        let buckets = Buckets {
+            bounds: &DELAY_BOUNDS_SECONDS,
+            counts: &timers.delay_buckets,
+            sum: to_sample(timers.delay_sum_seconds),
+        };
         out.add_histogram(&series::DELAY_MESSAGE_LATENCY, Some(owner), &labels, buckets);
     }
 }
@@ -252,7 +255,7 @@ fn add_clients(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
 /// Adds the POP gauges. A Java broker has several revive queues, but mqcontainer reports all revive metrics under the
 /// `queue_id` label "0".
 fn add_pop_gauges(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
-    let Some(pop_gauges) = snapshot.pops else { return };
+    let Some(pop_gauges) = snapshot.pop_metrics else { return };
     out.add(&series::POP_UNCOMMITTED_OFFSETS, Some(owner), &[], to_sample(pop_gauges.uncommitted_offsets as u64));
     out.add(&series::POP_CHECKPOINTS, Some(owner), &[], to_sample(pop_gauges.checkpoints as u64));
     out.add(&series::POP_REVIVE_LAG, Some(owner), &["0"], to_sample(pop_gauges.overdue_checkpoints as u64));

@@ -98,7 +98,7 @@ impl ContainerRoutes {
             let detail = broker.detail(now);
             let separator = if detail.is_empty() { "" } else { ": " };
             write_line(&mut body, &format!("{} {}{separator}{detail}", broker.display_name(), broker.state.name()));
-            if let Some(failure) = self.registrar.size_failure(&broker.identity) {
+            if let Some(failure) = self.registrar.size_limit_error(&broker.identity) {
                 all_ready = false;
                 write_line(&mut body, &format!("{} {failure}", broker.display_name()));
             }

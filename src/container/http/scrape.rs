@@ -324,7 +324,7 @@ fn add_serving(out: &mut Exposition, owner: &OwnerLabels, serving: &Serving) {
 /// Adds the durations of the stages through which a request passes, and the sizes of the batches.
 fn add_stages(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMetrics) {
     let stage_durations =
-        [("queue", &stages.queue), ("append", &stages.append), ("flush", &stages.flush), ("turn", &stages.turn)];
+        [("queue", &stages.mailbox_wait), ("append", &stages.append), ("flush", &stages.flush), ("turn", &stages.turn)];
     for (stage, durations) in stage_durations {
         let seconds = MICROS_BOUNDS.map(|micros| Duration::from_micros(micros).as_secs_f64());
         let sum = Duration::from_nanos(durations.sum()).as_secs_f64();

@@ -11,7 +11,7 @@
 
 use rustix::process::{Resource, getrlimit};
 
-use crate::config::STORE_FILES;
+use crate::config::STORE_OPEN_FILES_MAX;
 use crate::env::raise_file_limit;
 
 /// Descriptors reserved for the process itself: HTTP, the container's ports, the runtime and a log file.
@@ -20,7 +20,7 @@ const PROCESS_RESERVED: u64 = 96;
 /// files and directories.
 const BROKER_RESERVED: u64 = 16;
 /// Lower bound for a store's open file limit.
-const STORE_FILES_MIN: usize = 8;
+const STORE_OPEN_FILES_MIN: usize = 8;
 /// Maximum number of connections that other servers and admin tools may open above the connection limit.
 const SERVER_CONNECTIONS_MAX: u64 = 512;
 
@@ -40,7 +40,7 @@ pub(crate) struct FdBudget {
 pub(crate) fn allocate(limit: Option<u64>, broker_count: usize, connections: usize) -> FdBudget {
     let (broker_count, connections) = (broker_count.max(1) as u64, connections as u64);
     let limit = limit.unwrap_or(u64::MAX);
-    let wanted = PROCESS_RESERVED + broker_count * (BROKER_RESERVED + STORE_FILES as u64);
+    let wanted = PROCESS_RESERVED + broker_count * (BROKER_RESERVED + STORE_OPEN_FILES_MAX as u64);
     let reserved = wanted.min(limit / 4 * 3);
     let per_broker = reserved.saturating_sub(PROCESS_RESERVED) / broker_count;
     let files = usize::try_from(per_broker.saturating_sub(BROKER_RESERVED)).unwrap_or(usize::MAX);
@@ -48,7 +48,7 @@ pub(crate) fn allocate(limit: Option<u64>, broker_count: usize, connections: usi
     FdBudget {
         connections: connections.min(limit - reserved - server_connections).max(1),
         server_connections,
-        store_files: files.clamp(STORE_FILES_MIN, STORE_FILES),
+        store_files: files.clamp(STORE_OPEN_FILES_MIN, STORE_OPEN_FILES_MAX),
     }
 }
 

@@ -103,10 +103,12 @@ impl Reporter {
             let description = format!("{} {}: {}", broker.display_name(), broker.state.name(), broker.detail(now));
             description.trim_end_matches([':', ' ']).to_owned()
         }));
-        let size_failure = |broker: &BrokerStatus| {
-            self.registrar.size_failure(&broker.identity).map(|failure| format!("{} {failure}", broker.display_name()))
+        let size_limit_error = |broker: &BrokerStatus| {
+            self.registrar
+                .size_limit_error(&broker.identity)
+                .map(|failure| format!("{} {failure}", broker.display_name()))
         };
-        for failure in brokers.iter().filter_map(size_failure).take(DESCRIBED_BROKERS_MAX) {
+        for failure in brokers.iter().filter_map(size_limit_error).take(DESCRIBED_BROKERS_MAX) {
             is_ready = false;
             parts.push(failure);
         }

@@ -94,7 +94,7 @@ impl LifecycleHandle {
         let (restarts, restarts_receiver) = watch::channel(0);
         let (upstream, upstream_receiver) = watch::channel(Upstream::default());
         let (raft_status, raft_status_receiver) = watch::channel(None);
-        let tasks = shared.lifecycles.child();
+        let tasks = shared.lifecycle_tasks.child();
         let task = LifecycleTask {
             shared: Arc::clone(shared),
             config: Arc::clone(config),
@@ -289,7 +289,7 @@ impl LifecycleTask {
             listener,
             link_security: self.shared.link_security.clone(),
             client: self.shared.broker_client(&self.config),
-            server_client: self.shared.server_client(&self.config),
+            namesrv_and_controller_client: self.shared.namesrv_and_controller_client(&self.config),
             upstream: Arc::clone(&self.upstream),
             members: members_receiver,
             escapes,

@@ -22,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::broker;
 use crate::config;
-use crate::dispatch::access::{LocalBrokerRegistration, explain_open_broker};
+use crate::dispatch::access::{LocalBrokerRegistration, explain_without_access_control};
 use crate::dispatch::{self, Admission, AdmissionLimits, Dispatch, LaneLimits, OpenPort};
 use crate::env::{Clock, MemoryGuard};
 use crate::protocol::codes::{own, request, response};
@@ -73,7 +73,9 @@ impl Service for StartupGate {
         if request.command.code == own::EXPLAIN_ACCESS {
             // This mqcontainer-specific request queries a user's rights. It gets here only if access control is off,
             // because the guard otherwise responds to it.
-            return request.reply.respond(explain_open_broker(&request.command, request.connection.remote().ip()));
+            return request
+                .reply
+                .respond(explain_without_access_control(&request.command, request.connection.remote().ip()));
         }
         // Reject requests that create resources while memory is short. Measure the memory anew for each, because one
         // such request can create thousands of topics and so make a cached measurement obsolete.

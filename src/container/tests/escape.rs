@@ -72,7 +72,7 @@ impl Fixture {
             client: Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, None),
             security: config.security.clone(),
             bind: config.container.bind,
-            lifecycles: env.tasks.child(),
+            lifecycle_tasks: env.tasks.child(),
             env,
         });
         let brokers: Vec<_> = config.brokers.into_iter().map(Arc::new).collect();
@@ -85,7 +85,7 @@ impl Fixture {
     }
 
     async fn escape(&self, message: NewMessage) -> Result<(), String> {
-        let tasks = self.shared.lifecycles.child();
+        let tasks = self.shared.lifecycle_tasks.child();
         let escapes =
             escape::start(|| self.shared.escape_context(&self.brokers[0]), &self.brokers[0], &tasks, &"a".into());
         let (done, outcome) = oneshot::channel();

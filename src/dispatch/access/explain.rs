@@ -57,7 +57,7 @@ pub(super) fn explain(broker: &BrokerPolicy, caller: &Caller, command: &Command,
 }
 
 /// Responds for a broker without access control.
-pub(crate) fn explain_open_broker(command: &Command, source: IpAddr) -> Command {
+pub(crate) fn explain_without_access_control(command: &Command, source: IpAddr) -> Command {
     match parse(command, source) {
         Ok(query) => to_response(true, ACCESS_CONTROL_OFF, query.source),
         Err(reason) => error(response::INVALID_PARAMETER, reason),

@@ -30,7 +30,7 @@ impl ServerPolicy {
     pub(super) fn decide(&self, command: &Command, source: IpAddr) -> Result<Caller, Box<Denial>> {
         let is_route_query = self.port.policy(command.code).is_some_and(|it| it.permission == Permission::Route);
         // Route queries need no credentials unless the configuration sets `namesrv.close_routes`.
-        if is_route_query && !self.security.closes_routes {
+        if is_route_query && !self.security.routes_require_credentials {
             return Ok(Caller::Anonymous);
         }
         let authenticated = Signature::from_command(command).and_then(|signature| {

@@ -45,7 +45,7 @@ pub enum TaskKind {
     BrokerActor,
     /// Copies the metadata that is not in the commit log from the master to a slave. Cancel: ends. Error: logged and
     /// retried.
-    Slave,
+    SlaveMetadataSync,
     /// Serves or replicates a broker's users and policies. Cancel: ends once any write in progress has finished. Error:
     /// that request fails, or replication is retried.
     Users,

@@ -268,21 +268,20 @@ impl Table {
             filter_servers: registration.filter_servers.clone(),
         };
         self.broker_connections.insert(connection);
-        // This is the setting `enableActingMaster`; it does not say that a slave is acting as master now.
-        let acting_master = registration.acting_master.unwrap_or(false);
+        let is_acting_master_enabled = registration.acting_master.unwrap_or(false);
         let name: Arc<str> = registration.name.as_str().into();
         let group = self.groups.entry(Arc::clone(&name)).or_insert_with(|| Group {
             cluster: registration.cluster.clone(),
             zone: registration.zone.clone(),
-            acting_master,
+            is_acting_master_enabled,
             members: BTreeMap::new(),
         });
         let mut changed = group.cluster != registration.cluster
             || group.zone != registration.zone
-            || group.acting_master != acting_master;
+            || group.is_acting_master_enabled != is_acting_master_enabled;
         group.cluster.clone_from(&registration.cluster);
         group.zone.clone_from(&registration.zone);
-        group.acting_master = acting_master;
+        group.is_acting_master_enabled = is_acting_master_enabled;
 
         // A slave that became master registers the same address under another id.
         let before = group.members.len();
@@ -309,7 +308,7 @@ impl Table {
             self.retain_topics(name, &registration.topics);
         }
         // The slave with the lowest id acts for an absent master, so its queues are read-only.
-        let read_only = registration.id != MASTER && self.groups[name].acting_master;
+        let read_only = registration.id != MASTER && self.groups[name].is_acting_master_enabled;
         for (key, config) in &registration.topics {
             let topic = topic_name(key, config);
             let perm = if read_only { config.perm & !perm::WRITE } else { config.perm };

@@ -157,7 +157,7 @@ impl Table {
             }
             if group.members.is_empty() {
                 empty_groups.push(Arc::clone(name));
-            } else if group.acting_master {
+            } else if group.is_acting_master_enabled {
                 let should_notify = Some(first_id) == lowest_before && rules.notify_min_broker_id_changed;
                 removed
                     .notifications

@@ -121,7 +121,7 @@ struct Group {
     cluster: String,
     zone: Option<String>,
     /// `enableActingMaster` of the member that registered last.
-    acting_master: bool,
+    is_acting_master_enabled: bool,
     members: BTreeMap<BrokerId, Member>,
 }
 

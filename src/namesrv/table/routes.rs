@@ -49,7 +49,7 @@ impl Table {
         let mut broker_addrs: BTreeMap<_, _> =
             group.members.iter().map(|(id, member)| (id.0, member.address.clone())).collect();
         if may_show_acting_master
-            && group.acting_master
+            && group.is_acting_master_enabled
             && !group.has_master()
             && let Some((_, address)) = broker_addrs.pop_first()
         {
@@ -60,7 +60,7 @@ impl Table {
             broker_name: name.to_owned(),
             broker_addrs,
             zone_name: group.zone.clone(),
-            enable_acting_master: group.acting_master,
+            enable_acting_master: group.is_acting_master_enabled,
         })
     }
 }

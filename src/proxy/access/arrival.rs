@@ -30,20 +30,22 @@ impl Access {
         });
         let name_to_look_up =
             signature.ok().map(|signature| signature.access_key()).filter(|_| self.settings.authenticates);
-        let remote = name_to_look_up.and_then(|name| self.remote_users.find(name));
-        let identity = self.identify(signature, source, remote.as_deref());
-        let mut client = ClientRequester { identity, remote, request, rights: Vec::new() };
+        let remote_user = name_to_look_up.and_then(|name| self.remote_users.find(name));
+        let identity = self.identify(signature, source, remote_user.as_deref());
+        let mut client = ClientRequester { identity, remote_user, request, rights: Vec::new() };
         let mut lookup_result = Ok(());
         match (name_to_look_up, &client.identity.secret) {
             (Some(name), Err(_)) => match Box::pin(self.look_up_remote_user(name, source)).await {
                 Ok(None) => {}
-                Ok(Some(remote)) => {
-                    client.identity = self.identify(signature, source, Some(&remote));
-                    client.remote = Some(remote);
+                Ok(Some(remote_user)) => {
+                    client.identity = self.identify(signature, source, Some(&remote_user));
+                    client.remote_user = Some(remote_user);
                 }
                 Err(error) => lookup_result = Err(error),
             },
-            (Some(name), Ok(_)) if client.remote.is_none() => client.remote = Some(self.remote_users.add(name)?),
+            (Some(name), Ok(_)) if client.remote_user.is_none() => {
+                client.remote_user = Some(self.remote_users.add(name)?)
+            }
             _ => {}
         }
         if let Err(denial) = self.decide_by_any_broker(&client) {
@@ -52,7 +54,7 @@ impl Access {
         }
         // The request may have been admitted without a valid signature. Its user name may then be invented, and must
         // not stay in the cache of remote users.
-        client.remote.take_if(|_| client.identity.secret.is_err());
+        client.remote_user.take_if(|_| client.identity.secret.is_err());
         Ok(Requester::Client(Arc::new(client)))
     }
 
@@ -67,8 +69,8 @@ impl Access {
         if let Requester::Client(client) = &requester
             && self.decide_by_any_broker(client).is_err()
         {
-            if let Some(remote) = &client.remote {
-                Box::pin(self.load_from_all_brokers(remote)).await;
+            if let Some(remote_user) = &client.remote_user {
+                Box::pin(self.load_from_all_brokers(remote_user)).await;
             }
             self.decide_by_any_broker(client).map_err(|denial| self.refuse(client, denial))?;
         }
@@ -89,7 +91,7 @@ impl Access {
             return self.own_users().as_ref().map_or(Ok(()), decide_by);
         }
         let mut denial = None;
-        for users in self.users_of_all_brokers(client.remote.as_deref()) {
+        for users in self.users_of_all_brokers(client.remote_user.as_deref()) {
             match (decide_by(&users), &denial) {
                 (Ok(()), _) => return Ok(()),
                 // Keep the denial of a broker that has the user, because it is the most informative.
@@ -108,14 +110,14 @@ impl Access {
         })
     }
 
-    /// Returns the user tables of the brokers in this process, followed by the cached accounts of `remote` on other
-    /// brokers.
-    fn users_of_all_brokers(&self, remote: Option<&RemoteUser>) -> impl Iterator<Item = Users> {
+    /// Returns the user tables of the brokers in this process, followed by the cached accounts of `remote_user` on
+    /// other brokers.
+    fn users_of_all_brokers(&self, remote_user: Option<&RemoteUser>) -> impl Iterator<Item = Users> {
         let brokers = self.local_brokers.all();
         let local = (0..brokers.len()).filter_map(move |index| users_of(&brokers[index]));
         // Skip empty tables, because a broker without access control has an empty table until it has loaded its users.
         let local = local.filter(|users| !matches!(users, Users::Table(table) if table.is_empty()));
-        local.chain(remote.into_iter().flat_map(|remote| remote.at_all_brokers(self.clock.monotonic())))
+        local.chain(remote_user.into_iter().flat_map(|remote_user| remote_user.at_all_brokers(self.clock.monotonic())))
     }
 
     /// Determines the sender by finding the secret that verifies the signature. If the request's access key belongs to
@@ -125,22 +127,27 @@ impl Access {
         &self,
         signature: Result<Signature<'_>, AuthenticationError>,
         source: IpAddr,
-        remote: Option<&RemoteUser>,
+        remote_user: Option<&RemoteUser>,
     ) -> Identity {
         let signature = match signature {
             Ok(signature) => signature,
-            Err(error) => return Identity { source, name: None, secret: Err(error), is_container: false },
+            Err(error) => return Identity { source, name: None, secret: Err(error), has_container_credentials: false },
         };
         let name = signature.access_key();
         let own_credentials = self.security.accepted_credentials().find(|credentials| credentials.access_key == name);
         let secret = match own_credentials {
             Some(credentials) => find_secret(&signature, std::iter::once(credentials.secret_key.clone())),
             None => {
-                let all_users = self.own_users().into_iter().chain(self.users_of_all_brokers(remote));
+                let all_users = self.own_users().into_iter().chain(self.users_of_all_brokers(remote_user));
                 find_secret(&signature, all_users.filter_map(|users| users.secret(name).cloned()))
             }
         };
-        Identity { source, name: Some(name.into()), is_container: own_credentials.is_some() && secret.is_ok(), secret }
+        Identity {
+            source,
+            name: Some(name.into()),
+            has_container_credentials: own_credentials.is_some() && secret.is_ok(),
+            secret,
+        }
     }
 
     /// Looks up a user name on the brokers of other processes. Returns `None` if there are no such brokers.

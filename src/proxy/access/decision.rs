@@ -53,7 +53,7 @@ pub(super) struct Identity {
     pub secret: Result<Secret, AuthenticationError>,
     /// Whether the name and secret are the credentials with which mqcontainer processes sign their own requests. Such a
     /// sender has all rights.
-    pub is_container: bool,
+    pub has_container_credentials: bool,
 }
 
 /// The users of one broker, or the accounts of the Proxy's ACL 1.0 files.
@@ -96,7 +96,7 @@ pub(super) fn decide(
     request: RequestName,
     rights: &[Right<'_>],
 ) -> Result<(), Denial> {
-    if identity.is_container {
+    if identity.has_container_credentials {
         return Ok(());
     }
     let table = match users {

@@ -169,11 +169,12 @@ impl Access {
     /// Fetches the client's account from `master` if it runs in another process and the account is not cached.
     pub(in crate::proxy) async fn fetch_account_if_needed(&self, requester: &Requester, master: &Master) {
         if let Requester::Client(client) = requester
-            && let Some(remote) = client.remote.as_deref().filter(|_| !client.identity.is_container)
+            && let Some(remote_user) =
+                client.remote_user.as_deref().filter(|_| !client.identity.has_container_credentials)
             && self.local_broker(master).is_none()
-            && remote.needs_lookup(&master.name, self.clock.monotonic())
+            && remote_user.needs_lookup(&master.name, self.clock.monotonic())
         {
-            Box::pin(self.remote_users.load(remote, std::slice::from_ref(master))).await;
+            Box::pin(self.remote_users.load(remote_user, std::slice::from_ref(master))).await;
         }
     }
 
@@ -182,11 +183,13 @@ impl Access {
     pub(super) fn decide_by_broker(&self, client: &ClientRequester, master: &Master) -> Result<(), Denial> {
         let ClientRequester { identity, request, rights, .. } = client;
         let local = self.local_broker(master);
-        let users = || match (&local, &client.remote) {
+        let users = || match (&local, &client.remote_user) {
             (Some(broker), _) => users_of(broker),
-            (None, Some(remote)) if !identity.is_container => remote.at_broker(&master.name, self.clock.monotonic()),
+            (None, Some(remote_user)) if !identity.has_container_credentials => {
+                remote_user.at_broker(&master.name, self.clock.monotonic())
+            }
             // An empty table suffices: the sender has no account to look up, or has signed with the container's own
-            // credentials (`is_container`), which carry all rights.
+            // credentials, which carry all rights.
             (None, _) => Some(super::Users::Table(Default::default())),
         };
         if self.requires_credentials() {

@@ -26,7 +26,7 @@ pub(in crate::proxy) enum Requester {
 pub(in crate::proxy) struct ClientRequester {
     pub(super) identity: Identity,
     /// The user's accounts on brokers in other processes. They stay cached while a requester refers to them.
-    pub(super) remote: Option<Arc<RemoteUser>>,
+    pub(super) remote_user: Option<Arc<RemoteUser>>,
     pub(super) request: RequestName,
     pub(super) rights: Vec<Right<'static>>,
 }
@@ -51,8 +51,9 @@ impl Requester {
     /// Returns the user name to which per-user quotas apply. There is none for an unverified sender, or for the
     /// credentials with which mqcontainer processes sign their own requests.
     pub(super) fn quota_user(&self) -> Option<&str> {
-        let is_container = matches!(self, Requester::Client(client) if client.identity.is_container);
-        self.user().filter(|_| !is_container).map(|(name, _)| name)
+        let has_container_credentials =
+            matches!(self, Requester::Client(client) if client.identity.has_container_credentials);
+        self.user().filter(|_| !has_container_credentials).map(|(name, _)| name)
     }
 
     /// Copies a client requester with new rights and, if given, a new request name. Other requesters are returned
@@ -61,7 +62,7 @@ impl Requester {
         let Requester::Client(client) = self else { return self.clone() };
         Requester::Client(Arc::new(ClientRequester {
             identity: client.identity.clone(),
-            remote: client.remote.clone(),
+            remote_user: client.remote_user.clone(),
             request: request.unwrap_or(client.request),
             rights: rights.into_iter().map(Right::into_owned).collect(),
         }))

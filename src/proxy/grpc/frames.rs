@@ -96,7 +96,7 @@ pub fn append_frame(message: &impl Message, out: &mut Vec<u8>) {
 
 /// Iterates over the contents of the length-delimited fields (strings, bytes or messages) numbered `field_number` in an
 /// encoded protobuf message. Stops at the first malformed field.
-pub fn fields(mut message: &[u8], field_number: u32) -> impl Iterator<Item = &[u8]> {
+pub fn length_delimited_fields(mut message: &[u8], field_number: u32) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         loop {
             let (tag, kind) = decode_key(&mut message).ok()?;

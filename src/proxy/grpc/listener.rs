@@ -46,7 +46,7 @@ pub(in crate::proxy) struct Peer {
     pub response_account: Arc<Account>,
     /// Permits for long polls. There are half as many permits as allowed streams, so a stream is always free for an
     /// ack.
-    pub long_polls: Semaphore,
+    pub long_poll_permits: Semaphore,
     /// The start of the latest call, in milliseconds of the monotonic clock.
     last_call: AtomicI64,
 }
@@ -67,7 +67,7 @@ impl Peer {
 
 /// Accepts connections until the Proxy stops.
 pub(in crate::proxy) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
-    let mut acceptor = Acceptor::new(listener, &shared.owner, shared.transport.connection_limit());
+    let mut acceptor = Acceptor::new(listener, &shared.proxy_name, shared.transport.connection_limit());
     loop {
         let arrived = tokio::select! {
             () = shared.env.tasks.cancelled() => return,
@@ -102,7 +102,7 @@ async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: Accep
         local: stream.local().unwrap_or(shared.grpc_address),
         request_account: shared.request_budget.new_account(),
         response_account: shared.response_budget.new_account(),
-        long_polls: Semaphore::new(calls_max as usize / 2),
+        long_poll_permits: Semaphore::new(calls_max as usize / 2),
         last_call: AtomicI64::new(0),
         shared: Arc::clone(&shared),
     });

@@ -12,7 +12,7 @@ use http::Request;
 use prost::Message;
 
 use super::call::{REQUEST_BYTES_MAX, SMALL_MESSAGE_BYTES};
-use super::frames::{encode_frame, fields};
+use super::frames::{encode_frame, length_delimited_fields};
 use super::listener::Peer;
 use super::metadata::CallMetadata;
 use super::{Call, GrpcFailure, Responses, health, reflection};
@@ -128,8 +128,9 @@ async fn read_send_request(call: &mut Call) -> Result<api::SendMessageRequest, G
     let send_bytes_max = call.caller.shared().options.send_bytes;
     let request = call.requests.single_frame(send_bytes_max).await?;
     if request.len() > SMALL_MESSAGE_BYTES {
-        let messages = || fields(&request, MESSAGES_FIELD);
-        let bodies = messages().filter_map(|message| fields(message, BODY_FIELD).next()).map(<[u8]>::len);
+        let messages = || length_delimited_fields(&request, MESSAGES_FIELD);
+        let bodies =
+            messages().filter_map(|message| length_delimited_fields(message, BODY_FIELD).next()).map(<[u8]>::len);
         if messages().nth(BATCH_MAX).is_some() || request.len() - bodies.sum::<usize>() > REQUEST_BYTES_MAX {
             let reason =
                 format!("a send has at most {BATCH_MAX} messages, and {REQUEST_BYTES_MAX} bytes besides their bodies");

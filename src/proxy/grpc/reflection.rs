@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::frames::fields;
+use super::frames::length_delimited_fields;
 use super::methods::{HEALTH, MESSAGING, REFLECTION};
 use super::{Call, GrpcFailure};
 use crate::proxy::api::reflection::server_reflection_request::MessageRequest;
@@ -61,25 +61,28 @@ fn response_for(request: &MessageRequest) -> Option<MessageResponse> {
 
 /// Returns the encoded descriptor of the `.proto` file with this name.
 fn file_named(name: &[u8]) -> Option<&'static [u8]> {
-    fields(DESCRIPTORS, FILE_FIELD).find(|file| fields(file, NAME_FIELD).next() == Some(name))
+    length_delimited_fields(DESCRIPTORS, FILE_FIELD)
+        .find(|file| length_delimited_fields(file, NAME_FIELD).next() == Some(name))
 }
 
 /// Returns the descriptor of the file that defines `symbol`. Only its package and its top-level message, enum or
 /// service are compared.
 fn file_defining(symbol: &str) -> Option<&'static [u8]> {
-    fields(DESCRIPTORS, FILE_FIELD).find(|file| {
-        let relative_name =
-            fields(file, PACKAGE_FIELD).find_map(|package| symbol.as_bytes().strip_prefix(package)?.strip_prefix(b"."));
+    length_delimited_fields(DESCRIPTORS, FILE_FIELD).find(|file| {
+        let relative_name = length_delimited_fields(file, PACKAGE_FIELD)
+            .find_map(|package| symbol.as_bytes().strip_prefix(package)?.strip_prefix(b"."));
         let outermost = relative_name.and_then(|relative_name| relative_name.split(|byte| *byte == b'.').next());
-        let definitions = DEFINITION_FIELDS.into_iter().flat_map(|kind| fields(file, kind));
-        definitions.flat_map(|definition| fields(definition, NAME_FIELD)).any(|name| Some(name) == outermost)
+        let definitions = DEFINITION_FIELDS.into_iter().flat_map(|kind| length_delimited_fields(file, kind));
+        definitions
+            .flat_map(|definition| length_delimited_fields(definition, NAME_FIELD))
+            .any(|name| Some(name) == outermost)
     })
 }
 
 /// Builds a response with `file` and its direct imports. That is sufficient because each of the Proxy's files imports
 /// all of its dependencies directly.
 fn with_imports(file: &'static [u8]) -> MessageResponse {
-    let files = std::iter::once(file).chain(fields(file, IMPORT_FIELD).filter_map(file_named));
+    let files = std::iter::once(file).chain(length_delimited_fields(file, IMPORT_FIELD).filter_map(file_named));
     MessageResponse::FileDescriptorResponse(FileDescriptorResponse {
         file_descriptor_proto: files.map(Bytes::from_static).collect(),
     })

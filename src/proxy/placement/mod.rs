@@ -233,7 +233,8 @@ fn log_changes(topic: &str, before: &QueueLayout, after: &QueueLayout) {
 /// `None` if no NameServer responds.
 async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
     let header = KvRequest { namespace: QUEUE_LAYOUTS, key: topic };
-    let response = shared.routes.request_any(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
+    let response =
+        shared.routes.request_any_namesrv(command(request::GET_KV_CONFIG, |ext| header.encode(ext))).await.ok()?;
     if response.code == response::QUERY_NOT_FOUND {
         return Some(QueueLayout::default());
     }

@@ -106,7 +106,7 @@ pub(super) fn poll_time(command: &Command) -> Option<Duration> {
 }
 
 /// Returns a copy of a pull or pop request to which the broker responds immediately, or `None` for other requests.
-pub(super) fn without_waiting(command: &Command) -> Option<Command> {
+pub(super) fn to_immediate_poll(command: &Command) -> Option<Command> {
     if command.code == request::POP_MESSAGE {
         let mut immediate = command.clone();
         // A broker rejects a pop that arrives more than half a second after `bornTime + pollTime`. Clearing `bornTime`

@@ -227,7 +227,7 @@ async fn forward_long_poll(
     in_flight: usize,
 ) -> Result<Command, CallError> {
     if in_flight > BACKPRESSURE_THRESHOLD
-        && let Some(immediate) = destination::without_waiting(&command)
+        && let Some(immediate) = destination::to_immediate_poll(&command)
     {
         if !reply.acquire_read_permit().await {
             return Err(CallError::Closed(CloseReason::Peer));

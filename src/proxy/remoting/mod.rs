@@ -49,7 +49,7 @@ pub(super) fn open(
     let address = SocketAddr::new(shared.options.bind, shared.options.remoting_port);
     let service = Arc::new(RemotingService { shared: Arc::clone(shared), link_client, relays: Mutex::default() });
     let admission = Admission::new(requests::Port::Broker, AdmissionLimits::default(), Arc::clone(&shared.env.clock));
-    dispatch.with_greeter(service.clone()).open(&shared.owner, address, Some(&admission), service)
+    dispatch.with_greeter(service.clone()).open(&shared.proxy_name, address, Some(&admission), service)
 }
 
 struct RemotingService {

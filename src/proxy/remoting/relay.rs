@@ -350,8 +350,8 @@ impl Relay {
     /// cache routes themselves and query only when they need a fresh one.
     async fn fetch_and_rewrite_route(&self, command: Command) -> ResponseResult {
         let response = match self.shared.access.signs_route_queries() {
-            true => self.shared.routes.request_any(command).await,
-            false => self.shared.routes.forward_to_any(command).await,
+            true => self.shared.routes.request_any_namesrv(command).await,
+            false => self.shared.routes.forward_to_any_namesrv(command).await,
         };
         let response = response.map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
         if response.code != response::SUCCESS {

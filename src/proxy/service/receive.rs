@@ -492,8 +492,12 @@ async fn enforce_lease_limits(caller: &Caller, session: &Arc<Session>, is_lite: 
 /// Acquires two long-poll permits: one from the connection's limit and one from the Proxy's overall limit.
 fn acquire_permits(caller: &Caller) -> Result<[SemaphorePermit<'_>; 2], Error> {
     Ok([
-        caller.peer.long_polls.try_acquire().map_err(|_| Error::Busy("half of grpcMaxConcurrentCallsPerConnection"))?,
-        caller.shared().long_polls.try_acquire().map_err(|_| Error::Busy("limits.long_polls"))?,
+        caller
+            .peer
+            .long_poll_permits
+            .try_acquire()
+            .map_err(|_| Error::Busy("half of grpcMaxConcurrentCallsPerConnection"))?,
+        caller.shared().long_poll_permits.try_acquire().map_err(|_| Error::Busy("limits.long_polls"))?,
     ])
 }
 

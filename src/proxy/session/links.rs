@@ -145,10 +145,10 @@ impl Session {
         // The session has an outbox only while the client has a telemetry stream. A producer without that stream is not
         // registered: it cannot receive transaction check-backs, and brokers would pick it instead of one that can.
         let should_register = state.outbox().is_some() || state.profile.group.is_some() && !state.is_unregistered;
-        // `liveness` is set while the Proxy checks whether a silent client has moved to another Proxy.
+        // `liveness_check` is set while the Proxy checks whether a silent client has moved to another Proxy.
         if !should_register
             || state.has_ended
-            || state.liveness.is_some()
+            || state.liveness_check.is_some()
             || state.is_sending_heartbeat
             || now < state.next_heartbeat
         {

@@ -63,7 +63,7 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
         let step = if state.leases.len() == 0 {
             LivenessStep::ReleaseMessages
         } else {
-            state.liveness.get_or_insert_with(new_check).step(now)
+            state.liveness_check.get_or_insert_with(new_check).step(now)
         };
         match step {
             LivenessStep::Wait => {}
@@ -91,7 +91,7 @@ async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
     let (group, brokers) = (session.profile().group.unwrap_or_default(), session.state().leases.brokers());
     let results = join_all(brokers.iter().map(|broker| is_registered(&shared, broker, &group, &session.id))).await;
     let may_be_alive = results.contains(&Some(true)) || !results.contains(&Some(false));
-    if let Some(liveness) = &mut session.state().liveness {
+    if let Some(liveness) = &mut session.state().liveness_check {
         liveness.on_check_result(may_be_alive, shared.monotonic_now());
     }
 }
@@ -134,7 +134,7 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
             leases,
             VisibilityChange::renewal(millis(options.lease_time)),
         );
-        shared.env.tasks.spawn(TaskKind::Proxy, &shared.owner, task)
+        shared.env.tasks.spawn(TaskKind::Proxy, &shared.proxy_name, task)
     });
     let _timeout_result = tokio::time::timeout(LEASE_CHECK_TIME, join_all(renewals)).await;
     if session.lease_count() < leases_before {
@@ -177,7 +177,7 @@ async fn change_leases(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<L
         let mut started = Vec::new();
         for lease in batch {
             let task = change_lease(Arc::clone(&shared), Arc::clone(&session), lease.clone(), change);
-            started.push(shared.env.tasks.spawn(TaskKind::Proxy, &shared.owner, task));
+            started.push(shared.env.tasks.spawn(TaskKind::Proxy, &shared.proxy_name, task));
         }
         for task in started {
             drop(task.await);

@@ -77,7 +77,7 @@ struct State {
     /// calling. The client's next call clears the flag.
     is_unregistered: bool,
     /// The liveness check that runs while the client makes no calls to this Proxy but still holds messages.
-    liveness: Option<liveness::LivenessCheck>,
+    liveness_check: Option<liveness::LivenessCheck>,
     has_ended: bool,
     outboxes: Vec<Weak<TelemetryOutbox>>,
     pending_requests: Vec<relay::PendingRequest>,
@@ -226,7 +226,7 @@ impl Session {
 
 impl State {
     fn on_contact(&mut self, now: Duration) {
-        (self.last_contact, self.is_unregistered, self.liveness) = (now, false, None);
+        (self.last_contact, self.is_unregistered, self.liveness_check) = (now, false, None);
     }
 
     /// Closes the links, which makes the brokers drop the client's registration through this Proxy.

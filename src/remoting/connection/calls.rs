@@ -11,8 +11,8 @@ use crate::env::mailbox::oneshot;
 use crate::protocol::codes::{language, version};
 use crate::protocol::command::{Command, FLAG_ONEWAY};
 use crate::protocol::frame;
+use crate::remoting::command_size::frame_length_max;
 use crate::remoting::outgoing::Outgoing;
-use crate::remoting::weight::frame_length_max;
 use crate::remoting::{CallError, CloseReason, PushError};
 
 /// Decides which requests the peer of a connection may receive.

@@ -4,8 +4,7 @@
 //! Each connection has one task that reads and writes its socket. The task is "parked" while it has nothing to do, and
 //! "draining" while it finishes its responses before a shutdown. A push is a one-way request to the peer. A "read" in
 //! `begin_read` and related names is a store read for a response, which is throttled to the speed of the peer. A local
-//! connection is an in-process one, without a socket. A budget is a process-wide memory limit, and the weight of a
-//! command is the number of bytes that it counts against the budget.
+//! connection is an in-process one, without a socket. A budget is a process-wide memory limit.
 
 mod calls;
 mod exemptions;
@@ -219,7 +218,7 @@ impl Connection {
     }
 
     fn enqueue(&self, outbox: &mut Outbox, command: Outgoing, is_throttled: bool) {
-        let bytes = command.weight();
+        let bytes = command.charged_bytes();
         outbox.bytes += bytes;
         outbox.unthrottled_bytes += if is_throttled { 0 } else { bytes };
         self.shared.transport.outbound_budget.acquire(bytes);
@@ -286,7 +285,7 @@ impl Connection {
         let before = self.shared.inflight.fetch_sub(1, Ordering::SeqCst);
         assert!(before > 0, "a request ended that had not begun");
         if is_throttled {
-            outbox.throttle.end(response.as_ref().map(Outgoing::weight), &self.shared.transport.outbound_budget);
+            outbox.throttle.end(response.as_ref().map(Outgoing::charged_bytes), &self.shared.transport.outbound_budget);
         }
         match response {
             Some(response) if !outbox.closed => {

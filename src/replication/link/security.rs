@@ -181,7 +181,7 @@ impl LinkSecurity {
     ///
     /// # Errors
     /// The connection ends, or the peer asks for credentials, which the next connection to `address` then presents.
-    pub async fn send_first(&self, address: &str, stream: &mut Stream, message: &[u8]) -> io::Result<()> {
+    pub async fn send_first_message(&self, address: &str, stream: &mut Stream, message: &[u8]) -> io::Result<()> {
         stream.write_all(message).await?;
         stream.flush().await?;
         if stream.first_byte().await? != MARKER {

@@ -95,7 +95,7 @@ impl FlushState {
     }
 
     /// Lowers the commit offset to `to`, so that the log can be truncated there. Used only with
-    /// `Options::revocable_commits`, because a Controller may elect a master that lacks committed data.
+    /// `Options::may_truncate_committed`, because a Controller may elect a master that lacks committed data.
     pub(crate) fn lower_commit_offset(&mut self, to: PhysicalOffset) {
         if let Some(commit_state) = &mut self.commit_state {
             commit_state.committed = commit_state.committed.min(to);

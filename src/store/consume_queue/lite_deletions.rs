@@ -2,9 +2,9 @@
 //! writes them. Every replica applies them when it builds its consume queues from the log, in dispatch and in recovery.
 //! All replicas therefore have the same lite topics, regardless of their clocks.
 //!
-//! Such a record is a message in queue [`LITE_DELETIONS`] of the system topic [`topic_name::LITE_JOURNAL`]. Its body
-//! has one [`LiteDeletion`] on each line. Java brokers and older mqcontainer releases store it but ignore it, and keep
-//! expiring lite topics on their own.
+//! Such a record is a message in queue [`LITE_DELETIONS_QUEUE`] of the system topic [`topic_name::LITE_JOURNAL`]. Its
+//! body has one [`LiteDeletion`] on each line. Java brokers and older mqcontainer releases store it but ignore it, and
+//! keep expiring lite topics on their own.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
 /// The queue of [`topic_name::LITE_JOURNAL`] that holds these records.
-pub const LITE_DELETIONS: QueueId = QueueId(0);
+pub const LITE_DELETIONS_QUEUE: QueueId = QueueId(0);
 
 /// One deletion, which is one line in the body of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,10 @@ impl fmt::Display for LiteDeletion<'_> {
 /// have assigned offsets to later messages of a removed queue. That queue is then recreated, and continues with those
 /// offsets instead of restarting at 0.
 pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
-    if record.topic != topic_name::LITE_JOURNAL || record.queue_id != LITE_DELETIONS || corruption::is_lost(record) {
+    if record.topic != topic_name::LITE_JOURNAL
+        || record.queue_id != LITE_DELETIONS_QUEUE
+        || corruption::is_lost_message_placeholder(record)
+    {
         return Vec::new();
     }
     let names = LiteDeletion::parse_all(record.body).flat_map(|deletion| match deletion {

@@ -158,7 +158,7 @@ impl View {
     /// Returns a number that distinguishes a lite queue from earlier or later ones of the same name while the store is
     /// open.
     #[must_use]
-    pub fn lite_serial(&self, queue: &str) -> Option<u64> {
+    pub fn lite_queue_incarnation(&self, queue: &str) -> Option<u64> {
         self.shared.queues.get(queue, LMQ_QUEUE_ID).map(|queue| queue.serial)
     }
 }

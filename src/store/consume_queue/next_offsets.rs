@@ -63,7 +63,7 @@ pub(crate) fn scan_next_offsets(
     let mut queues: BTreeMap<u64, (Arc<Queue>, QueueOffset, PhysicalOffset)> = BTreeMap::new();
     let mut metadata_changes = Vec::new();
     walk(shared, from, to, |record| {
-        if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost(record) {
+        if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost_message_placeholder(record) {
             metadata_changes.push((record.physical_offset, Bytes::copy_from_slice(record.bytes)));
         }
         if record.topic == TOPIC_TOMBSTONES

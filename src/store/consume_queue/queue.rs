@@ -1,13 +1,13 @@
 //! One consume queue: a 20-byte entry (`Unit`) per message that locates it in the commit log (Java: `ConsumeQueue`).
 //!
 //! ```text
-//!   min                 file_end            max
+//!   min               written_end                      max
 //!    |  entries in files   |  entries in memory (tail)  |
 //!    +---------------------+----------------------------+
 //! ```
 //!
-//! An entry leaves the tail only after it is in the file. A reader that reads `file_end` under the lock therefore finds
-//! every entry either in a file or in the tail, and may read the file without the lock.
+//! An entry leaves the tail only after it is in the file. A reader that reads `written_end` under the lock therefore
+//! finds every entry either in a file or in the tail, and may read the file without the lock.
 //!
 //! The queue table keeps two write lists to find the tails that need writing: one of all queues with a tail (`dirty`),
 //! and one of the queues with a long tail (`long`).
@@ -104,7 +104,7 @@ struct State {
     /// Physical offset of the record at `min`. Shows whether retention may have deleted that record.
     min_physical: i64,
     /// Queue offset after the last entry that is in a file.
-    file_end: i64,
+    written_end: i64,
     tail: Tail,
     /// Queue offset at which the oldest file starts, or `None` if there is no file yet.
     first_file_start: Option<i64>,
@@ -233,7 +233,7 @@ impl Queue {
         let state = State {
             min: on_disk.min,
             min_physical: on_disk.min_physical,
-            file_end: on_disk.end,
+            written_end: on_disk.end,
             tail: Tail::default(),
             first_file_start: on_disk.first_file_start,
             next_offset: on_disk.end,
@@ -371,11 +371,11 @@ impl Queue {
             return;
         }
         let end = match is_leader {
-            true => state.file_end.max(state.reported_end),
-            false if state.file_end == state.reported_end => 0,
+            true => state.written_end.max(state.reported_end),
+            false if state.written_end == state.reported_end => 0,
             false => return,
         };
-        (state.min, state.file_end, state.next_offset) = (end, end, end);
+        (state.min, state.written_end, state.next_offset) = (end, end, end);
     }
 
     /// Returns the max offset, using the reported one for a queue without local data.
@@ -408,7 +408,7 @@ impl Queue {
     /// Returns whether the file that starts at queue offset `file_start` holds entries of this queue.
     pub(crate) fn uses_file(&self, file_start: i64) -> bool {
         let state = self.lock();
-        state.first_file_start.is_some_and(|first| first <= file_start) && file_start < state.file_end
+        state.first_file_start.is_some_and(|first| first <= file_start) && file_start < state.written_end
     }
 
     /// Records that the queue was taken off a write list but not written. Returns the write lists to which the caller
@@ -442,7 +442,7 @@ impl Queue {
         state.is_busy = selection == TailSelection::Long;
         Some(QueueWrite {
             queue: Arc::clone(self),
-            from: state.file_end,
+            from: state.written_end,
             bytes: state.tail.as_bytes().to_vec(),
             is_first_write: state.first_file_start.is_none(),
             truncations: state.truncations,
@@ -459,7 +459,7 @@ impl Queue {
         let entry_count = write.bytes.len() / UNIT_BYTES;
         assert!(entry_count <= state.tail.len(), "only entries of the tail are written");
         state.tail.remove_first(entry_count);
-        state.file_end += i64::try_from(entry_count).unwrap_or(0);
+        state.written_end += i64::try_from(entry_count).unwrap_or(0);
         state.first_file_start.get_or_insert(first_file_start);
         entry_count
     }
@@ -469,7 +469,7 @@ impl Queue {
         let mut state = self.lock();
         state.deleted = true;
         let entry_count = state.tail.len();
-        state.file_end += i64::try_from(entry_count).unwrap_or(0);
+        state.written_end += i64::try_from(entry_count).unwrap_or(0);
         state.tail.clear();
         entry_count
     }
@@ -487,10 +487,10 @@ impl Queue {
     /// that follow them.
     pub(crate) fn locate_units(&self, from: i64, count: usize) -> UnitLocations {
         let state = self.lock();
-        let in_files = usize::try_from(state.file_end - from).unwrap_or(0).min(count);
-        let skip = usize::try_from(from - state.file_end).unwrap_or(0);
+        let in_files = usize::try_from(state.written_end - from).unwrap_or(0).min(count);
+        let skip = usize::try_from(from - state.written_end).unwrap_or(0);
         let tail = state.tail.units(skip, count - in_files);
-        let is_available = from >= state.first_file_start.unwrap_or(state.file_end);
+        let is_available = from >= state.first_file_start.unwrap_or(state.written_end);
         let (in_files, tail) = if is_available { (in_files, tail) } else { (0, Vec::new()) };
         UnitLocations { in_files, tail, truncations: state.truncations }
     }
@@ -520,8 +520,8 @@ impl Queue {
     }
 
     /// Returns the queue offset after the last entry that is in a file.
-    pub(crate) fn file_end(&self) -> i64 {
-        self.lock().file_end
+    pub(crate) fn written_end(&self) -> i64 {
+        self.lock().written_end
     }
 
     pub(crate) fn first_file_start(&self) -> Option<i64> {
@@ -567,7 +567,7 @@ impl State {
     }
 
     fn max(&self) -> i64 {
-        self.file_end + i64::try_from(self.tail.len()).unwrap_or(0)
+        self.written_end + i64::try_from(self.tail.len()).unwrap_or(0)
     }
 
     /// Makes `offset` the offset of the next entry, if `offset_source` allows the jump.
@@ -607,16 +607,16 @@ impl State {
     fn restart(&mut self, offset: i64) {
         self.tail.clear();
         self.min = offset;
-        self.file_end = offset;
+        self.written_end = offset;
         self.first_file_start = None;
         self.truncations = self.truncations.wrapping_add(1);
     }
 
     /// Drops the entries from `offset` on.
     fn truncate(&mut self, offset: i64) {
-        let keep = usize::try_from(offset - self.file_end).unwrap_or(0);
+        let keep = usize::try_from(offset - self.written_end).unwrap_or(0);
         self.tail.truncate(keep);
-        self.file_end = self.file_end.min(offset);
+        self.written_end = self.written_end.min(offset);
         self.min = self.min.min(offset);
         if self.first_file_start.is_some_and(|first| first > offset) {
             self.first_file_start = None;

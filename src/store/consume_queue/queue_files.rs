@@ -298,7 +298,7 @@ impl QueueTable {
     /// longer uses. This is needed so that neither Java nor a later startup loads the stale entries.
     pub(crate) fn erase_stale_entries(&self, disk: &dyn Disk, queue: &Queue) -> Result<(), Error> {
         let dir = self.queue_dir(queue);
-        let end = queue.file_end();
+        let end = queue.written_end();
         let mut removed = false;
         for (byte_offset, entry) in self.list_files_and_delete_incomplete(disk, queue)? {
             let file_start = byte_offset / UNIT_BYTES as i64;

@@ -93,7 +93,7 @@ impl<'a> UnitReader<'a> {
         if self.unit_in_batch(offset).is_none() {
             let mut from = offset;
             if offset + 1 == self.batch_start && self.batch.first().is_some_and(Unit::is_blank) {
-                let oldest = self.queue.first_file_start().unwrap_or_else(|| self.queue.file_end());
+                let oldest = self.queue.first_file_start().unwrap_or_else(|| self.queue.written_end());
                 // Stay within one file, because retention may delete the previous one.
                 let lowest = self.queues.file_start(offset).max(oldest).min(offset);
                 from = lowest.max(offset + 1 - BLANK_SCAN_UNITS);
@@ -253,7 +253,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (queues, queue) = queue_with_gaps(dir.path());
         queue.truncate(3_400);
-        assert_eq!(queues.newest_physical().unwrap(), Some(PhysicalOffset(1_500)));
+        assert_eq!(queues.max_physical_offset().unwrap(), Some(PhysicalOffset(1_500)));
         assert_eq!(queues.first_offset_at_or_after(&queue, PhysicalOffset(1_500)).unwrap(), Some(1_500));
     }
 

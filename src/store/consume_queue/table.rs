@@ -469,7 +469,7 @@ impl QueueTable {
     }
 
     /// Returns the largest commit log position that any queue entry points to.
-    pub(crate) fn newest_physical(&self) -> Result<Option<PhysicalOffset>, Error> {
+    pub(crate) fn max_physical_offset(&self) -> Result<Option<PhysicalOffset>, Error> {
         let mut newest = None;
         for queue in self.all() {
             let last = UnitReader::new(self, &queue).last_message(0..queue.range().max.0)?;
@@ -513,7 +513,7 @@ impl QueueTable {
         let truncations = queue.truncations();
         let min = queue.range().min.0;
         let Some(first_file) = queue.first_file_start() else { return Ok(()) };
-        let newest = self.file_start((queue.file_end() - 1).max(0));
+        let newest = self.file_start((queue.written_end() - 1).max(0));
         let mut file_start = first_file;
         while file_start + self.units_per_file <= min && file_start < newest {
             let path = self.path_of(queue, file_start);

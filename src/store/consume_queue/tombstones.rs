@@ -34,7 +34,7 @@ const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 4_096, bytes: 1 << 20 };
 
 /// Returns the topic that a tombstone names, or `None` if the record is corrupt.
 pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
-    str::from_utf8(tombstone.body).ok().filter(|_| !corruption::is_lost(tombstone))
+    str::from_utf8(tombstone.body).ok().filter(|_| !corruption::is_lost_message_placeholder(tombstone))
 }
 
 /// Removes the queues of a tombstone's topic, if it has any. Returns the topic and the number of entries that its

@@ -74,17 +74,18 @@ pub(crate) struct Enqueued {
     pub(crate) tail_growth: isize,
     /// The queue, if it had to drop its entries to restart at the record's queue offset, as when its topic was deleted
     /// and recreated. The queue's files still hold the dropped entries, and the caller must erase them.
-    pub(crate) restarted: Option<Arc<Queue>>,
+    pub(crate) restarted_queue: Option<Arc<Queue>>,
 }
 
 /// Returns whether a record has a queue offset. Half and rolled back messages have none. The exception is the
-/// placeholder with which log repair replaces a corrupt record (`is_lost`): it is flagged as rolled back, but keeps the
-/// queue offset of the record that it replaces.
+/// placeholder with which log repair replaces a corrupt record: it is flagged as rolled back, but keeps the queue
+/// offset of the record that it replaces.
 pub(crate) fn has_queue_offset(record: &RecordView<'_>) -> bool {
     let transaction = sys_flag::transaction(record.sys_flag);
     let is_half_or_rolled_back =
         transaction == sys_flag::TRANSACTION_ROLLBACK || transaction == sys_flag::TRANSACTION_PREPARED;
-    (!is_half_or_rolled_back || corruption::is_lost(record)) && layout::check_topic(record.topic).is_ok()
+    (!is_half_or_rolled_back || corruption::is_lost_message_placeholder(record))
+        && layout::check_topic(record.topic).is_ok()
 }
 
 /// Returns the record's queue, creating it if needed, or `None` if the record has no queue offset.
@@ -278,7 +279,7 @@ fn push(
     };
     let pushed = queue.push(offset, unit, offset_source, &shared.queues.slabs);
     shared.queues.add_to_write_lists(queue, pushed.lists);
-    let restarted = match pushed.outcome {
+    let restarted_queue = match pushed.outcome {
         PushOutcome::Appended => None,
         PushOutcome::Restarted => Some(Arc::clone(queue)),
         PushOutcome::Gap { expected } => {
@@ -286,7 +287,7 @@ fn push(
             return Err(QueueGap { topic, queue: queue.id, expected, found: offset });
         }
     };
-    Ok(Enqueued { arrival, tail_growth: pushed.tail_growth, restarted })
+    Ok(Enqueued { arrival, tail_growth: pushed.tail_growth, restarted_queue })
 }
 
 /// The properties that dispatch needs, parsed in one pass. If a name is repeated, the last value wins.

@@ -91,7 +91,7 @@ pub(crate) struct ReputOutput<'a> {
     pub(crate) tail_growth: isize,
     /// Queues that dropped their entries because a record's queue offset jumped, as when a topic was deleted and
     /// recreated. The caller must erase those entries from the queue files.
-    pub(crate) restarted: Vec<Arc<Queue>>,
+    pub(crate) restarted_queues: Vec<Arc<Queue>>,
     /// The dispatched DLedger metadata change records, each with its position.
     pub(crate) metadata_changes: &'a mut Vec<(PhysicalOffset, Bytes)>,
     /// Topics deleted by dispatched records. Their queue files must still be deleted.
@@ -103,7 +103,7 @@ impl ReputOutput<'_> {
         let Dispatched::Readable(enqueued) = dispatched else { return };
         self.arrivals.push(enqueued.arrival);
         self.tail_growth += enqueued.tail_growth;
-        self.restarted.extend(enqueued.restarted);
+        self.restarted_queues.extend(enqueued.restarted_queue);
     }
 
     /// Handles a dispatched record that changes metadata: collects it if it is a DLedger metadata change, and removes
@@ -117,7 +117,7 @@ impl ReputOutput<'_> {
     ) {
         // Skip a corrupt record that recovery has marked as lost, because its damaged content could be misread as a
         // different metadata change.
-        if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost(record) {
+        if dispatcher::is_metadata_change(shared, record) && !corruption::is_lost_message_placeholder(record) {
             self.metadata_changes.push((record.physical_offset, bytes.slice(..record.bytes.len())));
         }
         for (topic, entry_count) in dispatcher::remove_deleted_queues(shared, record, offset_source) {

@@ -140,7 +140,7 @@ impl View {
             bytes = whole;
         }
         Ok(match record::parse_at(&bytes, position, BodyCrc::Check) {
-            RecordParseResult::Record(record) if !corruption::is_lost(&record) => {
+            RecordParseResult::Record(record) if !corruption::is_lost_message_placeholder(&record) => {
                 let len = record.bytes.len();
                 Some(bytes.slice(..len))
             }

@@ -40,7 +40,7 @@ pub(crate) struct Checkpoint {
     pub(crate) master_flushed_offset: i64,
     pub(crate) confirm_offset: i64,
     /// All records before this log position are in flushed consume queues. It is 0 when unknown.
-    pub(crate) queues_position: PhysicalOffset,
+    pub(crate) queues_flushed_up_to: PhysicalOffset,
     /// The mqcontainer extension; `None` if a Java broker wrote the file last.
     pub(crate) extension: Option<CheckpointExtension>,
     /// Whether the light message queues (LMQs) may lack entries. That is so if an earlier release without LMQ support
@@ -49,12 +49,12 @@ pub(crate) struct Checkpoint {
     pub(crate) lacks_light_queues: bool,
 }
 
-/// The mqcontainer extension. Its presence guarantees that `queues_position` is the start of a record or the end of the
-/// log.
+/// The mqcontainer extension. Its presence guarantees that `queues_flushed_up_to` is the start of a record or the end
+/// of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CheckpointExtension {
-    /// Sum of the max offsets of all consume queues at `queues_position`. It is `None` if unknown, for example because
-    /// the queues already held records after that position.
+    /// Sum of the max offsets of all consume queues at `queues_flushed_up_to`. It is `None` if unknown, for example
+    /// because the queues already held records after that position.
     pub(crate) max_offset_sum: Option<i64>,
 }
 
@@ -67,7 +67,7 @@ impl Checkpoint {
             self.index_time.0,
             self.master_flushed_offset,
             self.confirm_offset,
-            self.queues_position.0,
+            self.queues_flushed_up_to.0,
         ];
         for (index, field) in fields.into_iter().enumerate() {
             bytes[index * 8..index * 8 + 8].copy_from_slice(&field.to_be_bytes());
@@ -75,7 +75,7 @@ impl Checkpoint {
         if let Some(extension) = self.extension {
             let offset_sum = extension.max_offset_sum.unwrap_or(-1);
             let extension_bytes = &mut bytes[EXTENSION_OFFSET..];
-            extension_bytes[8..16].copy_from_slice(&self.queues_position.0.to_be_bytes());
+            extension_bytes[8..16].copy_from_slice(&self.queues_flushed_up_to.0.to_be_bytes());
             extension_bytes[16..24].copy_from_slice(&offset_sum.to_be_bytes());
             let crc = crc32fast::hash(&extension_bytes[8..24]);
             extension_bytes[..4].copy_from_slice(&EXTENSION_MAGIC);
@@ -101,7 +101,7 @@ impl Checkpoint {
             index_time: Millis(read_i64(16)),
             master_flushed_offset: read_i64(24),
             confirm_offset: read_i64(32),
-            queues_position: PhysicalOffset(position),
+            queues_flushed_up_to: PhysicalOffset(position),
             extension: has_extension.then(|| CheckpointExtension {
                 max_offset_sum: Some(read_i64(EXTENSION_OFFSET + 16)).filter(|offset_sum| *offset_sum >= 0),
             }),
@@ -115,7 +115,7 @@ impl Checkpoint {
     /// recovery that chooses its start by `queues_time` then starts at the oldest log file.
     pub(crate) fn lowered_to(self, position: PhysicalOffset) -> Checkpoint {
         Checkpoint {
-            queues_position: self.queues_position.min(position),
+            queues_flushed_up_to: self.queues_flushed_up_to.min(position),
             queues_time: Millis(0),
             master_flushed_offset: self.master_flushed_offset.min(position.0),
             confirm_offset: self.confirm_offset.min(position.0),
@@ -169,7 +169,7 @@ mod tests {
             index_time: Millis(1_600_000_000_000),
             master_flushed_offset: 7,
             confirm_offset: 8,
-            queues_position: PhysicalOffset(4096),
+            queues_flushed_up_to: PhysicalOffset(4096),
             extension: Some(CheckpointExtension { max_offset_sum: Some(12) }),
             lacks_light_queues: false,
         }
@@ -192,7 +192,7 @@ mod tests {
     fn the_extension_is_ignored_after_java_moved_the_position() {
         let mut bytes = sample().to_bytes();
         bytes[40..48].copy_from_slice(&8192i64.to_be_bytes());
-        let expected = Checkpoint { queues_position: PhysicalOffset(8192), extension: None, ..sample() };
+        let expected = Checkpoint { queues_flushed_up_to: PhysicalOffset(8192), extension: None, ..sample() };
         assert_eq!(Checkpoint::from_bytes(&bytes), expected);
     }
 
@@ -206,6 +206,6 @@ mod tests {
     #[test]
     fn short_and_empty_files_read_as_zeros() {
         assert_eq!(Checkpoint::from_bytes(&[]), Checkpoint::default());
-        assert_eq!(Checkpoint::from_bytes(&[0xFF; 48]).queues_position, PhysicalOffset(0));
+        assert_eq!(Checkpoint::from_bytes(&[0xFF; 48]).queues_flushed_up_to, PhysicalOffset(0));
     }
 }

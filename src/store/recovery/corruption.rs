@@ -104,7 +104,7 @@ impl CorruptRegion {
 }
 
 /// Returns whether a record is the placeholder for a lost message.
-pub(crate) fn is_lost(record: &RecordView<'_>) -> bool {
+pub(crate) fn is_lost_message_placeholder(record: &RecordView<'_>) -> bool {
     record.prepared_transaction_offset == record.physical_offset
         && sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK
 }

@@ -183,7 +183,7 @@ impl Recovery<'_> {
     /// the end of the log and the store time of the newest dispatched record.
     fn run(&mut self, planned: Plan) -> Result<(PhysicalOffset, Millis), Error> {
         let (mut plan, mut is_rebuilding) = (planned, planned.start.0 == self.disk_state.log_start);
-        if is_rebuilding && (self.checkpoint.queues_position > plan.start || self.checkpoint.lacks_light_queues) {
+        if is_rebuilding && (self.checkpoint.queues_flushed_up_to > plan.start || self.checkpoint.lacks_light_queues) {
             // The consume queues were deleted or are incomplete. Lower the checkpoint so that recovery after a crash
             // does not trust partly rebuilt queues.
             self.lower_checkpoint(plan.start)?;
@@ -243,7 +243,7 @@ impl Recovery<'_> {
         self.unsynced_files.clear();
         self.tail_units = 0;
         if self.shared.index.is_enabled() {
-            let position = self.disk_state.checkpoint.queues_position;
+            let position = self.disk_state.checkpoint.queues_flushed_up_to;
             let durable_end = if self.disk_state.contains(position) { position.max(plan.start) } else { plan.start };
             self.unsynced_index_files =
                 load_index(&self.shared.index, self.disk, self.disk_state.crashed, durable_end)?;
@@ -363,7 +363,7 @@ impl Recovery<'_> {
     ) -> Result<Result<(), QueueGap>, Error> {
         let mut on_enqueued = |enqueued: Enqueued| {
             self.tail_units = self.tail_units.saturating_add_signed(enqueued.tail_growth);
-            self.queues_to_trim.extend(enqueued.restarted);
+            self.queues_to_trim.extend(enqueued.restarted_queue);
         };
         match dispatcher::dispatch(&self.shared, record, offset_source, None) {
             Ok(Dispatched::Readable(enqueued)) => on_enqueued(enqueued),
@@ -425,7 +425,7 @@ impl Recovery<'_> {
             // an mqcontainer checkpoint covers: they are already durable, and a rewrite would change the file
             // modification times that retention uses. (Only a checkpoint that mqcontainer wrote has an `extension`.)
             let checkpointed =
-                self.disk_state.checkpoint.extension.map(|_| self.disk_state.checkpoint.queues_position.min(end));
+                self.disk_state.checkpoint.extension.map(|_| self.disk_state.checkpoint.queues_flushed_up_to.min(end));
             let unsynced_from = checkpointed.map_or(start, |checkpointed| checkpointed.max(start));
             match self.rewrite_range(unsynced_from, end) {
                 // A copy-on-write file system needs free space even to overwrite.
@@ -483,7 +483,7 @@ impl Recovery<'_> {
     /// Erases everything after the end of the log. It first lowers the checkpoint, then zeroes the rest of the file,
     /// then deletes later files, newest first.
     fn erase_after(&mut self, end: PhysicalOffset) -> Result<(), Error> {
-        if self.checkpoint.queues_position > end {
+        if self.checkpoint.queues_flushed_up_to > end {
             self.lower_checkpoint(end)?;
         }
         durable_offset::lower(self.disk, &durable_offset::path(&self.shared.options.store), end)?;

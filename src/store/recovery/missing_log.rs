@@ -39,7 +39,7 @@ pub fn check_log_not_missing(disk: &dyn Disk, store: &StoreOptions) -> Result<()
 /// replica may have moved its log's start to its master's offset and then received no data.
 fn checkpoint_has_messages(disk: &dyn Disk, store: &StoreOptions) -> Result<bool, Error> {
     let checkpoint = Checkpoint::load(disk, &store.checkpoint())?;
-    Ok(checkpoint.queues_position.0 > 0
+    Ok(checkpoint.queues_flushed_up_to.0 > 0
         // `extension` holds the checkpoint fields that only mqcontainer writes. If the sum of all queues' max offsets
         // is 0, no queue has a message.
         && checkpoint.extension.is_none_or(|extension| extension.max_offset_sum != Some(0)))

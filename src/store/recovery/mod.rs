@@ -170,7 +170,7 @@ impl Store {
         // scheduled messages that came due during the downtime would be written before the first disk usage check
         // finishes.
         if let Ok(space) = disk.space(&store.commit_log) {
-            opened.set_byte_limits(opened.log_disk(space, opened.written()).limits(PendingWork::Waits));
+            opened.set_byte_limits(opened.commit_log_disk(space, opened.written()).limits(PendingWork::Waits));
         }
         Ok(opened)
     }

@@ -72,7 +72,7 @@ pub(super) struct Plan {
 /// Java always replays from the start of a log file, to be sure of a record boundary. If the checkpoint's position is
 /// known to be a boundary, this plan starts there instead, which avoids rereading up to 1 GiB.
 pub(super) fn plan(disk_state: &DiskState) -> Plan {
-    let position = disk_state.checkpoint.queues_position;
+    let position = disk_state.checkpoint.queues_flushed_up_to;
     let plan_from = |start: i64| Plan { start: PhysicalOffset(start), expected_offset_sum: None, is_log_empty: false };
     if disk_state.log_start == disk_state.files_end {
         return Plan { is_log_empty: true, ..plan_from(disk_state.log_start) };
@@ -132,14 +132,15 @@ mod tests {
     /// the checkpoint's position. `max_offset_sum` is the value in its extension, or `None` for a Java checkpoint
     /// without one.
     fn disk_state(position: i64, max_offset_sum: Option<i64>, at_checkpoint: AtCheckpoint) -> DiskState {
-        let queues_position = PhysicalOffset(position);
+        let queues_flushed_up_to = PhysicalOffset(position);
         let extension =
             max_offset_sum.map(|max_offset_sum| CheckpointExtension { max_offset_sum: Some(max_offset_sum) });
-        let checkpoint = Checkpoint { queues_position, extension, queues_time: Millis(50), ..Checkpoint::default() };
+        let checkpoint =
+            Checkpoint { queues_flushed_up_to, extension, queues_time: Millis(50), ..Checkpoint::default() };
         DiskState {
             crashed: true,
             power_lost: false,
-            durable_end: queues_position,
+            durable_end: queues_flushed_up_to,
             log_start: 100,
             files_end: 400,
             segment_bytes: 100,

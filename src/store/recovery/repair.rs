@@ -111,7 +111,7 @@ impl Recovery<'_> {
         let from = last.unwrap_or_default().max(PhysicalOffset(self.disk_state.log_start));
         let mut is_found = false;
         walk(&self.shared, from, position, |record| {
-            is_found = corruption::is_lost(record) && record.topic.is_empty();
+            is_found = corruption::is_lost_message_placeholder(record) && record.topic.is_empty();
             if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         Ok(is_found)
@@ -248,7 +248,7 @@ impl Recovery<'_> {
     /// checkpoint with mqcontainer's extension guarantees a record boundary.
     fn checkpoint_after(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
         let checkpoint = &self.disk_state.checkpoint;
-        let checkpointed = checkpoint.queues_position;
+        let checkpointed = checkpoint.queues_flushed_up_to;
         let is_after =
             checkpointed - position >= RECORD_SIZE_MIN as i64 && checkpointed <= self.shared.log.file_end(position);
         (checkpoint.extension.is_some() && is_after).then_some(checkpointed)

@@ -32,7 +32,7 @@ pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Dis
     let mut disk_state = DiskState {
         crashed: disk.exists(&store.abort()),
         power_lost: super::has_lost_power(options, disk)?,
-        durable_end: durable_offset::load(disk, &durable_offset::path(store))?.max(checkpoint.queues_position),
+        durable_end: durable_offset::load(disk, &durable_offset::path(store))?.max(checkpoint.queues_flushed_up_to),
         log_start: segment_starts.first().copied().unwrap_or(0),
         files_end: segment_starts.last().map_or(0, |last| last + options.segment_bytes()),
         segment_bytes: options.segment_bytes(),
@@ -43,7 +43,7 @@ pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Dis
         lacks_light_queues: store.multi_dispatch && checkpoint.lacks_light_queues,
         checkpoint,
     };
-    let position = checkpoint.queues_position;
+    let position = checkpoint.queues_flushed_up_to;
     if position.0 > 0 && disk_state.contains(position) {
         disk_state.at_checkpoint = classify_data_at_checkpoint(options, disk, position)?;
     } else if !disk_state.crashed && disk_state.has_queues {
@@ -96,7 +96,7 @@ fn max_queued_position(
     let shared = Shared::new(options.clone(), Arc::clone(disk), log_start, log_start)?;
     let range = PhysicalOffset(log_start)..PhysicalOffset(i64::MAX);
     shared.queues.load(disk.as_ref(), &range, FileSearch::ListAll)?;
-    shared.queues.newest_physical()
+    shared.queues.max_physical_offset()
 }
 
 /// Classifies the data at the checkpoint's position.

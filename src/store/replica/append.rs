@@ -300,12 +300,12 @@ impl Store {
                 Some(AppendError::Busy)
             }
             Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
-                // Accept the master's data even above `diskSpaceWarningLevelRatio`, up to `pending_until`, the higher
-                // limit for finishing work that was already accepted. Otherwise the replica could never free space.
-                // Retention keeps a file while it holds pending messages, such as timers. The master delivers those or
-                // copies them to the end of the log, and the replica can delete the file only after it has replicated
-                // the resulting records.
-                let is_admitted = self.written() < self.admission.byte_limits.pending_until;
+                // Accept the master's data even above `diskSpaceWarningLevelRatio`, up to `pending_work_limit_offset`,
+                // the higher limit for finishing work that was already accepted. Otherwise the replica could never free
+                // space. Retention keeps a file while it holds pending messages, such as timers. The master delivers
+                // those or copies them to the end of the log, and the replica can delete the file only after it has
+                // replicated the resulting records.
+                let is_admitted = self.written() < self.admission.byte_limits.pending_work_limit_offset;
                 self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
             }),
             Role::Following { .. } | Role::Leading { .. } => Some(AppendError::NotFollowing),

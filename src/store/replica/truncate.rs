@@ -63,9 +63,9 @@ pub(crate) struct TruncationResult {
     /// Number of buffered consume queue entries that were dropped.
     pub(crate) dropped_units: usize,
     /// Index files that were truncated and not yet fsynced.
-    pub(crate) index_changed: Vec<u64>,
+    pub(crate) truncated_index_files: Vec<u64>,
     /// Index files that were deleted. Both lists hold file names, which are timestamps.
-    pub(crate) index_deleted: Vec<u64>,
+    pub(crate) deleted_index_files: Vec<u64>,
 }
 
 impl Store {
@@ -77,7 +77,7 @@ impl Store {
     /// # Errors
     /// The store is not following a master, has failed or is stopping; another truncation is in progress; `to` is
     /// outside the log; or the truncation would remove committed records, which only Controller mode allows
-    /// (`revocable_commits`).
+    /// (`may_truncate_committed`).
     pub fn truncate(&mut self, to: PhysicalOffset) -> Result<(), AppendError> {
         self.request_truncation(to, None)
     }
@@ -108,7 +108,7 @@ impl Store {
             return Err(AppendError::TruncateOutOfRange { to, first, end });
         }
         let committed = self.committed();
-        if to < committed && !self.shared.options.revocable_commits {
+        if to < committed && !self.shared.options.may_truncate_committed {
             return Err(AppendError::TruncateBelowCommitted { to, committed });
         }
         self.reset_replication_stream();
@@ -173,7 +173,7 @@ impl Store {
         }
         self.writer.truncate(result.end);
         // In Controller mode, even committed records may have been removed.
-        if self.shared.options.revocable_commits {
+        if self.shared.options.may_truncate_committed {
             self.flush.lower_commit_offset(result.end);
         }
         self.flush.truncate(result.end);
@@ -201,8 +201,8 @@ pub(crate) fn truncate(
     for queue in &shortened {
         shared.queues.erase_stale_entries(disk, queue)?;
     }
-    let (index_changed, index_deleted) = truncate_index(&shared.index, disk, end)?;
-    Ok(TruncationResult { end, checkpoint, dropped_units, index_changed, index_deleted })
+    let (truncated_index_files, deleted_index_files) = truncate_index(&shared.index, disk, end)?;
+    Ok(TruncationResult { end, checkpoint, dropped_units, truncated_index_files, deleted_index_files })
 }
 
 /// Returns the last record boundary at or before `to`.
@@ -240,7 +240,7 @@ fn lower_checkpoint(
     end: PhysicalOffset,
     checkpoint: Checkpoint,
 ) -> Result<Checkpoint, Error> {
-    if checkpoint.queues_position <= end {
+    if checkpoint.queues_flushed_up_to <= end {
         return Ok(checkpoint);
     }
     let lowered =

@@ -2,8 +2,9 @@
 //! level is `diskSpaceWarningLevelRatio`.
 //!
 //! An append has one of three priorities. `Send` (a new message) is allowed until the log reaches the position
-//! `sends_until`. `Pending` (work that the broker has already accepted, such as the delivery of a delayed message) is
-//! allowed until `pending_until`. `Essential` (such as a write that lets retention delete a file) is always allowed.
+//! `send_limit_offset`. `Pending` (work that the broker has already accepted, such as the delivery of a delayed
+//! message) is allowed until `pending_work_limit_offset`. `Essential` (such as a write that lets retention delete a
+//! file) is always allowed.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -42,10 +43,10 @@ impl Admission {
         position: PhysicalOffset,
         priority: impl Fn() -> Priority,
     ) -> Result<(), AppendError> {
-        if self.disk_full_reason.is_some() || position >= self.byte_limits.sends_until {
+        if self.disk_full_reason.is_some() || position >= self.byte_limits.send_limit_offset {
             let is_admitted = match priority() {
                 Priority::Send => false,
-                Priority::Pending => position < self.byte_limits.pending_until,
+                Priority::Pending => position < self.byte_limits.pending_work_limit_offset,
                 Priority::Essential => true,
             };
             if !is_admitted {
@@ -90,11 +91,11 @@ fn needs_new_queue(shared: &Shared, record: &NewRecord<'_>) -> bool {
 }
 
 impl Store {
-    /// Describes the commit log's disk, given the `space` measured when the log ended at `written`.
-    pub(crate) fn log_disk(&self, space: DiskSpace, written: PhysicalOffset) -> LogDisk {
+    /// Describes the commit log's disk, given the `space` measured when the log ended at `log_end`.
+    pub(crate) fn commit_log_disk(&self, space: DiskSpace, log_end: PhysicalOffset) -> LogDisk {
         LogDisk {
             space,
-            written,
+            log_end,
             file_bytes: self.shared.log.segment_bytes().unsigned_abs(),
             warning_percent: self.shared.settings().retention.disk_warning_percent,
             is_leader: self.is_leading(),
@@ -104,8 +105,8 @@ impl Store {
     /// Applies the byte limits from a disk usage check.
     pub(crate) fn set_byte_limits(&mut self, limits: ByteLimits) {
         self.admission.byte_limits = limits;
-        self.shared.sends_until.store(limits.sends_until.0, Ordering::Relaxed);
-        self.shared.pending_until.store(limits.pending_until.0, Ordering::Relaxed);
+        self.shared.send_limit_offset.store(limits.send_limit_offset.0, Ordering::Relaxed);
+        self.shared.pending_work_limit_offset.store(limits.pending_work_limit_offset.0, Ordering::Relaxed);
     }
 
     /// Applies the inode count from a disk usage check. A queue gets its files some time after it is created, and
@@ -132,7 +133,7 @@ impl Store {
     /// created, it also requests a checkpoint and then a disk usage check. The checkpoint creates the files of the new
     /// queues, so that the check sees the inodes that they use.
     pub(crate) fn check_limits(&mut self) {
-        if self.admission.disk_full_reason.is_none() && self.written() >= self.admission.byte_limits.sends_until {
+        if self.admission.disk_full_reason.is_none() && self.written() >= self.admission.byte_limits.send_limit_offset {
             self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK)), &mut Vec::new());
         }
         if self.shared.queues.created_count() >= self.admission.queue_limits.checkpoint_at_queue_count {
@@ -146,13 +147,13 @@ impl View {
     /// Returns the number of bytes that may still be written with [`Priority::Send`].
     #[must_use]
     pub fn bytes_available_for_sends(&self) -> u64 {
-        if self.has_disk_space() { self.bytes_until(&self.shared.sends_until) } else { 0 }
+        if self.has_disk_space() { self.bytes_until(&self.shared.send_limit_offset) } else { 0 }
     }
 
     /// Returns the number of bytes that may still be written with [`Priority::Pending`].
     #[must_use]
-    pub fn bytes_available_for_pending(&self) -> u64 {
-        self.bytes_available_for_sends().max(self.bytes_until(&self.shared.pending_until))
+    pub fn bytes_available_for_pending_work(&self) -> u64 {
+        self.bytes_available_for_sends().max(self.bytes_until(&self.shared.pending_work_limit_offset))
     }
 
     fn bytes_until(&self, limit: &AtomicI64) -> u64 {

@@ -60,19 +60,23 @@ pub enum Priority {
 pub(crate) struct ByteLimits {
     /// Sends are rejected once the log has reached this position, because the disk is then above
     /// `diskSpaceWarningLevelRatio`.
-    pub(crate) sends_until: PhysicalOffset,
+    pub(crate) send_limit_offset: PhysicalOffset,
     /// Pending work may be written up to this position, even if sends are rejected. On a follower, the limit applies to
     /// replicated data.
-    pub(crate) pending_until: PhysicalOffset,
+    pub(crate) pending_work_limit_offset: PhysicalOffset,
     /// The next disk usage check is due when the log reaches this position, if not earlier.
-    pub(super) check_at: PhysicalOffset,
+    pub(super) disk_check_offset: PhysicalOffset,
 }
 
 impl Default for ByteLimits {
-    /// No limits. `pending_until` can be 0, because it matters only once sends are rejected.
+    /// No limits. `pending_work_limit_offset` can be 0, because it matters only once sends are rejected.
     fn default() -> ByteLimits {
         let unlimited = PhysicalOffset(i64::MAX);
-        ByteLimits { sends_until: unlimited, pending_until: PhysicalOffset(0), check_at: unlimited }
+        ByteLimits {
+            send_limit_offset: unlimited,
+            pending_work_limit_offset: PhysicalOffset(0),
+            disk_check_offset: unlimited,
+        }
     }
 }
 
@@ -93,7 +97,7 @@ pub(crate) enum PendingWork {
 pub(crate) struct LogDisk {
     pub(crate) space: DiskSpace,
     /// The end of the log when the check began.
-    pub(crate) written: PhysicalOffset,
+    pub(crate) log_end: PhysicalOffset,
     /// Size of one commit log file.
     pub(crate) file_bytes: u64,
     /// `diskSpaceWarningLevelRatio`.
@@ -121,26 +125,30 @@ impl LogDisk {
     }
 
     pub(crate) fn limits(&self, pending: PendingWork) -> ByteLimits {
-        let position_after = |bytes: u64| PhysicalOffset(self.written.0.saturating_add_unsigned(bytes));
+        let position_after = |bytes: u64| PhysicalOffset(self.log_end.0.saturating_add_unsigned(bytes));
         let position_leaving_free = |free: u64| position_after(self.space.available.saturating_sub(free));
         if self.space.total == 0 {
             return ByteLimits::default();
         }
-        let pending_until = match pending {
+        let pending_work_limit_offset = match pending {
             PendingWork::Waits => PhysicalOffset(0),
             PendingWork::Proceeds => position_leaving_free(self.headroom()),
             PendingWork::MustProceed => position_leaving_free(
                 self.headroom().min(self.space.available / 2).max(self.file_bytes * MIN_FREE_PERCENT_OF_FILE / 100),
             ),
         };
-        let check_at = position_after((self.space.total / CHECK_INTERVAL_DIVISOR).max(1));
+        let disk_check_offset = position_after((self.space.total / CHECK_INTERVAL_DIVISOR).max(1));
         ByteLimits {
             // Usage exactly at the warning level does not yet exceed it, so sends may use one more byte.
-            sends_until: position_leaving_free(
+            send_limit_offset: position_leaving_free(
                 part_above_percent(self.space.total, self.warning_percent).saturating_sub(1),
             ),
-            pending_until,
-            check_at: if pending_until > self.written { check_at.min(pending_until) } else { check_at },
+            pending_work_limit_offset,
+            disk_check_offset: if pending_work_limit_offset > self.log_end {
+                disk_check_offset.min(pending_work_limit_offset)
+            } else {
+                disk_check_offset
+            },
         }
     }
 }
@@ -193,13 +201,13 @@ mod tests {
     /// free bytes, the size of a log file and whether the store is the leader.
     fn disk(available: u64, file_bytes: u64, is_leader: bool) -> LogDisk {
         let space = DiskSpace { total: 100_000, available };
-        LogDisk { space, written: PhysicalOffset(1_000), file_bytes, warning_percent: 90, is_leader }
+        LogDisk { space, log_end: PhysicalOffset(1_000), file_bytes, warning_percent: 90, is_leader }
     }
 
     /// Returns how many bytes sends and pending work may write.
     fn writable_bytes(disk: LogDisk, pending: PendingWork) -> (i64, i64) {
         let limits = disk.limits(pending);
-        (limits.sends_until - disk.written, (limits.pending_until - disk.written).max(0))
+        (limits.send_limit_offset - disk.log_end, (limits.pending_work_limit_offset - disk.log_end).max(0))
     }
 
     #[test]

@@ -18,9 +18,9 @@ use crate::store::shared::Shared;
 #[derive(Clone, Debug, Default)]
 pub struct Backlog {
     /// Queue offset of the oldest half message whose transaction may be unresolved.
-    pub half_message: Option<QueueOffset>,
+    pub oldest_half_offset: Option<QueueOffset>,
     /// The oldest message of each delay level that may not have been delivered.
-    pub delay_levels: Vec<(QueueId, QueueOffset)>,
+    pub oldest_delayed_offsets: Vec<(QueueId, QueueOffset)>,
 }
 
 /// The state of the store when a disk usage check begins.
@@ -62,16 +62,16 @@ pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput
         tracing::warn!(%error, "cannot create the reserve file; the broker may be unable to start on a full disk");
     }
     let inodes = disk.inodes(queues_dir).map_err(Error::io("measure", queues_dir))?;
-    let Backlog { half_message, delay_levels } = &input.backlog;
+    let Backlog { oldest_half_offset, oldest_delayed_offsets } = &input.backlog;
     Ok(DiskReport {
         segments: policy::list_segments(&entries),
         disks,
         // Some network file systems always report that no inode is free. Ignore such a report if a file can still be
         // created.
         inodes: inodes.filter(|inodes| inodes.available > 0 || !can_create_file(disk, queues_dir)),
-        oldest_half_position: half_message
+        oldest_half_position: oldest_half_offset
             .and_then(|offset| oldest_pending_position(shared, TRANSACTION_HALF, QueueId(0), offset)),
-        oldest_delayed_position: delay_levels
+        oldest_delayed_position: oldest_delayed_offsets
             .iter()
             .filter_map(|(queue, offset)| oldest_pending_position(shared, SCHEDULE, *queue, *offset))
             .min(),

@@ -168,7 +168,7 @@ impl Maintenance {
             checkpoint,
             // Checkpoint soon, so that the next recovery does not replay the same data. `has_rebuilt_queues` covers the
             // case that the queue files were deleted: recovery then replayed data that the checkpoint marks as durable.
-            is_checkpoint_requested: checkpoint.queues_position < end || has_rebuilt_queues,
+            is_checkpoint_requested: checkpoint.queues_flushed_up_to < end || has_rebuilt_queues,
             check_disk_after_checkpoint: false,
             is_out_of_space: false,
             checkpoint_target: None,
@@ -208,8 +208,8 @@ impl Maintenance {
         self.checkpoint_target = None;
         self.is_checkpoint_requested = true;
         self.unsynced_files.retain(|(_, file_start), file| file.queue.uses_file(*file_start));
-        self.unsynced_index_files.retain(|name| !result.index_deleted.contains(name));
-        self.unsynced_index_files.extend(result.index_changed.iter());
+        self.unsynced_index_files.retain(|name| !result.deleted_index_files.contains(name));
+        self.unsynced_index_files.extend(result.truncated_index_files.iter());
         self.last_preallocated_segment = None;
     }
 
@@ -257,9 +257,9 @@ impl Store {
 
     pub(crate) fn begin_disk_check(&mut self, now: Now) -> DiskCheckInput {
         (self.maintenance.is_checking_disk, self.maintenance.last_disk_check) = (true, Some(now.steady));
-        // A check is also due once the log reaches `check_at`. Clearing that position ensures that a failed check is
-        // retried only after the normal interval.
-        self.admission.byte_limits.check_at = PhysicalOffset(i64::MAX);
+        // A check is also due once the log reaches `disk_check_offset`. Clearing that position ensures that a failed
+        // check is retried only after the normal interval.
+        self.admission.byte_limits.disk_check_offset = PhysicalOffset(i64::MAX);
         self.maintenance.clock_jumps.observe(now, millis(self.shared.settings().retention.file_reserved));
         let (queues_with_files, backlog) = (self.maintenance.queues_with_files, self.maintenance.backlog.clone());
         DiskCheckInput { started_at: now.steady, written: self.written(), queues_with_files, backlog }
@@ -323,7 +323,7 @@ impl Store {
     }
 
     fn is_checkpoint_due(&self, now: Moment) -> bool {
-        let uncheckpointed_bytes = self.reput.dispatched() - self.maintenance.checkpoint.queues_position;
+        let uncheckpointed_bytes = self.reput.dispatched() - self.maintenance.checkpoint.queues_flushed_up_to;
         // `flushConsumeQueueThoroughInterval` serves as the checkpoint interval.
         let interval = millis(self.shared.settings().flush.consume_queue_thorough_interval);
         let is_due_by_size_or_time = self.exceeds_checkpoint_bytes(uncheckpointed_bytes)
@@ -358,7 +358,7 @@ impl Store {
             self.shared.queues.has_long_tails().then(|| self.maintenance.last_tail_write.plus(TAIL_INTERVAL_MILLIS));
         let has_pending_keys = self.shared.index.pending_count() > 0;
         let index = has_pending_keys.then(|| self.maintenance.last_index_write.plus(INDEX_INTERVAL_MILLIS));
-        let uncheckpointed = self.reput.dispatched() > self.maintenance.checkpoint.queues_position;
+        let uncheckpointed = self.reput.dispatched() > self.maintenance.checkpoint.queues_flushed_up_to;
         let interval = millis(self.shared.settings().flush.consume_queue_thorough_interval);
         let checkpoint = uncheckpointed.then(|| self.maintenance.last_checkpoint.plus(interval));
         [tails, index, checkpoint].into_iter().flatten().min()
@@ -422,7 +422,7 @@ impl Store {
             confirm_offset,
             log_time: self.reput.newest_time(),
             queues_time: self.reput.newest_time(),
-            queues_position: position,
+            queues_flushed_up_to: position,
             extension: Some(CheckpointExtension { max_offset_sum: totals.map(|totals| totals.max_offset_sum) }),
             ..self.maintenance.checkpoint
         }
@@ -432,12 +432,12 @@ impl Store {
         if self.maintenance.is_checking_disk || self.maintenance.is_deleting {
             return None;
         }
-        if self.written() >= self.admission.byte_limits.check_at {
+        if self.written() >= self.admission.byte_limits.disk_check_offset {
             return Some(Moment(0));
         }
         let interval = millis(self.shared.settings().retention.clean_interval);
         let is_urgent =
-            self.shared.expiring_before().is_some() || self.written() >= self.admission.byte_limits.sends_until;
+            self.shared.expiring_before().is_some() || self.written() >= self.admission.byte_limits.send_limit_offset;
         let interval = if is_urgent { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         Some(self.maintenance.last_disk_check.map_or(Moment(0), |last| last.plus(interval)))
     }
@@ -488,7 +488,7 @@ impl Store {
         let segments: Vec<_> = report.segments.iter().copied().filter(|segment| segment.base >= log_start.0).collect();
         let now_and_jumps = (self.maintenance.clock_jumps.clamp_to_observed(now), &self.maintenance.clock_jumps);
         let mut decision = policy::decide(retention, &segments, active_base, report.disks, now_and_jumps, is_manual);
-        let disk = self.log_disk(report.disks.log, report.input.written);
+        let disk = self.commit_log_disk(report.disks.log, report.input.written);
         let first_pinned_file_end = self.exclude_pinned(report, &disk, &mut decision);
         let is_copying = self.advance_copy_pass(first_pinned_file_end, &disk, report.input.started_at);
         // On an almost full disk, the copies from the next pinned file may fit only after the files in `to_delete` are
@@ -509,7 +509,7 @@ impl Store {
         self.update_queue_limits(report.inodes, report.input.queues_with_files);
         // The log may have grown during the check.
         let full_disk =
-            decision.full_disk.or((self.written() >= self.admission.byte_limits.sends_until).then_some(LOG_DISK));
+            decision.full_disk.or((self.written() >= self.admission.byte_limits.send_limit_offset).then_some(LOG_DISK));
         self.maintenance.is_out_of_space &= full_disk.is_some();
         self.set_disk_full(full_disk.map(|disk| usage_limit_reason(&self.shared, disk)), events);
         if !is_copying {
@@ -581,7 +581,7 @@ impl Store {
     /// Schedules the deletion of those candidate log files that the checkpoint covers, and requests a checkpoint for
     /// the rest.
     fn schedule_segment_deletion(&mut self, candidates: Vec<i64>) {
-        let checkpointed_base = self.shared.log.base_of(self.maintenance.checkpoint.queues_position);
+        let checkpointed_base = self.shared.log.base_of(self.maintenance.checkpoint.queues_flushed_up_to);
         let candidate_count = candidates.len();
         let segments = policy::limit_to_checkpointed(candidates, checkpointed_base, self.maintenance.is_out_of_space);
         if segments.len() < candidate_count {

@@ -42,7 +42,7 @@ const BURSTS_MAX: usize = 16;
 
 /// The way in which the broker delivers due timers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Delivery {
+pub enum DeliveryMode {
     /// The broker appends the messages to its own log, followed by a progress record.
     Append,
     /// The broker is a slave. It sends the messages to other masters and then reports the progress to the store.
@@ -53,13 +53,13 @@ pub enum Delivery {
 #[derive(Debug)]
 pub struct DueBatch {
     /// The delivery mode for which the batch was built.
-    pub delivery: Delivery,
+    pub delivery: DeliveryMode,
     /// The timers in delivery order; empty if the batch only records progress.
     pub timers: Vec<DueTimer>,
     /// The progress before this batch.
     pub progress_before: TimerProgress,
     /// The progress once this batch is delivered.
-    pub progress: TimerProgress,
+    pub progress_after: TimerProgress,
     /// Whether timers were skipped, now or earlier, because they are corrupt in this replica.
     pub has_lost_timers: bool,
     /// The max offset of the topic of progress records when the batch was built. If it has changed, the batch is stale.
@@ -163,11 +163,11 @@ impl Wheel {
     /// Returns the next batch of timers that are due at `now` or that retention needs copied forward. The remaining
     /// capacity of the batch goes to a single burst. Small bursts have priority: the function compares the bursts' unit
     /// counts by order of magnitude, and picks the oldest burst in a tie.
-    pub(super) fn next_due_batch(&mut self, now: Millis, delivery: Delivery) -> Result<Option<DueBatch>, Error> {
+    pub(super) fn next_due_batch(&mut self, now: Millis, delivery: DeliveryMode) -> Result<Option<DueBatch>, Error> {
         let Some(indexed_until) = self.indexed_until else { return Ok(None) };
-        let is_appending = delivery == Delivery::Append;
+        let is_appending = delivery == DeliveryMode::Append;
         let available_bytes = if is_appending {
-            usize::try_from(self.view.bytes_available_for_pending()).unwrap_or(usize::MAX)
+            usize::try_from(self.view.bytes_available_for_pending_work()).unwrap_or(usize::MAX)
         } else {
             usize::MAX
         };
@@ -176,7 +176,7 @@ impl Wheel {
                 delivery,
                 timers: Vec::new(),
                 progress_before: self.done.clone(),
-                progress: self.done.clone(),
+                progress_after: self.done.clone(),
                 has_lost_timers: false,
                 progress_topic_end: self.next_progress_offset,
             },
@@ -224,18 +224,18 @@ impl Wheel {
             && tick.due_time(self.options.precision_millis) <= now
         {
             if slot.unit_count > BURST_UNITS {
-                builder.batch.progress.mark_done_below(finished_ticks.start..tick, self.next_index_offset);
+                builder.batch.progress_after.mark_done_below(finished_ticks.start..tick, self.first_unindexed_offset);
                 finished_ticks = tick.next()..tick.next();
                 bursts.push((tick, slot));
                 continue;
             }
             self.add_tick(tick, slot, builder)?;
-            if slot.has_pending(tick, &builder.batch.progress) {
+            if slot.has_pending(tick, &builder.batch.progress_after) {
                 finished_ticks.end = tick;
                 break;
             }
             finished_ticks.end = tick.next();
-            builder.batch.progress.mark_done_below(finished_ticks.clone(), self.next_index_offset);
+            builder.batch.progress_after.mark_done_below(finished_ticks.clone(), self.first_unindexed_offset);
             // The batch takes no further ticks once it holds a record to requeue. That record may be a recall, which
             // must be back in the wheel before the slot of the timer that it cancels is scanned. Otherwise that timer
             // would be delivered.
@@ -243,7 +243,7 @@ impl Wheel {
                 break;
             }
         }
-        builder.batch.progress.mark_done_below(finished_ticks, self.next_index_offset);
+        builder.batch.progress_after.mark_done_below(finished_ticks, self.first_unindexed_offset);
         Ok(bursts)
     }
 
@@ -255,7 +255,7 @@ impl Wheel {
             existing_index.map_or_else(|| TickScan::new(tick, slot), |index| self.unfinished_scans.swap_remove(index));
         self.scan_chain(&mut scan, builder)?;
         while scan.next.is_none() && !builder.is_full() {
-            let mut done_below = builder.batch.progress.done_below(tick);
+            let mut done_below = builder.batch.progress_after.done_below(tick);
             let Some((bookmark, _)) = scan.bookmarks.iter().rfind(|(_, offset)| *offset >= done_below) else { break };
             let mut units = self.read_chain_segment(tick, *bookmark, done_below)?;
             while !builder.is_full()
@@ -270,7 +270,7 @@ impl Wheel {
                 builder.add(record.map(|record| DueTimer { record, should_requeue: unit.is_beyond_span }));
                 done_below = unit.offset + 1;
             }
-            builder.batch.progress.mark_done_below(tick..tick.next(), done_below);
+            builder.batch.progress_after.mark_done_below(tick..tick.next(), done_below);
         }
         self.unfinished_scans.push(scan);
         Ok(())
@@ -328,16 +328,16 @@ impl Wheel {
             if unit.physical >= before || self.must_keep_recall(&unit) {
                 break;
             }
-            if !builder.batch.progress.covers(unit.tick, unit.offset) {
+            if !builder.batch.progress_after.covers(unit.tick, unit.offset) {
                 builder.add(
-                    self.deliverable_record(&unit, Delivery::Append)?
+                    self.deliverable_record(&unit, DeliveryMode::Append)?
                         .map(|record| DueTimer { record, should_requeue: true }),
                 );
             }
             (position, done_below, builder.units_left) =
                 (self.timer_log.next_position(position), unit.offset + 1, builder.units_left - 1);
         }
-        builder.batch.progress.mark_done_below(Tick::ALL, done_below);
+        builder.batch.progress_after.mark_done_below(Tick::ALL, done_below);
         Ok(())
     }
 
@@ -372,19 +372,19 @@ impl Wheel {
 
     /// Returns the record of a timer, unless another broker is responsible for delivering it. The timers that POP
     /// consumption uses internally refer to this broker's queues and are never sent to other masters.
-    fn deliverable_record(&mut self, unit: &TimerUnit, delivery: Delivery) -> Result<Option<Bytes>, Error> {
+    fn deliverable_record(&mut self, unit: &TimerUnit, delivery: DeliveryMode) -> Result<Option<Bytes>, Error> {
         let is_local_only = |record: &[u8]| {
             let topic =
                 RecordView::parse(record, BodyCrc::Trust).ok().and_then(|record| record.property(key::REAL_TOPIC));
             topic.is_some_and(|topic| topic.starts_with(topic_name::REVIVE_LOG_PREFIX))
         };
         Ok(self.read_record(unit)?.filter(|record| match delivery {
-            Delivery::Append => !self.escaped.covers(unit) || is_local_only(record),
-            Delivery::Escape if is_local_only(record) => {
-                self.record_left_to_master(unit);
+            DeliveryMode::Append => !self.escaped.covers(unit) || is_local_only(record),
+            DeliveryMode::Escape if is_local_only(record) => {
+                self.mark_left_to_master(unit);
                 false
             }
-            Delivery::Escape => true,
+            DeliveryMode::Escape => true,
         }))
     }
 

@@ -28,9 +28,9 @@ pub struct TimerCounts {
     /// Number of records that have left the wheel since the broker started.
     pub dequeued: u64,
     /// Histogram of the delays of enqueued timers, bucketed by [`DELAY_BOUNDS_SECONDS`].
-    pub delays: [u64; DELAY_BOUNDS_SECONDS.len() + 1],
+    pub delay_buckets: [u64; DELAY_BOUNDS_SECONDS.len() + 1],
     /// Sum of the delays of enqueued timers, in seconds.
-    pub delays_sum: u64,
+    pub delay_sum_seconds: u64,
 }
 
 /// The most recent sample of the timer wheel's metrics.
@@ -39,7 +39,7 @@ pub struct WheelMetrics {
     /// The time of the sample.
     pub sampled_at: Now,
     /// Totals over all topics.
-    pub all: TimerCounts,
+    pub totals: TimerCounts,
     /// Counts by the hash of the topic, since a timer log unit stores only the hash.
     topics: BTreeMap<i32, TimerCounts>,
     /// Number of waiting timers per bucket of [`DUE_BOUNDS_SECONDS`].
@@ -91,26 +91,26 @@ impl WheelMetrics {
     /// Restores the waiting counts from a snapshot.
     pub(super) fn restore(&mut self, waiting: &[(i32, i64)]) {
         for (topic_hash, count) in waiting {
-            self.all.waiting += count;
+            self.totals.waiting += count;
             self.topics.entry(*topic_hash).or_default().waiting = *count;
         }
     }
 
     /// Counts a unit added to the wheel. `is_new` is false for a unit reloaded from the timer log at startup.
     pub(super) fn on_enqueued(&mut self, unit: &TimerUnit, is_new: bool) {
-        for counts in [&mut self.all, self.topics.entry(unit.topic_hash).or_default()] {
+        for counts in [&mut self.totals, self.topics.entry(unit.topic_hash).or_default()] {
             counts.waiting += waiting_weight(unit);
             if is_new {
                 let seconds = unit.tick.slot().since(unit.store_time).max(0).unsigned_abs() / 1_000;
                 counts.enqueued += 1;
-                counts.delays[DELAY_BOUNDS_SECONDS.partition_point(|bound| *bound < seconds)] += 1;
-                counts.delays_sum += seconds;
+                counts.delay_buckets[DELAY_BOUNDS_SECONDS.partition_point(|bound| *bound < seconds)] += 1;
+                counts.delay_sum_seconds += seconds;
             }
         }
     }
 
     pub(super) fn on_dequeued(&mut self, unit: &TimerUnit) {
-        for counts in [&mut self.all, self.topics.entry(unit.topic_hash).or_default()] {
+        for counts in [&mut self.totals, self.topics.entry(unit.topic_hash).or_default()] {
             counts.waiting -= waiting_weight(unit);
             counts.dequeued += 1;
         }
@@ -121,8 +121,8 @@ impl WheelMetrics {
     pub(super) fn publish(&mut self, view: &View, now: Now, slots: &Slots, congestion_threshold: i32) {
         if let Some(previous) = view.timer_metrics() {
             let elapsed_millis = now.steady.since(previous.sampled_at.steady).unsigned_abs().max(1);
-            self.enqueue_rate = self.all.enqueued.saturating_sub(previous.all.enqueued) * 1_000 / elapsed_millis;
-            self.dequeue_rate = self.all.dequeued.saturating_sub(previous.all.dequeued) * 1_000 / elapsed_millis;
+            self.enqueue_rate = self.totals.enqueued.saturating_sub(previous.totals.enqueued) * 1_000 / elapsed_millis;
+            self.dequeue_rate = self.totals.dequeued.saturating_sub(previous.totals.dequeued) * 1_000 / elapsed_millis;
         }
         if self.topics.len() > TOPICS_MAX {
             self.topics.retain(|_, counts| counts.waiting != 0);

@@ -41,7 +41,7 @@ mod wheel;
 
 pub use checkpoint::ExternalProgress;
 pub(super) use checkpoint::invalidate_timer_log_if_stale;
-pub use dequeue::{Delivery, DueBatch, DueTimer};
+pub use dequeue::{DeliveryMode, DueBatch, DueTimer};
 pub(super) use metrics::PublishedTimerState;
 pub use metrics::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS, TimerCounts, WheelMetrics};
 pub use partial_batch::{BATCH_START_FLAG, timer_backlink};

@@ -6,7 +6,7 @@
 //! deliveries without such a record, made by a Java broker or by a slave as acting master.
 
 use super::checkpoint::ExternalProgress;
-use super::dequeue::{Delivery, DueBatch};
+use super::dequeue::{DeliveryMode, DueBatch};
 use super::wheel::{TimerRetentionPin, Wheel};
 use crate::config::Timers;
 use crate::env::Disk;
@@ -39,7 +39,7 @@ pub(in crate::store) struct TimerScheduler {
     /// Whether the running step is applying external progress.
     is_applying_external: bool,
     /// How the broker can deliver timers now. `None` while delivery is paused.
-    delivery: Option<Delivery>,
+    delivery: Option<DeliveryMode>,
     /// The wall and monotonic time of the last `start_wheel_step_if_due` call.
     now: Now,
     step_started_at: Moment,
@@ -76,7 +76,7 @@ pub(in crate::store) struct TimerStep {
     wheel: Option<Box<Wheel>>,
     is_corrupt: bool,
     external: Option<ExternalProgress>,
-    delivery: Option<Delivery>,
+    delivery: Option<DeliveryMode>,
 }
 
 /// The result of a `TimerStep`, which also hands the wheel back.
@@ -102,7 +102,7 @@ impl TimerStep {
         // As a slave, this broker may have skipped timers that only a master can deliver. Now that it is master, it
         // reopens the wheel to deliver them, and carries over `escaped`, the set of timers that were already sent to
         // other masters, so that those are not delivered twice.
-        if self.delivery == Some(Delivery::Append) && wheel.reclaim_timers_left_to_master(disk)? {
+        if self.delivery == Some(DeliveryMode::Append) && wheel.reclaim_timers_left_to_master(disk)? {
             self.external = self
                 .wheel
                 .take()
@@ -148,7 +148,7 @@ impl Store {
     /// [`Event::TimersDue`]. The broker passes `None` while it delivers a batch. It requests the next batch by passing
     /// `Some` again, once the store can tell that the previous batch is done: either that batch's progress record is
     /// readable, or the broker has called `add_external_timer_progress`.
-    pub fn set_timer_delivery(&mut self, delivery: Option<Delivery>) {
+    pub fn set_timer_delivery(&mut self, delivery: Option<DeliveryMode>) {
         self.timers.delivery = delivery.filter(|_| !self.stopping);
     }
 
@@ -175,8 +175,8 @@ impl Store {
     /// Returns the commit log offset from which retention must keep the log for the wheel. Returns `None` if the wheel
     /// needed no record at its last step and the timer topic has not grown since.
     pub(in crate::store) fn timer_retention_pin(&self) -> Option<PhysicalOffset> {
-        let TimerRetentionPin { from, unneeded_at_queue_end } = self.timers.status.pin;
-        (self.timers.is_active && unneeded_at_queue_end != Some(self.view().queue_range(WHEEL_TIMER, QueueId(0)).max))
+        let TimerRetentionPin { from, idle_queue_end } = self.timers.status.pin;
+        (self.timers.is_active && idle_queue_end != Some(self.view().queue_range(WHEEL_TIMER, QueueId(0)).max))
             .then_some(from)
     }
 
@@ -187,7 +187,7 @@ impl Store {
         // Timers in a log file that retention wants to delete must be appended again.
         let is_expiring =
             status.oldest_record.zip(self.shared.expiring_before()).is_some_and(|(oldest, before)| oldest < before);
-        let has_to_append = delivery == Some(Delivery::Append) && (is_expiring || status.has_unlogged_progress);
+        let has_to_append = delivery == Some(DeliveryMode::Append) && (is_expiring || status.has_unlogged_progress);
         let deadlines = [
             status.next_maintenance,
             self.timers.has_new_records.then(|| self.timers.step_started_at.plus(BATCH_DELAY_MILLIS)),
@@ -205,7 +205,11 @@ impl Store {
         self.take_wheel_step(now, self.timers.delivery)
     }
 
-    pub(in crate::store) fn take_wheel_step(&mut self, now: Now, delivery: Option<Delivery>) -> Option<Box<TimerStep>> {
+    pub(in crate::store) fn take_wheel_step(
+        &mut self,
+        now: Now,
+        delivery: Option<DeliveryMode>,
+    ) -> Option<Box<TimerStep>> {
         let options = self.shared.options.timers.clone().filter(|_| self.timers.is_active)?;
         let (wheel, external, is_corrupt) =
             (self.timers.wheel.take(), self.timers.external.take(), self.timers.is_corrupt);

@@ -64,7 +64,7 @@ pub(super) struct Wheel {
     /// Position of the first unit not yet loaded into `slots`. It lags behind the timer log's end only after a start.
     loaded_until: TimerLogOffset,
     /// Queue offset in the timer topic of the first timer that is not indexed yet.
-    pub(super) next_index_offset: QueueOffset,
+    pub(super) first_unindexed_offset: QueueOffset,
     /// Commit log position and store time of the newest timer that has a unit.
     newest_indexed: (PhysicalOffset, Millis),
     /// The end offset of the timer topic and the time at which it was sampled. Cleared once indexing reaches that
@@ -111,7 +111,7 @@ pub(super) struct TimerRetentionPin {
     /// The wheel needs no record below this position.
     pub(super) from: PhysicalOffset,
     /// If no timer is pending, the timer topic's end offset. Nothing is pinned until the topic grows beyond it.
-    pub(super) unneeded_at_queue_end: Option<QueueOffset>,
+    pub(super) idle_queue_end: Option<QueueOffset>,
 }
 
 impl Wheel {
@@ -135,7 +135,7 @@ impl Wheel {
             )?,
             slots: Slots::new(),
             loaded_until: checkpoint.oldest_pending,
-            next_index_offset: QueueOffset(checkpoint.java.queue_offset),
+            first_unindexed_offset: QueueOffset(checkpoint.java.queue_offset),
             newest_indexed: Default::default(),
             index_target: None,
             indexed_until: None,
@@ -187,7 +187,7 @@ impl Wheel {
 
     /// Returns whether only written but unconfirmed records remain to be indexed.
     pub(super) fn awaits_confirmation(&self) -> bool {
-        self.index_target.is_some() && self.next_index_offset >= self.timer_queue_range().max
+        self.index_target.is_some() && self.first_unindexed_offset >= self.timer_queue_range().max
     }
 
     /// Whether confirmed timers wait to be indexed.
@@ -283,7 +283,7 @@ impl Wheel {
     }
 
     /// Records that this slave skipped a timer that only its master can deliver.
-    pub(super) fn record_left_to_master(&mut self, unit: &TimerUnit) {
+    pub(super) fn mark_left_to_master(&mut self, unit: &TimerUnit) {
         delivery_gaps::extend_range(&mut self.checkpoint.exceptions.left_to_master, unit.tick.slot());
     }
 
@@ -333,10 +333,10 @@ impl Wheel {
         let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(visible_end);
         let (end, time) = self.index_target.map_or((assigned_end, now), |(end, time)| (end.min(assigned_end), time));
         for _ in 0..SCANS_PER_STEP {
-            if self.next_index_offset >= end.min(visible_end) || !self.timer_log.has_capacity() {
+            if self.first_unindexed_offset >= end.min(visible_end) || !self.timer_log.has_capacity() {
                 break;
             }
-            let scan = self.scan_topic(WHEEL_TIMER, self.next_index_offset)?;
+            let scan = self.scan_topic(WHEEL_TIMER, self.first_unindexed_offset)?;
             for entry in &scan.entries {
                 match parse_record(entry)
                     .and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
@@ -345,7 +345,7 @@ impl Wheel {
                         self.record_progress_exceptions(&unit);
                         let previous = self.add_to_slot(&unit, true);
                         self.timer_log.push(&TimerUnit { previous, ..unit });
-                        self.next_index_offset = entry.offset + 1;
+                        self.first_unindexed_offset = entry.offset + 1;
                     }
                     None if entry.physical < self.view.log_range().0 => {}
                     None => {
@@ -354,9 +354,9 @@ impl Wheel {
                     }
                 }
             }
-            (self.next_index_offset, self.is_dirty) = (scan.next, true);
+            (self.first_unindexed_offset, self.is_dirty) = (scan.next, true);
         }
-        self.index_target = (self.next_index_offset < end).then_some((end, time));
+        self.index_target = (self.first_unindexed_offset < end).then_some((end, time));
         if self.index_target.is_none() {
             self.indexed_until = Some(time);
         }
@@ -369,7 +369,7 @@ impl Wheel {
         let exceptions = &mut self.checkpoint.exceptions;
         // A gap in the queue offsets means that timers are missing, because the replica's log starts after them or they
         // are corrupt. They were stored before this one, so they are due by its store time plus the maximum delay.
-        if unit.offset > self.next_index_offset {
+        if unit.offset > self.first_unindexed_offset {
             delivery_gaps::extend_range(
                 &mut exceptions.not_replicated,
                 unit.store_time.plus(self.options.delay_max_millis),
@@ -504,7 +504,7 @@ impl Wheel {
         if self.is_dirty {
             self.save(disk, now.wall)?;
         }
-        self.metrics.enqueue_lag = (self.timer_queue_range().max - self.next_index_offset).max(0);
+        self.metrics.enqueue_lag = (self.timer_queue_range().max - self.first_unindexed_offset).max(0);
         self.metrics.enqueue_lag_millis = self.index_target.map_or(0, |_| now.wall.since(self.newest_indexed.1).max(0));
         self.metrics.dequeue_lag_millis = self.next_due().map_or(0, |due| now.wall.since(due).max(0));
         self.metrics.checkpoint = self.checkpoint.encode_response(self.timer_queue_range().min);
@@ -518,9 +518,9 @@ impl Wheel {
             sync_log(&self.view.shared, flushed, position)?;
         }
         self.pin = match self.oldest_record() {
-            Some(from) => TimerRetentionPin { from, unneeded_at_queue_end: None },
+            Some(from) => TimerRetentionPin { from, idle_queue_end: None },
             None => {
-                TimerRetentionPin { from: self.newest_indexed.0, unneeded_at_queue_end: Some(self.next_index_offset) }
+                TimerRetentionPin { from: self.newest_indexed.0, idle_queue_end: Some(self.first_unindexed_offset) }
             }
         };
         let has_completed_file = self.timer_log.save(disk)?;
@@ -529,7 +529,7 @@ impl Wheel {
         let (java, current_slot) = (&mut self.checkpoint.java, timer::slot_of(now.plus(1), precision));
         java.last_read = self.slots.keys().next().map_or(current_slot, |first| current_slot.min(*first));
         (java.log_flushed, java.queue_offset, java.master_queue_offset) =
-            (self.timer_log.end().0, self.next_index_offset.0, self.next_index_offset.0);
+            (self.timer_log.end().0, self.first_unindexed_offset.0, self.first_unindexed_offset.0);
         self.checkpoint.oldest_pending = self.oldest_pending;
         self.checkpoint.save(shared, disk)?;
         self.is_dirty = false;

@@ -37,7 +37,7 @@ pub(super) struct IntervalStats {
     /// Failed requests, by reason.
     pub(super) errors: BTreeMap<String, u64>,
     /// Number of requests that the load generator sent late because it was itself short of CPU.
-    pub(super) late: u64,
+    pub(super) sent_late: u64,
     /// Latencies in microseconds.
     latency: Histogram<u64>,
     /// Ages of the requests that were in flight when the run ended.
@@ -77,7 +77,7 @@ impl IntervalStats {
             bytes: 0,
             requests: 0,
             errors: BTreeMap::new(),
-            late: 0,
+            sent_late: 0,
             latency,
             in_flight: Vec::new(),
         }
@@ -162,7 +162,7 @@ impl IntervalStats {
         self.messages += other.messages;
         self.bytes += other.bytes;
         self.requests += other.requests;
-        self.late += other.late;
+        self.sent_late += other.sent_late;
         for (reason, count) in &other.errors {
             self.add_errors(reason, *count);
         }
@@ -176,7 +176,7 @@ impl IntervalStats {
         self.messages = 0;
         self.bytes = 0;
         self.requests = 0;
-        self.late = 0;
+        self.sent_late = 0;
         self.errors.clear();
         self.in_flight.clear();
         // Use `reset`, because `Histogram::clear` would keep the maximum value.
@@ -303,11 +303,11 @@ mod tests {
         recorders.record((0, 0), |interval| interval.record_success(1, 10));
         recorders.record((0, 3), |interval| interval.record_latency(Duration::from_secs(1)));
         recorders.record((1, 1), |interval| interval.record_success(2, 20));
-        recorders.record((1, 1), |interval| interval.late += 1);
+        recorders.record((1, 1), |interval| interval.sent_late += 1);
         let taken = recorders.take();
         assert_eq!(taken.iter().map(|broker| broker.messages).collect::<Vec<_>>(), [1, 2]);
         let taken = sum(&taken);
-        assert_eq!((taken.messages, taken.bytes, taken.requests, taken.late), (3, 30, 2, 1));
+        assert_eq!((taken.messages, taken.bytes, taken.requests, taken.sent_late), (3, 30, 2, 1));
         assert_eq!(recorders.take(), [IntervalStats::new(), IntervalStats::new()]);
         recorders.record((1, 0), |interval| interval.record_latency(Duration::from_millis(1)));
         assert_eq!(sum(&recorders.take()).percentiles().map(|latency| latency.max_us), Some(1_000));

@@ -32,7 +32,7 @@ pub(super) struct Measurement {
     pub(super) elapsed: Duration,
     pub(super) warmup: Duration,
     /// One sample for each second of the measurement.
-    pub(super) seconds: Vec<SecondSample>,
+    pub(super) per_second_samples: Vec<SecondSample>,
     /// Resource usage of the servers at the start and end of the measurement.
     pub(super) server: Option<(Usage, ResourceUsage)>,
     /// Resource usage of this process at the start and end of the measurement; `None` without `/proc`.
@@ -145,14 +145,14 @@ impl<'r> Monitor<'r> {
                 *in_flight = broker.finalize(send_state.is_open_loop, overdue.filter(|_| !self.is_load_complete));
             }
             // One-way messages get no response, so the brokers' queue offsets must show how many were stored.
-            if let Some(stored_count) = &send_state.stored_count {
-                stored_count.count_unstored_as_failed(&self.load.cluster, &mut brokers).await;
+            if let Some(stored_message_counter) = &send_state.stored_message_counter {
+                stored_message_counter.count_unstored_as_failed(&self.load.cluster, &mut brokers).await;
             }
         }
         let server = (!self.servers.is_empty()).then_some((server_before, server_after));
         let total = sum(&brokers);
         let brokers = brokers.into_iter().zip(in_flight).collect();
-        Ok(Measurement { brokers, total, elapsed, warmup, seconds, server, generator })
+        Ok(Measurement { brokers, total, elapsed, warmup, per_second_samples: seconds, server, generator })
     }
 
     /// Samples once a second for `length`, or until `should_continue` returns false. Returns the totals for each

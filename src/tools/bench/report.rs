@@ -126,7 +126,7 @@ impl Totals {
             requests: total.requests,
             bytes: total.bytes,
             errors: total.errors.clone(),
-            sent_late: total.late,
+            sent_late: total.sent_late,
             messages_per_s: per_second(total.messages, elapsed),
             mib_per_s: per_second(total.bytes, elapsed) / (1024.0 * 1024.0),
             latency: total.percentiles(),
@@ -310,7 +310,7 @@ mod tests {
             total.record_latency(Duration::from_micros(micros * 10));
         }
         total.record_error("code 2 SYSTEM_BUSY");
-        total.late += 1;
+        total.sent_late += 1;
         let usage = |millis, resident_bytes| Usage { cpu: Duration::from_millis(millis), resident_bytes, threads: 9 };
         let resources = ResourceUsage { usage: usage(110, 3 << 20), pss_bytes: Some(2 << 20), exited_pids: vec![77] };
         let in_flight = InFlightAtEnd { requests: 8, oldest_us: 2_700_000, is_unusual: true };

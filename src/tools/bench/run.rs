@@ -125,8 +125,10 @@ pub(super) async fn measure(workload: &Workload, env: &Env, show_progress: bool)
         let warmup_result = Monitor::new(env, &load, &pids, &mut interrupt, show_progress)?.warm_up(warmup).await;
         load.cluster.worker_tasks.cancel();
         load.cluster.worker_tasks.ended().await;
-        if let Some(stored_count) = load.send_state.as_ref().and_then(|send_state| send_state.stored_count.as_ref()) {
-            stored_count.wait_for_pending_messages(&load.cluster).await;
+        if let Some(stored_message_counter) =
+            load.send_state.as_ref().and_then(|send_state| send_state.stored_message_counter.as_ref())
+        {
+            stored_message_counter.wait_for_pending_messages(&load.cluster).await;
         }
         load.stop().await;
         (warmup, separate_warmup_time) = (Warmup::Time(Duration::ZERO), warmup_result?);
@@ -181,7 +183,7 @@ fn build_report(
             .as_ref()
             .map(|(before, after)| ServerUsage::new(before, after, measured.total.messages)),
         generator: measured.generator.as_ref().map(|(before, after)| GeneratorUsage::new(before, after, &measured)),
-        seconds: measured.seconds,
+        seconds: measured.per_second_samples,
     }
 }
 

@@ -15,7 +15,7 @@ use super::message::{RequestBuilder, SendTimes};
 use super::pipeline::Pipeline;
 use super::run::{RunningLoad, failure_reason};
 use super::schedule::{DueRequest, Overdue, Schedule, Slots};
-use super::stored_count::StoredCount;
+use super::stored_count::StoredMessageCounter;
 use crate::env::{Env, Tasks};
 use crate::protocol::codes::response;
 use crate::protocol::command::Command;
@@ -97,7 +97,8 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     let completion = Arc::new(Completion::new(pipelines.len()));
     let recorders = Arc::new(Recorders::new(brokers.len(), common.connections as usize));
     let (oneway, broker_count) = (arguments.mode == Mode::Oneway, brokers.len());
-    let stored_count = if oneway { Some(StoredCount::take_baseline(&cluster, &brokers).await?) } else { None };
+    let stored_message_counter =
+        if oneway { Some(StoredMessageCounter::take_baseline(&cluster, &brokers).await?) } else { None };
     let builder = RequestBuilder::new("bench-producer", arguments.request_shape(), run_id);
     let broker = |(index, targets)| BrokerSchedule { targets, schedule: Schedule::new(rate, index, broker_count) };
     let context = Arc::new(SendContext {
@@ -116,7 +117,7 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
         cluster.spawn_worker(worker.run());
     }
     let overdue = move || context.overdue();
-    let send_state = SendState { is_open_loop: rate.is_some(), overdue: Box::new(overdue), stored_count };
+    let send_state = SendState { is_open_loop: rate.is_some(), overdue: Box::new(overdue), stored_message_counter };
     Ok(RunningLoad { cluster, targets, recorders, completion, send_state: Some(send_state) })
 }
 
@@ -126,7 +127,7 @@ pub(super) struct SendState {
     /// Returns, for each broker, the requests that are due but not yet sent.
     pub(super) overdue: Box<dyn Fn() -> Vec<Option<Overdue>> + Send + Sync>,
     /// Counts the stored messages in one-way mode, where brokers send no responses.
-    pub(super) stored_count: Option<StoredCount>,
+    pub(super) stored_message_counter: Option<StoredMessageCounter>,
 }
 
 impl SendContext {
@@ -197,7 +198,7 @@ impl Worker {
     fn advance_slots(&mut self, now: Now) {
         let late = self.slots.advance(&self.context.brokers[self.recorder_key.0].schedule, now.elapsed);
         if late > 0 {
-            self.record(|interval| interval.late += late);
+            self.record(|interval| interval.sent_late += late);
         }
     }
 

@@ -16,19 +16,22 @@ const SETTLE_TIME: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The target queues of each broker, and the sum of their max offsets before the load.
-pub(super) struct StoredCount {
+pub(super) struct StoredMessageCounter {
     brokers: Vec<Vec<TargetQueue>>,
     initial_sums: Vec<u64>,
 }
 
-impl StoredCount {
+impl StoredMessageCounter {
     /// Takes the initial counts. Must be called before the load starts.
-    pub(super) async fn take_baseline(cluster: &Cluster, brokers: &[Vec<TargetQueue>]) -> Result<StoredCount, Error> {
+    pub(super) async fn take_baseline(
+        cluster: &Cluster,
+        brokers: &[Vec<TargetQueue>],
+    ) -> Result<StoredMessageCounter, Error> {
         let mut initial_sums = Vec::new();
         for targets in brokers {
             initial_sums.push(fetch_max_offset_sum(cluster, targets).await?);
         }
-        Ok(StoredCount { brokers: brokers.to_vec(), initial_sums })
+        Ok(StoredMessageCounter { brokers: brokers.to_vec(), initial_sums })
     }
 
     /// Waits until the brokers have stored the messages still in transit, that is, until their max offsets stop

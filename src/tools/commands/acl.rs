@@ -133,7 +133,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
 }
 
 async fn show(user: Option<&str>, scope: ScopeOptions, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
-    let users = out.warn_and_unwrap(admin.users(user, &scope.into()).await?);
+    let users = out.warn_and_take_value(admin.users(user, &scope.into()).await?);
     out.show(&users, |out| out.table(&table(&users)))
 }
 
@@ -174,7 +174,7 @@ async fn explain(arguments: Explain, admin: &AdminClient, out: &mut Output) -> R
         action: arguments.action.name(),
         source_ip: source_ip.as_deref(),
     };
-    let explanations = out.warn_and_unwrap(admin.explain_access(&query, &arguments.scope.into()).await?);
+    let explanations = out.warn_and_take_value(admin.explain_access(&query, &arguments.scope.into()).await?);
     if explanations.iter().any(|explanation| !explanation.is_allowed) {
         out.set_failure_exit_code();
     }

@@ -86,7 +86,7 @@ struct Resent<'a> {
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { group } => {
-            let mut queues = out.warn_and_unwrap(admin.dead_letter_queues().await?);
+            let mut queues = out.warn_and_take_value(admin.dead_letter_queues().await?);
             queues.retain(|queue| group.as_ref().is_none_or(|group| *group == queue.group));
             out.show(&queues, |out| {
                 // A leading `>` aligns the column to the right.
@@ -120,19 +120,19 @@ async fn allow_missing_topic(
     if !matches!(result, Err(Error::Admin(admin::Error::NotFound { kind: "topic", .. }))) {
         return result;
     }
-    out.warn_and_unwrap(admin.group(group).await?);
+    out.warn_and_take_value(admin.group(group).await?);
     out.note(format_args!("Group {group} has no dead letters."));
     Ok(())
 }
 
 async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let Resend { group, count, id, dry_run, .. } = arguments;
-    let from = arguments.from.map(|from| from.at(admin.now()));
+    let from = arguments.from.map(|from| from.resolve(admin.now()));
     let mode = arguments.mode.map(|mode| match mode {
         Mode::Pull => ConsumeMode::Pull,
         Mode::Pop => ConsumeMode::Pop,
     });
-    let mut resender = out.warn_and_unwrap(admin.resender(group, from, id.as_deref(), mode).await?);
+    let mut resender = out.warn_and_take_value(admin.resender(group, from, id.as_deref(), mode).await?);
     let total = resender.remaining().min(count.unwrap_or(u64::MAX));
     if !dry_run && total > 0 {
         let letters = id.as_ref().map_or_else(|| format::count(total, "dead letter"), |id| format!("message {id}"));
@@ -193,7 +193,7 @@ async fn resend_dead_letters(arguments: &Resend, resender: &mut Resender, out: &
         out.progress().set(resent);
         let topic = dead_letter.original_topic(&arguments.group);
         if out.is_json() {
-            out.report_change(&Resent {
+            out.print_json_line(&Resent {
                 id: &dead_letter.id,
                 broker: &dead_letter.broker,
                 topic,

@@ -79,12 +79,12 @@ struct Reset {
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { all } => {
-            let mut groups = out.warn_and_unwrap(admin.groups(all).await?);
+            let mut groups = out.warn_and_take_value(admin.groups(all).await?);
             groups.sort_by_key(|group| Reverse(group.lag));
             out.show(&groups, |out| out.table(&list_table(&groups)))
         }
         Action::Show { group } => {
-            let group = out.warn_and_unwrap(admin.group(&group).await?);
+            let group = out.warn_and_take_value(admin.group(&group).await?);
             out.show(&group, |out| print_group(&group, out))
         }
         Action::Create { group, max_retries, ordered, scope } => {
@@ -104,13 +104,13 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
 
 async fn reset(arguments: Reset, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let Reset { group, to, topic, dry_run, yes } = arguments;
-    let plan = out.warn_and_unwrap(admin.plan_reset(&group, topic.as_deref(), to.at(admin.now())).await?);
+    let plan = out.warn_and_take_value(admin.plan_reset(&group, topic.as_deref(), to.resolve(admin.now())).await?);
     let mut changes: Vec<OffsetChange> = plan.changes().cloned().collect();
     if dry_run {
         out.note(format_args!("This would {}. Nothing was changed.", describe_reset(&group, &plan)));
     } else {
         out.confirm(yes, describe_reset(&group, &plan))?;
-        changes = out.warn_and_unwrap(admin.reset(&plan).await);
+        changes = out.warn_and_take_value(admin.reset(&plan).await);
         if changes.is_empty() {
             return Err(Error::Failed("no broker has confirmed the reset".to_owned()));
         }

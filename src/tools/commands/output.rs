@@ -113,7 +113,7 @@ impl Output {
 
     /// Prints and flushes one line of JSON for an action that a command has just performed, such as a sent message. A
     /// closed pipe is ignored, so that the command still performs its remaining actions.
-    pub fn report_change(&mut self, action: &impl Serialize) -> Result<(), Error> {
+    pub fn print_json_line(&mut self, action: &impl Serialize) -> Result<(), Error> {
         ignore_closed_pipe(self.json(action).and_then(|()| self.flush()))
     }
 
@@ -158,16 +158,16 @@ impl Output {
     }
 
     /// Unwraps a result that was collected from several brokers, and prints a warning for each broker that failed.
-    pub fn warn_and_unwrap<T>(&mut self, partial: Partial<T>) -> T {
+    pub fn warn_and_take_value<T>(&mut self, partial: Partial<T>) -> T {
         for error in partial.errors {
             self.warn(format_args!("the result is incomplete: {error}"));
         }
         partial.value
     }
 
-    /// Like `warn_and_unwrap`, for a command that continues with an empty list if the whole query has failed.
+    /// Like `warn_and_take_value`, for a command that continues with an empty list if the whole query has failed.
     pub fn warn_and_continue<T>(&mut self, result: Result<Partial<Vec<T>>, admin::Error>) -> Vec<T> {
-        self.warn_and_unwrap(result.unwrap_or_else(|error| Partial { value: Vec::new(), errors: vec![error] }))
+        self.warn_and_take_value(result.unwrap_or_else(|error| Partial { value: Vec::new(), errors: vec![error] }))
     }
 
     pub fn is_incomplete(&self) -> bool {

@@ -126,7 +126,7 @@ impl Selection {
         if let Some(id) = &self.id {
             filter = filter.with_id(id);
         }
-        let from = self.from.at(admin.now());
+        let from = self.from.resolve(admin.now());
         Ok(ReadOptions { from, follow: self.follow || from == Position::Last, filter, group: self.as_group.clone() })
     }
 }

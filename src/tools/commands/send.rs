@@ -166,7 +166,7 @@ impl Sender {
             out.progress().set(self.sent);
             let receipt = self.last_receipt.insert(receipt);
             if out.is_json() {
-                out.report_change(receipt)?;
+                out.print_json_line(receipt)?;
             }
         }
         Ok(())

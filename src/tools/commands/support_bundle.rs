@@ -59,7 +59,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     if !facts.brokers.is_empty() {
         let include_internal = true;
         topics = out.warn_and_continue(admin.topics(include_internal).await);
-        producers = out.warn_and_unwrap(top::producers(admin).await?);
+        producers = out.warn_and_take_value(top::producers(admin).await?);
     }
     let mut brokers = Vec::new();
     for facts in &facts.brokers {

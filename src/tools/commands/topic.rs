@@ -1,7 +1,7 @@
 //! `mqcontainer topic`: lists, shows, creates, updates and deletes topics.
 //!
-//! A `Partial` result holds what some brokers returned and the errors of the others. `Output::warn_and_unwrap` warns
-//! about those errors and returns the value.
+//! A `Partial` result holds what some brokers returned and the errors of the others. `Output::warn_and_take_value`
+//! warns about those errors and returns the value.
 
 use std::collections::BTreeSet;
 
@@ -121,7 +121,7 @@ struct TopicWithGroups {
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { all } => {
-            let topics = out.warn_and_unwrap(admin.topics(all).await?);
+            let topics = out.warn_and_take_value(admin.topics(all).await?);
             out.show(&topics, |out| out.table(&list_table(&topics)))
         }
         Action::Show { topic } => {
@@ -134,7 +134,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             if topic.errors.is_empty() {
                 topic.errors = groups.errors;
             }
-            let shown = TopicWithGroups { topic: out.warn_and_unwrap(topic), groups: groups.value };
+            let shown = TopicWithGroups { topic: out.warn_and_take_value(topic), groups: groups.value };
             out.show(&shown, |out| print_topic(&shown, out))
         }
         Action::Create { topic, settings, scope } => {
@@ -217,7 +217,7 @@ pub(super) fn print_applied(subject: &str, mut result: Partial<Vec<Applied>>, ou
         }
         return Err(last.into());
     }
-    let applied = out.warn_and_unwrap(result);
+    let applied = out.warn_and_take_value(result);
     out.show(&applied, |out| {
         let verbs = [
             (Change::Created, "Created"),

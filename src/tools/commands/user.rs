@@ -1,7 +1,7 @@
 //! `mqcontainer user`: lists, shows, creates, updates and deletes users.
 //!
-//! A `Partial` result holds what some brokers returned and the errors of the others. `Output::warn_and_unwrap` warns
-//! about those errors and returns the value.
+//! A `Partial` result holds what some brokers returned and the errors of the others. `Output::warn_and_take_value`
+//! warns about those errors and returns the value.
 
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -95,11 +95,11 @@ struct Update {
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     match arguments.action {
         Action::List { scope } => {
-            let users = out.warn_and_unwrap(admin.users(None, &scope.into()).await?);
+            let users = out.warn_and_take_value(admin.users(None, &scope.into()).await?);
             out.show(&users, |out| out.table(&table(&users)))
         }
         Action::Show { user, scope } => {
-            let users = out.warn_and_unwrap(admin.users(Some(&user), &scope.into()).await?);
+            let users = out.warn_and_take_value(admin.users(Some(&user), &scope.into()).await?);
             out.show(&users, |out| out.table(&table(&users)).and_then(|()| out.section(&acl::table(&users))))
         }
         Action::Create { user, password_file, is_super, scope } => {
@@ -148,7 +148,7 @@ fn print_change(
         out.note("The password is valid only if the change was applied.");
     }
     if out.is_json() && !result.value.is_empty() {
-        let brokers = out.warn_and_unwrap(result);
+        let brokers = out.warn_and_take_value(result);
         return out.json(
             &json!({ "user": user, "password": generated_password.as_ref().map(Secret::expose), "brokers": brokers }),
         );

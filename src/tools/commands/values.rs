@@ -38,7 +38,7 @@ pub(super) enum PositionOption {
 
 impl PositionOption {
     /// Returns the position, converting an age to the time `now - age`.
-    pub fn at(self, now: Millis) -> Position {
+    pub fn resolve(self, now: Millis) -> Position {
         match self {
             PositionOption::Absolute(position) => position,
             PositionOption::Ago(age) => {
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     fn position(text: &str) -> Option<Position> {
-        parse_position(text).ok().map(|position| position.at(Millis(1_000_000)))
+        parse_position(text).ok().map(|position| position.resolve(Millis(1_000_000)))
     }
 
     #[test]

@@ -32,7 +32,7 @@ const PHYSICAL_OFFSET_FIELD_START: usize = 28;
 pub(super) struct Relocation {
     /// If the record starts a new file, the position of the blank marker (RocketMQ's end-of-file record) that ends the
     /// previous file.
-    pub(super) blank: Option<PhysicalOffset>,
+    pub(super) blank_marker_at: Option<PhysicalOffset>,
     /// The record's offset in the new log.
     pub(super) at: PhysicalOffset,
 }
@@ -89,8 +89,8 @@ impl Relocator {
     pub(super) fn relocate(&mut self, record: &RecordView<'_>, out: &mut BytesMut) -> Relocation {
         let size = i64::try_from(record.bytes.len()).unwrap_or(i64::MAX);
         let remaining = self.segment_bytes - self.end.0.rem_euclid(self.segment_bytes);
-        let blank = (size.saturating_add(BLANK_SIZE as i64) > remaining).then_some(self.end);
-        let at = if blank.is_some() { self.end + remaining } else { self.end };
+        let blank_marker_at = (size.saturating_add(BLANK_SIZE as i64) > remaining).then_some(self.end);
+        let at = if blank_marker_at.is_some() { self.end + remaining } else { self.end };
         let start = out.len();
         out.extend_from_slice(record.bytes);
         let moved = &mut out[start..];
@@ -106,7 +106,7 @@ impl Relocator {
             self.record_half_message(record.physical_offset, at);
         }
         self.end = at + size;
-        Relocation { blank, at }
+        Relocation { blank_marker_at, at }
     }
 
     fn record_half_message(&mut self, old: PhysicalOffset, new: PhysicalOffset) {
@@ -172,9 +172,10 @@ mod tests {
         let first = record(2048 + 48, &message);
         let size = first.len() as i64;
         let second = record(2048 + 96 + size, &message);
-        let expected = (Relocation { blank: None, at: PhysicalOffset(2048) }, record(2048, &message));
+        let expected = (Relocation { blank_marker_at: None, at: PhysicalOffset(2048) }, record(2048, &message));
         assert_eq!(relocate(&mut relocator, &first), expected);
-        let expected = (Relocation { blank: None, at: PhysicalOffset(2048 + size) }, record(2048 + size, &message));
+        let expected =
+            (Relocation { blank_marker_at: None, at: PhysicalOffset(2048 + size) }, record(2048 + size, &message));
         assert_eq!(relocate(&mut relocator, &second), expected);
     }
 
@@ -191,7 +192,8 @@ mod tests {
             let (relocation, _) =
                 relocate(&mut relocator, &record(9999, &Message { body: &body, ..Message::default() }));
             let at = if blank { 2 * SEGMENT } else { SEGMENT };
-            let expected = Relocation { blank: blank.then_some(PhysicalOffset(SEGMENT)), at: PhysicalOffset(at) };
+            let expected =
+                Relocation { blank_marker_at: blank.then_some(PhysicalOffset(SEGMENT)), at: PhysicalOffset(at) };
             assert_eq!(relocation, expected);
         }
     }
@@ -250,7 +252,7 @@ mod tests {
                 prop_assert!(relocation.at.0 < old_end + 48);
                 let (remaining, needed_in_file) = (SEGMENT - new_end.rem_euclid(SEGMENT), relocation.at.0.rem_euclid(SEGMENT) + size + 8);
                 prop_assert!(needed_in_file <= SEGMENT, "a blank marker fits after the record");
-                match relocation.blank {
+                match relocation.blank_marker_at {
                     None => prop_assert_eq!(relocation.at.0, new_end),
                     Some(blank) => prop_assert_eq!((blank.0, relocation.at.0), (new_end, new_end + remaining)),
                 }

@@ -27,7 +27,8 @@ pub(super) fn members_table(lines: &[MemberLine<'_>], chosen: usize) -> String {
     for line in lines {
         let number = |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
         let root = line.root.display().to_string();
-        let (term, index) = (line.candidate.last.map(|last| last.term), line.candidate.last.map(|last| last.index));
+        let (term, index) =
+            (line.candidate.last_entry.map(|last| last.term), line.candidate.last_entry.map(|last| last.index));
         let _ = writeln!(
             text,
             "{root:width$}  {:>9}  {:>10}  {:>9}  {:>12}  {}",
@@ -54,8 +55,8 @@ fn reason(lines: &[MemberLine<'_>], chosen: usize) -> &'static str {
     let candidate = |line: &MemberLine<'_>| line.candidate;
     let Some(chosen_candidate) = lines.get(chosen).map(candidate) else { return "" };
     let others = || lines.iter().enumerate().filter(|(number, _)| *number != chosen).map(|(_, line)| line.candidate);
-    let term = chosen_candidate.last.map(|last| last.term);
-    let equal_logs = || others().filter(|other| other.last == chosen_candidate.last);
+    let term = chosen_candidate.last_entry.map(|last| last.term);
+    let equal_logs = || others().filter(|other| other.last_entry == chosen_candidate.last_entry);
     if equal_logs().next().is_some() {
         match equal_logs().all(|other| {
             (other.votes, other.self_vote_term) < (chosen_candidate.votes, chosen_candidate.self_vote_term)
@@ -63,7 +64,7 @@ fn reason(lines: &[MemberLine<'_>], chosen: usize) -> &'static str {
             true => "no other log is newer, and it led the group last, so its topics and offsets are the newest",
             false => "no other log is newer, and it was named first",
         }
-    } else if others().all(|other| other.last.map(|last| last.term) < term) {
+    } else if others().all(|other| other.last_entry.map(|last| last.term) < term) {
         "its last term is the latest"
     } else {
         "it has the highest index among the logs with the latest term"
@@ -190,8 +191,12 @@ mod tests {
     /// Returns a member whose last entry is `last`, given as (term, index).
     fn line(root: &'static str, last: Option<(i64, i64)>, crashed: bool) -> MemberLine<'static> {
         let last = last.map(|(term, index)| EntryId { term, index });
-        let candidate =
-            Candidate { last, votes: 0, self_vote_term: None, committed_index: last.map_or(-1, |last| last.index - 2) };
+        let candidate = Candidate {
+            last_entry: last,
+            votes: 0,
+            self_vote_term: None,
+            committed_index: last.map_or(-1, |last| last.index - 2),
+        };
         MemberLine { root: Path::new(root), candidate, term: last.map(|last| last.term + 1), crashed }
     }
 

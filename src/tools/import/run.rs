@@ -153,8 +153,11 @@ impl Import<'_> {
 
     fn settings(&self, context: &mut ImportContext<'_>) -> Result<Settings, ImportError> {
         let conf = self.arguments.conf.as_ref().map(|conf| context.host_env.current_dir.join(conf));
-        let input =
-            SettingsInput { conf: conf.as_deref(), delay_levels: self.arguments.delay_levels.as_deref(), to: self.to };
+        let input = SettingsInput {
+            conf: conf.as_deref(),
+            delay_levels: self.arguments.delay_levels.as_deref(),
+            new_store_root: self.to,
+        };
         let settings = settings::settings(&input, self.source, context.disk.as_ref(), context.host_env)?;
         for warning in &settings.warnings.0 {
             (context.log)(&format!("warning: {warning}"));
@@ -373,7 +376,7 @@ impl<'a> Copier<'a> {
         self.stats.add_record(&record, self.now);
         let mut moved = bytes::BytesMut::new();
         let relocation = self.relocator.relocate(&record, &mut moved);
-        if relocation.blank.is_some() {
+        if relocation.blank_marker_at.is_some() {
             self.output.end_file()?;
         }
         match record::parse_at(&moved, relocation.at, BodyCrc::Check) {

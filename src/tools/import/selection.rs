@@ -6,10 +6,10 @@
 
 use crate::protocol::dledger_entry::EntryId;
 
-/// The election state and committed index of one member of the DLedger group. `last` is the last entry of its log.
+/// The election state and committed index of one member of the DLedger group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
-    pub(super) last: Option<EntryId>,
+    pub(super) last_entry: Option<EntryId>,
     /// Number of supplied members whose last vote was for this member. The last leader won a majority, so more votes
     /// make it more likely that this member was that leader.
     pub(super) votes: usize,
@@ -22,7 +22,7 @@ pub(super) struct Candidate {
 
 /// Returns the position in `members` of the member to import. The first member wins a tie.
 pub(super) fn index_of_newest(members: &[Candidate]) -> usize {
-    let rank = |index: usize| (members[index].last, members[index].votes, members[index].self_vote_term);
+    let rank = |index: usize| (members[index].last_entry, members[index].votes, members[index].self_vote_term);
     (1..members.len()).fold(0, |best, index| if rank(index) > rank(best) { index } else { best })
 }
 
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     fn ending_at(term: i64, index: i64) -> Candidate {
-        Candidate { last: Some(EntryId { term, index }), votes: 0, self_vote_term: None, committed_index: -1 }
+        Candidate { last_entry: Some(EntryId { term, index }), votes: 0, self_vote_term: None, committed_index: -1 }
     }
 
     /// Returns `candidate` after it voted for itself in `self_vote_term` and received `votes` votes.
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn members_rank_by_term_index_leadership_and_argument_order() {
         let check = |members: &[Candidate], chosen: usize| assert_eq!(index_of_newest(members), chosen, "{members:?}");
-        let empty = Candidate { last: None, ..ending_at(0, 0) };
+        let empty = Candidate { last_entry: None, ..ending_at(0, 0) };
         check(&[ending_at(1, 10)], 0);
         check(&[with_votes(ending_at(1, 10), 2, 3), ending_at(1, 12), ending_at(1, 11)], 1);
         check(&[with_votes(ending_at(1, 90), 2, 1), ending_at(2, 12)], 1);

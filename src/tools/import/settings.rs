@@ -26,7 +26,7 @@ pub(super) struct SettingsInput<'a> {
     /// The broker's `messageDelayLevel` setting: the delay of each level.
     pub(super) delay_levels: Option<&'a str>,
     /// The root directory of the new store.
-    pub(super) to: &'a Path,
+    pub(super) new_store_root: &'a Path,
 }
 
 /// Generates the container.toml lines and parses them.
@@ -42,11 +42,11 @@ pub(super) fn settings(
     if let Some(conf) = input.conf {
         lines.push(format!("include = {}", path(conf)));
         lines.push("enableDLegerCommitLog = false".to_owned());
-        lines.push(format!("storePathCommitLog = {}", path(&input.to.join("commitlog"))));
+        lines.push(format!("storePathCommitLog = {}", path(&input.new_store_root.join("commitlog"))));
     } else {
         lines.push(format!("brokerName = {}", toml_string(PLACEHOLDER_BROKER_NAME)));
     }
-    lines.push(format!("storePathRootDir = {}", path(input.to)));
+    lines.push(format!("storePathRootDir = {}", path(input.new_store_root)));
     lines.push(format!("mappedFileSizeCommitLog = {}", source.dledger_log.file_bytes()));
     if let Some(bytes) = queue_file_bytes(disk, &source.root)? {
         lines.push(format!("mappedFileSizeConsumeQueue = {bytes}"));

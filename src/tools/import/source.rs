@@ -121,7 +121,7 @@ impl Source {
     pub(super) fn candidate(&self, all: &[Source]) -> Candidate {
         let votes = all.iter().filter(|other| self.id.is_some() && other.voted_for == self.id).count();
         Candidate {
-            last: self.end.last,
+            last_entry: self.end.last,
             votes,
             self_vote_term: self.term.filter(|_| self.voted_for_itself()),
             committed_index: self.committed_index,

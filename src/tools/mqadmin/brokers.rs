@@ -30,7 +30,7 @@ impl Selection {
             return Ok(vec![Broker::from_address(address)]);
         }
         let masters = admin.masters(&self.scope()).await?;
-        Ok(if masters.value.is_empty() { masters.into_complete()? } else { out.warn_and_unwrap(masters) })
+        Ok(if masters.value.is_empty() { masters.into_complete()? } else { out.warn_and_take_value(masters) })
     }
 
     /// Returns the broker of `-b`, or else all brokers of the cluster, each master before its slaves.
@@ -44,7 +44,7 @@ impl Selection {
 
 /// Returns a broker to query for each broker name in the route of `topic`.
 pub(super) async fn hosting_topic(topic: &str, admin: &AdminClient, out: &mut Output) -> Result<Vec<Broker>, Error> {
-    Ok(out.warn_and_unwrap(admin.brokers_to_query_for(topic, &Scope::default()).await?))
+    Ok(out.warn_and_take_value(admin.brokers_to_query_for(topic, &Scope::default()).await?))
 }
 
 /// Runs `request` for all `brokers` concurrently, returns the successful results and warns about the others.

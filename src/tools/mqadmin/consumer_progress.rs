@@ -80,7 +80,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             brokers::hosting_topic(cluster, admin, out).await?
         }
         (Some(topic), _) => brokers::hosting_topic(topic, admin, out).await?,
-        (None, _) => out.warn_and_unwrap(admin.brokers_to_query().await?),
+        (None, _) => out.warn_and_take_value(admin.brokers_to_query().await?),
     };
     let mut progress = Progress::default();
     let fetch = async |broker: &Broker| Progress::fetch(admin, broker, group, topic).await;
@@ -107,7 +107,7 @@ async fn client_ips(
 ) -> Result<BTreeMap<MessageQueue, String>, Error> {
     let queues = match admin.group(group).await {
         Err(admin::Error::NotFound { .. }) => Vec::new(),
-        result => out.warn_and_unwrap(result?).queues,
+        result => out.warn_and_take_value(result?).queues,
     };
     let holders = queues.into_iter().filter_map(|lag| {
         let ip = lag.client_id?.split('@').next()?.to_owned();
@@ -164,7 +164,7 @@ async fn print_all_groups(admin: &AdminClient, out: &mut Output) -> Result<(), E
     // `%RETRY%group+topic`.
     let names: BTreeSet<&str> =
         topics.iter().filter_map(|topic| topic.strip_prefix(topic_name::RETRY_PREFIX)?.split('+').next()).collect();
-    let brokers = if names.is_empty() { Vec::new() } else { out.warn_and_unwrap(admin.brokers_to_query().await?) };
+    let brokers = if names.is_empty() { Vec::new() } else { out.warn_and_take_value(admin.brokers_to_query().await?) };
     let fetch_all = async |broker: &Broker| {
         let mut on_broker = Vec::new();
         for name in &names {

@@ -25,6 +25,6 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         out.line(format!("delete topic [{topic}] from cluster [{cluster}] success."))?;
         return out.line(format!("delete topic [{topic}] from NameServer success."));
     }
-    out.warn_and_unwrap(deletion);
+    out.warn_and_take_value(deletion);
     Ok(())
 }

@@ -109,7 +109,7 @@ async fn put_broker_order(
     };
     let entry = format!("{}:{}", group.primary.name, config.write_queue_nums);
     let stored = admin.kv_config(ORDER_TOPICS, &config.topic_name).await?.unwrap_or_default();
-    out.warn_and_unwrap(admin.put_kv_config(ORDER_TOPICS, &config.topic_name, &with_entry(&stored, &entry)).await?);
+    out.warn_and_take_value(admin.put_kv_config(ORDER_TOPICS, &config.topic_name, &with_entry(&stored, &entry)).await?);
     Ok(format!("set broker orderConf. isOrder=true, orderConf=[{entry}]"))
 }
 
@@ -139,7 +139,7 @@ async fn put_cluster_order(
     let is_in_cluster = |entry: &&str| entry.split(':').next().is_some_and(|name| entries.contains_key(name));
     let kept = stored.split(';').filter(is_in_cluster).collect::<Vec<_>>().join(";");
     let order = entries.values().fold(kept, |order, entry| with_entry(&order, entry));
-    out.warn_and_unwrap(admin.put_kv_config(ORDER_TOPICS, &config.topic_name, &order).await?);
+    out.warn_and_take_value(admin.put_kv_config(ORDER_TOPICS, &config.topic_name, &order).await?);
     Ok(format!("set cluster orderConf. isOrder=true, orderConf=[{order}]"))
 }
 

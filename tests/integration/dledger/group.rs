@@ -284,7 +284,7 @@ pub async fn start(
     let channels = PeerChannels {
         listener: Listener::Port(listening?),
         link_security: LinkSecurity::unsecured(env),
-        server_client: client.clone(),
+        namesrv_and_controller_client: client.clone(),
         client,
         upstream: Arc::new(watch::channel(Upstream::default()).0),
         members: watch::channel(None).1,

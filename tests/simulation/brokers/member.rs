@@ -216,7 +216,7 @@ impl RunningBroker {
         }
         self.replication_status = self.machine.core.ha.catch_up_status(&self.machine.core.turn);
         self.log = self.machine.log_state();
-        self.log.rejected_frames += self.refused_frames;
+        self.log.rejected_writes += self.refused_frames;
         match self.bug {
             Some(Bug::ReportBeforeFlush) => self.log.durable = self.log.end,
             Some(Bug::AcceptFollowersEarly) => self.log.accepts_followers = true,
@@ -255,7 +255,7 @@ impl RunningBroker {
         match self.handshake.take() {
             None => HandshakeStep::Replicate,
             Some(Handshake::Truncate { to, refused, epochs })
-                if self.log.end > to && self.log.rejected_frames == refused =>
+                if self.log.end > to && self.log.rejected_writes == refused =>
             {
                 self.handshake = Some(Handshake::Truncate { to, refused, epochs });
                 HandshakeStep::Wait
@@ -277,7 +277,7 @@ impl RunningBroker {
 
     /// Returns whether a truncation of the log is in progress.
     pub fn is_truncating(&self) -> bool {
-        let is_finished = |to: PhysicalOffset, refused: u64| self.log.end <= to || self.log.rejected_frames != refused;
+        let is_finished = |to: PhysicalOffset, refused: u64| self.log.end <= to || self.log.rejected_writes != refused;
         matches!(&self.handshake, Some(Handshake::Truncate { to, refused, .. }) if !is_finished(*to, *refused))
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqcontainer::broker::Upstream;
-use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, ConfigFile, OffsetSearch, RequestId};
+use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, ConfigFile, RequestId, ResetLookup};
 use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Host, LogWrite, PrePersistHook};
@@ -46,9 +46,9 @@ pub struct Call {
 }
 
 /// Wraps the offset search of an offset reset as a `Scan`, so that every simulation can run it like any other scan.
-pub fn offset_search(search: OffsetSearch) -> Arc<dyn Scan> {
+pub fn offset_search(search: ResetLookup) -> Arc<dyn Scan> {
     #[derive(Debug)]
-    struct Search(OffsetSearch);
+    struct Search(ResetLookup);
 
     impl Scan for Search {
         fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {

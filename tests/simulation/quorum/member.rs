@@ -59,7 +59,7 @@ impl Member {
         let raft =
             Raft::new(raft::Options::default(), member_id, hard_state, store.committed(), now.steady, id as u64 + 7);
         let mut log = ReplicatedLog::new(EpochLog::new(epochs, EpochSeed::default()));
-        log.member = Some(quorum::Member::new(raft, member_id, "sum", now.steady));
+        log.raft_member = Some(quorum::Member::new(raft, member_id, "sum", now.steady));
         let mut member = Member {
             id: member_id,
             root: root.to_owned(),
@@ -78,7 +78,7 @@ impl Member {
     }
 
     pub fn is_leader(&self) -> bool {
-        self.log.member.as_ref().is_some_and(quorum::Member::has_leader_lease)
+        self.log.raft_member.as_ref().is_some_and(quorum::Member::has_leader_lease)
     }
 
     pub fn leader(&self) -> Option<MemberId> {
@@ -174,8 +174,8 @@ impl Member {
     pub fn replicate_from(&mut self, leader: &mut Member) {
         let Some((term, _)) = self.following else { return };
         let is_in_term = |member: &Option<quorum::Member>| member.as_ref().is_some_and(|member| member.term() == term);
-        let accepts_followers = leader.log.member.as_ref().is_some_and(quorum::Member::accepts_followers);
-        if !is_in_term(&leader.log.member) || !accepts_followers {
+        let accepts_followers = leader.log.raft_member.as_ref().is_some_and(quorum::Member::accepts_followers);
+        if !is_in_term(&leader.log.raft_member) || !accepts_followers {
             return;
         }
         let (own_end, leader_end) = (self.store.written(), leader.store.written());
@@ -193,7 +193,7 @@ impl Member {
             }
             self.log.epoch_log.adopt(Epochs::clone(leader_epochs));
             self.save_epochs();
-            self.handle_event(Event::Following { term, end: leader_end });
+            self.handle_event(Event::LeaderLinkEstablished { term, end: leader_end });
             leader.handle_event(Event::LinkOpened { member: self.id, term });
         }
         if let Some(bytes) =

@@ -192,7 +192,7 @@ impl NativeCluster {
                         events.push_back(Some(Event::TermOpened { term, start, end }));
                         events.push_back(Some(Event::Durable { end }));
                     }
-                    Action::Commit { .. } | Action::Members { .. } => {}
+                    Action::Commit { .. } | Action::MembershipChanged { .. } => {}
                 }
             }
         }

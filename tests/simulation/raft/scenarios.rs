@@ -39,7 +39,7 @@ impl TestNode {
                 }
                 Action::Send { to, message } => sent.push((to, message)),
                 Action::Commit { end } => self.committed = end.0,
-                Action::Lead { .. } | Action::Follow { .. } | Action::Members { .. } => {}
+                Action::Lead { .. } | Action::Follow { .. } | Action::MembershipChanged { .. } => {}
             }
         }
         sent

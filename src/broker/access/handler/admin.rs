@@ -101,7 +101,7 @@ impl Users {
             }
             Some(Destination::Master(master)) => self.forward(&master, command).await,
             Some(Destination::Stopped) => Err(stopping()),
-            None => Err(Error::Busy { reason: format!("{} cannot reach a master, try again", self.owner) }),
+            None => Err(Error::Busy { reason: format!("{} cannot reach a master, try again", self.broker_label) }),
         }
     }
 

@@ -93,7 +93,7 @@ impl Users {
         match session.role {
             SyncRole::Master { .. } => Ok(session.id),
             SyncRole::Slave { .. } if !self.config.uses_elections() => Ok(session.id),
-            _ => Err(Error::Busy { reason: format!("{} is not the master", self.owner) }),
+            _ => Err(Error::Busy { reason: format!("{} is not the master", self.broker_label) }),
         }
     }
 
@@ -115,7 +115,7 @@ impl Users {
             if is_durable && (now >= deadline || replicas.all_connected_have_saved(now, revision)) {
                 let count = replicas.not_fetching_users(&view).count();
                 if count > 0 {
-                    tracing::warn!(broker = %self.owner, count, "some replicas do not fetch users, because they run Java or an earlier release or lack a super user's key; apply each change to them too, with mqadmin -c");
+                    tracing::warn!(broker = %self.broker_label, count, "some replicas do not fetch users, because they run Java or an earlier release or lack a super user's key; apply each change to them too, with mqadmin -c");
                 }
                 return Ok(());
             }

@@ -47,7 +47,7 @@ pub(crate) struct Users {
     /// The clock, disk and task group. Tasks spawned through it end with the broker.
     env: Env,
     /// The broker's label in task names and log lines.
-    owner: Arc<str>,
+    broker_label: Arc<str>,
     /// A client without credentials. Each request is signed explicitly, or forwarded with its original signature.
     client: Client,
     storage: Storage,
@@ -83,7 +83,7 @@ impl Users {
     /// the broker.
     pub(crate) fn start(
         (config, context): (Arc<Broker>, AccessContext),
-        (env, owner): (Env, Arc<str>),
+        (env, broker_label): (Env, Arc<str>),
         storage: Storage,
         (client, actor): (&Client, Sender<Control>),
         sources: RoleSources,
@@ -92,7 +92,7 @@ impl Users {
             config,
             context,
             env,
-            owner,
+            broker_label,
             client: client.with_credentials(None),
             storage,
             actor,
@@ -147,7 +147,7 @@ impl Users {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        drop(self.env.tasks.spawn(TaskKind::Users, &self.owner, task));
+        drop(self.env.tasks.spawn(TaskKind::Users, &self.broker_label, task));
     }
 }
 

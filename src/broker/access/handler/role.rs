@@ -191,7 +191,7 @@ impl Users {
             }
             if self.group_view().await.is_ok_and(|view| view.may_give_up_on_reports()) {
                 if !self.storage.snapshot().table.is_empty() {
-                    tracing::warn!(broker = %self.owner, "too few replicas have reported their users; this master uses its own and merges theirs when they connect");
+                    tracing::warn!(broker = %self.broker_label, "too few replicas have reported their users; this master uses its own and merges theirs when they connect");
                 }
                 break;
             }

@@ -77,7 +77,7 @@ impl Users {
                     continue;
                 }
                 Err(Failure::Unavailable(reason)) => {
-                    tracing::debug!(broker = %self.owner, master, reason, "cannot fetch users from the master");
+                    tracing::debug!(broker = %self.broker_label, master, reason, "cannot fetch users from the master");
                     (None, RETRY_DELAY)
                 }
                 Err(Failure::Rejected(code, reason)) => {
@@ -87,7 +87,7 @@ impl Users {
             };
             self.set_link(Link::Down, upstream);
             if reason.is_some() && reason != last_failure {
-                tracing::warn!(broker = %self.owner, master, ?reason, "users are not replicated; this broker's credentials must be a super user of its master");
+                tracing::warn!(broker = %self.broker_label, master, ?reason, "users are not replicated; this broker's credentials must be a super user of its master");
                 last_failure = reason;
             }
             tokio::time::sleep(delay).await;
@@ -189,7 +189,7 @@ impl Users {
                 Ok(false) | Err(Failure::Unavailable(_)) => break,
                 Err(Failure::Rejected(..)) if !is_unsupported => break,
                 Err(Failure::Rejected(response::NO_PERMISSION, reason)) if poll == 0 => {
-                    tracing::warn!(broker = %self.owner, master, reason, "cannot fetch the users of the Java master; this broker's credentials must be a super user there");
+                    tracing::warn!(broker = %self.broker_label, master, reason, "cannot fetch the users of the Java master; this broker's credentials must be a super user there");
                 }
                 Err(Failure::Rejected(..)) => {}
             }

@@ -103,7 +103,7 @@ fn add_store_keys(turn: &Turn, table: &mut RuntimeInfoTable) {
     let timer_metrics = turn.view.timer_metrics().unwrap_or_default();
     table.insert("timerReadBehind", timer_metrics.dequeue_lag_millis / 1_000);
     table.insert("timerOffsetBehind", timer_metrics.enqueue_lag);
-    table.insert("timerCongestNum", timer_metrics.all.waiting.max(0));
+    table.insert("timerCongestNum", timer_metrics.totals.waiting.max(0));
     table.insert("timerEnqueueTps", format_args!("{}.0", timer_metrics.enqueue_rate));
     table.insert("timerDequeueTps", format_args!("{}.0", timer_metrics.dequeue_rate));
 }

@@ -199,7 +199,7 @@ fn topics_to_report(
     };
     candidates
         .into_iter()
-        .filter(|topic| crate::broker::metadata::handler::groups::may_consume(clients, group, topic))
+        .filter(|topic| crate::broker::metadata::handler::groups::is_subscribed_or_offline(clients, group, topic))
         .collect()
 }
 
@@ -220,7 +220,7 @@ pub(crate) fn broker_consume_stats(
         let topics = consumption.offsets.topics_of(group).filter_map(|topic| {
             let (topic, config) = catalogue.topic_or_light_queue(turn, topic).ok()?;
             let is_reported = (config.order || !header.is_order)
-                && crate::broker::metadata::handler::groups::may_consume(clients, group, &topic);
+                && crate::broker::metadata::handler::groups::is_subscribed_or_offline(clients, group, &topic);
             is_reported.then(|| reported_topic(stats, group, topic, config.write_queue_nums))
         });
         GroupTopics { group: Arc::clone(group), topics: topics.collect() }

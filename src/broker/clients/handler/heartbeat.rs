@@ -126,7 +126,7 @@ fn create_retry_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str, queue
         && !catalogue.uncommitted.is_full()
         && !catalogue.is_being_deleted(turn, &retry_topic);
     // A `%LMQ%` group gets no retry topic if its name contains characters that are illegal in a topic name.
-    if may_create && (!turn.serves_light_group(group) || topic_name::check_group(group).is_ok()) {
+    if may_create && (!turn.serves_lmq_group(group) || topic_name::check_group(group).is_ok()) {
         let mut topics = heartbeat.subscriptions.iter().flat_map(|subscriptions| subscriptions.keys());
         let ordered = topics.any(|topic| catalogue.topics.get(topic).is_some_and(|(_, topic)| topic.order));
         let sys_flag = if heartbeat.data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };

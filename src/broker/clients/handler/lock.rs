@@ -48,7 +48,7 @@ pub(crate) fn lock_queues(
     }
     let other_brokers = ha.other_members(turn);
     let vote_request = peer_request(request::LOCK_BATCH_MQ, &lock_request);
-    match clients.votes.begin(to, lock_request, granted, other_brokers.len(), quorum) {
+    match clients.lock_votes.begin(to, lock_request, granted, other_brokers.len(), quorum) {
         Some(outcome) => finish_vote(clients, ha, turn, to, outcome, actions),
         None => call_members(other_brokers, &vote_request, &AfterCall::Lock { to }, actions),
     }
@@ -67,7 +67,7 @@ pub(in crate::broker) fn on_vote_response(
     let response = response.ok().filter(|response| response.code == response::SUCCESS);
     let granted = response.and_then(|response| json::from_java::<LockResponse>(&response.body.to_bytes()).ok());
     let granted: BTreeSet<LockedQueue> = granted.unwrap_or_default().locked;
-    if let Some(outcome) = clients.votes.record_response(to, granted) {
+    if let Some(outcome) = clients.lock_votes.record_response(to, granted) {
         finish_vote(clients, ha, turn, to, outcome, actions);
     }
 }

@@ -52,10 +52,10 @@ fn take_actions(broker: &mut TestBroker) -> Vec<String> {
         Action::SetPresence(Presence::PreOnline { .. }) | Action::SaveEpochs { .. } | Action::RegisterTopics => None,
         Action::CallMember { address, command, .. } => Some(format!("{} to {address}", command.code)),
         Action::SetUpstream(upstream) => Some(format!("follow {:?} {:?}", upstream.address, upstream.ha_address)),
-        Action::Escape { message, queues, .. } => {
+        Action::Escape { message, write_queue_count, .. } => {
             let properties = String::from_utf8_lossy(&message.properties).replace(['\u{1}', '\u{2}'], " ");
             Some(format!(
-                "escape {} {} of {queues} x{} {properties}",
+                "escape {} {} of {write_queue_count} x{} {properties}",
                 message.topic, message.queue, message.reconsume_times
             ))
         }

@@ -98,7 +98,7 @@ impl Core {
     }
 
     /// Updates the replica with the current time, log offsets and replication links, and applies the result.
-    pub(in crate::broker) fn tick_replica(&mut self, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn tick_controller_replica(&mut self, actions: &mut Vec<Action>) {
         let Some(replica) = self.ha.controller_replica() else { return };
         let (term, previously_confirmed) = (replica.term(), replica.replication_state().confirmed);
 
@@ -123,9 +123,9 @@ impl Core {
 
         if let Some(replica) = self.ha.controller_replica.as_ref().filter(|replica| replica.is_leading()) {
             let end = replica.replication_state().confirmed;
-            self.responses
-                .slave_sync
-                .set_eligible_slaves(replica.as_master().into_iter().flat_map(|master| master.sync_state.electable()));
+            self.responses.slave_sync.set_eligible_slaves(
+                replica.as_master().into_iter().flat_map(|master| master.sync_state.electable_slaves()),
+            );
             if end > previously_confirmed {
                 actions.push(Action::Commit { end });
             }
@@ -150,7 +150,7 @@ impl Core {
         sessions.filter_map(link).collect()
     }
 
-    pub(in crate::broker) fn on_replica_response(
+    pub(in crate::broker) fn on_controller_mode_response(
         &mut self,
         response: (ReplicaCall, Result<Command, String>),
         actions: &mut Vec<Action>,
@@ -159,7 +159,7 @@ impl Core {
         self.with_replica(actions, |replica, effects| replica.on_response(now, response, effects));
     }
 
-    pub(in crate::broker) fn on_replica_file_saved(
+    pub(in crate::broker) fn on_controller_mode_file_saved(
         &mut self,
         file: ReplicaFile,
         result: Result<(), String>,
@@ -173,9 +173,9 @@ impl Core {
 
     /// Stops the replica. Its last heartbeat reports the shutdown, so the Controller can elect a new master without
     /// waiting for this replica's lease to expire.
-    pub(in crate::broker) fn stop_replica(&mut self, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn stop_controller_replica(&mut self, actions: &mut Vec<Action>) {
         self.with_replica(actions, Replica::finish_shutdown);
-        self.tick_replica(actions);
+        self.tick_controller_replica(actions);
     }
 
     /// Makes this replica the master once the epoch's first record is appended. This also runs if a full disk rejected

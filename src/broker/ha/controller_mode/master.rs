@@ -111,7 +111,7 @@ impl Master {
     pub fn may_write(&self, now: Moment) -> bool {
         self.phase == Phase::Leading
             && self.resigns_at.is_none()
-            && self.lease.is_valid(now, self.sync_state.electable())
+            && self.lease.is_valid(now, self.sync_state.electable_slaves())
     }
 
     /// Returns whether slaves may drop their earlier promises not to become master. That is safe once previous masters
@@ -170,7 +170,7 @@ impl Master {
     }
 
     fn request_promises(&mut self, now: Moment, effects: &mut Vec<Effect>) {
-        for slave in self.sync_state.electable() {
+        for slave in self.sync_state.electable_slaves() {
             if let Some(address) = self.slave_addresses.get(&slave) {
                 if !self.lease.try_begin_request(slave) {
                     continue;

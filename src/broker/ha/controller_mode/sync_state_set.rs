@@ -114,7 +114,7 @@ impl SyncStateTracker {
     }
 
     /// Returns the slaves that the Controller could elect: those in the agreed set or in an outstanding proposal.
-    pub fn electable(&self) -> impl Iterator<Item = BrokerId> {
+    pub fn electable_slaves(&self) -> impl Iterator<Item = BrokerId> {
         let proposed = self.proposed.iter().flat_map(|(ids, _)| ids).filter(|id| !self.agreed.contains(id));
         self.agreed.iter().chain(proposed).copied()
     }
@@ -131,7 +131,7 @@ impl SyncStateTracker {
 
     /// Returns the highest offset that at least `slave_count` electable slaves have acknowledged.
     pub fn offset_replicated_to(&self, slave_count: usize) -> PhysicalOffset {
-        let acked_offsets = || self.electable().map(|id| self.acked_offset(id));
+        let acked_offsets = || self.electable_slaves().map(|id| self.acked_offset(id));
         acked_offsets()
             .filter(|end| acked_offsets().filter(|other| other >= end).count() >= slave_count)
             .max()
@@ -176,7 +176,7 @@ impl SyncStateTracker {
             true => ends.flushed,
             false => ends.written,
         };
-        let awaited = self.electable().chain(self.desired.iter().copied());
+        let awaited = self.electable_slaves().chain(self.desired.iter().copied());
         self.confirm_offset =
             awaited.map(|id| self.acked_offset(id)).fold(own_limit, PhysicalOffset::min).max(self.confirm_offset);
     }
@@ -204,7 +204,7 @@ impl SyncStateTracker {
         {
             return None;
         }
-        let earlier = self.electable().filter(|id| !self.desired.contains(id));
+        let earlier = self.electable_slaves().filter(|id| !self.desired.contains(id));
         self.proposed = Some((earlier.chain(self.desired.iter().copied()).collect(), shrinks));
         self.proposal_in_flight = Some(self.desired.clone());
         let sync_state_set = self.desired.iter().chain([&self.own_id]).map(|id| id.0).collect();

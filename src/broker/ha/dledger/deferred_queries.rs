@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use crate::broker::engine::context::Turn;
 use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::error::Error;
-use crate::broker::offsets::reset_plan::OffsetSearch;
+use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::protocol::command::Command;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
@@ -31,7 +31,7 @@ pub struct DeferredQueries {
 #[derive(Debug)]
 struct DeferredReset {
     /// The lookup that converts the reset's timestamp into queue offsets.
-    search: OffsetSearch,
+    search: ResetLookup,
     /// The commit log offset up to which sends had been acknowledged when the reset arrived. The search starts once the
     /// log is dispatched up to this offset.
     end: PhysicalOffset,
@@ -69,18 +69,18 @@ pub(super) fn commit_unknown_error() -> Error {
 }
 
 impl DeferredQueries {
-    pub(super) fn is_full_of_resets(&self) -> bool {
+    pub(super) fn is_reset_queue_full(&self) -> bool {
         self.resets.len() >= WAITING_MAX
     }
 
     /// Holds the search of an offset reset until the log is dispatched up to `end`.
-    pub(super) fn defer_reset(&mut self, search: OffsetSearch, end: PhysicalOffset, now: Moment) {
+    pub(super) fn defer_reset(&mut self, search: ResetLookup, end: PhysicalOffset, now: Moment) {
         self.resets.push_back(DeferredReset { search, end, deadline: now.plus(WAIT_MILLIS) });
     }
 
     /// Removes the oldest reset if it is due. Returns its search with `true` if the search can start, or with `false`
     /// if the reset has timed out.
-    pub(super) fn pop_due_reset(&mut self, turn: &Turn) -> Option<(OffsetSearch, bool)> {
+    pub(super) fn pop_due_reset(&mut self, turn: &Turn) -> Option<(ResetLookup, bool)> {
         self.next_reset_deadline(turn).filter(|deadline| *deadline <= turn.time.steady)?;
         self.resets.pop_front().map(|reset| (reset.search, turn.view.dispatched() >= reset.end))
     }

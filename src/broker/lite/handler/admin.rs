@@ -10,13 +10,13 @@ use crate::broker::engine::action::Action;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::lite::ack::InheritedHandles;
-use crate::broker::lite::evictions::LITE_EVICTIONS;
+use crate::broker::lite::evictions::LITE_EVICTIONS_QUEUE;
 use crate::broker::lite::offset_reset::ResetScan;
 use crate::broker::lite::{attributes, journal};
 use crate::broker::metadata::Catalogue;
-use crate::broker::offsets::reset_plan::OffsetSearch;
+use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::protocol::headers::group_admin::CloneGroupOffsetRequest;
-use crate::store::{LITE_DELETIONS, LiteDeletion};
+use crate::store::{LITE_DELETIONS_QUEUE, LiteDeletion};
 
 /// Returns whether a group consumes a topic through its lite topics.
 pub(in crate::broker) fn consumes_lite_topics(catalogue: &Catalogue, group: &str, topic: &str) -> bool {
@@ -24,7 +24,7 @@ pub(in crate::broker) fn consumes_lite_topics(catalogue: &Catalogue, group: &str
 }
 
 /// Validates INVOKE_BROKER_TO_RESET_OFFSET for a group that consumes lite topics.
-pub(in crate::broker) fn check_reset(search: &OffsetSearch, has_queue_id: bool) -> Result<(), Error> {
+pub(in crate::broker) fn check_reset(search: &ResetLookup, has_queue_id: bool) -> Result<(), Error> {
     if has_queue_id {
         let reason = format!(
             "group {} consumes lite topics, for which a queue of the parent topic means nothing; reset it by time",
@@ -36,7 +36,7 @@ pub(in crate::broker) fn check_reset(search: &OffsetSearch, has_queue_id: bool) 
 }
 
 /// Returns the action that starts the offset reset of a group that consumes lite topics.
-pub(in crate::broker) fn reset_scan(search: OffsetSearch) -> Action {
+pub(in crate::broker) fn reset_scan(search: ResetLookup) -> Action {
     Action::Scan(Arc::new(ResetScan(search)))
 }
 
@@ -59,7 +59,7 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
     lite.subscriptions.remove_group(group);
     lite.leases.revoke_matching(|topic_group| *topic_group.group == *group);
     lite.evictions.clear_group(group);
-    journal::write(context, LITE_EVICTIONS, lite.evictions.take_pending_lines());
+    journal::write(context, LITE_EVICTIONS_QUEUE, lite.evictions.take_pending_lines());
     // If the group consumes lite topics, stop accepting inherited receipt handles (those issued before the last restart
     // or failover), so that an old handle cannot acknowledge a message for a recreated group. This invalidates the
     // inherited handles of all other groups too.
@@ -77,6 +77,6 @@ pub(in crate::broker) fn delete_lite_topics_of(core: &mut Core, topic: &str, act
     let is_parent = core.metadata.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent_topic(config));
     if is_parent && core.ha.dledger_member().is_none() {
         let (_, context) = &mut lite_and_context(core, actions);
-        journal::write(context, LITE_DELETIONS, [LiteDeletion::Parent(topic).to_string()]);
+        journal::write(context, LITE_DELETIONS_QUEUE, [LiteDeletion::Parent(topic).to_string()]);
     }
 }

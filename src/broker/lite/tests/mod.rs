@@ -30,7 +30,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{BrokerId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, records};
-use crate::store::{LITE_DELETIONS, LiteDeletion, ReadMode};
+use crate::store::{LITE_DELETIONS_QUEUE, LiteDeletion, ReadMode};
 
 /// A broker, and the newest receipt handle that its clients hold for each message.
 struct LiteFixture {

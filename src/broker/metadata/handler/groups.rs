@@ -180,7 +180,7 @@ pub(crate) fn clone_group_offset(
     };
     for topic in topics {
         let source_pair = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
-        let is_subscribed = header.offline || may_consume(&core.clients, source, &topic);
+        let is_subscribed = header.offline || is_subscribed_or_offline(&core.clients, source, &topic);
         if !is_subscribed || source == target || !core.consumption.offsets.contains(&source_pair) {
             continue;
         }
@@ -206,7 +206,7 @@ pub(crate) fn clone_group_offset(
 
 /// Returns whether the group subscribes to the topic. Returns true for an offline group, because its subscriptions are
 /// unknown.
-pub(crate) fn may_consume(clients: &Clients, group: &str, topic: &str) -> bool {
+pub(crate) fn is_subscribed_or_offline(clients: &Clients, group: &str, topic: &str) -> bool {
     let subscriptions = clients.consumers.get(group).map(|group| &group.subscriptions);
     subscriptions.is_none_or(|topics| topics.is_empty() || topics.contains_key(topic))
 }

@@ -96,7 +96,7 @@ impl Core {
             (ConfigFile::offsets(&self.turn.config.store), self.consumption.offsets.begin_persist()),
             (ConfigFile::DelayOffsets, Computation::ready(self.schedule.delays.begin_persist(self.turn.time.wall))),
         ];
-        let order_info = self.pop.order_info_to_import(self.turn.time.wall);
+        let order_info = self.pop.export_order_info(self.turn.time.wall);
         files.extend(order_info.map(|content| (ConfigFile::OrderInfo, Computation::ready(content))));
         files
     }

@@ -107,7 +107,7 @@ impl Core {
         self.pop.on_topic_deleted(topic, record_offset);
         self.lite.forget_topic(topic);
         for pull in self.consumption.pending_pulls.release_all(Some(topic)) {
-            actions.push(Action::Reply { to: pull.to, response: not_found_response(&self.turn, &pull) });
+            actions.push(Action::Reply { to: pull.request_id, response: not_found_response(&self.turn, &pull) });
         }
     }
 }

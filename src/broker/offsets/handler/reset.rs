@@ -19,7 +19,7 @@ use crate::broker::error::Error;
 use crate::broker::lite;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::offsets::TopicGroup;
-use crate::broker::offsets::reset_plan::{OffsetSearch, ResetTarget};
+use crate::broker::offsets::reset_plan::{ResetLookup, ResetTarget};
 use crate::broker::pull::handler::{offset_reset_response, read_again};
 use crate::broker::requests::Outcome;
 use crate::broker::responses::GatedResponse;
@@ -46,7 +46,7 @@ impl Core {
         // A newly elected master may not yet have dispatched all messages of earlier masters to its consume queues. A
         // reset to the end of a queue would then fail to skip those messages, so it is rejected. The POP state
         // (`leases`) is loaded only after that dispatch, so its presence shows that the queues are complete.
-        if self.ha.may_lag(&self.turn) && self.pop.leases().is_none() {
+        if self.ha.may_have_incomplete_queues(&self.turn) && self.pop.leases().is_none() {
             return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
         }
         let queue = header.queue_id.filter(|queue| queue.0 >= 0);
@@ -54,7 +54,7 @@ impl Core {
             let (topic, client) = (topic.to_string(), client.remote.to_string());
             return Err(Error::QueueIllegal { queue, topic, queues: config.read_queue_nums, client });
         }
-        let search = OffsetSearch {
+        let search = ResetLookup {
             request_id,
             group: group.clone(),
             topic: topic.clone(),
@@ -87,7 +87,7 @@ impl Core {
     pub(in crate::broker) fn on_reset_offsets_found(
         &mut self,
         now: Millis,
-        search: &OffsetSearch,
+        search: &ResetLookup,
         offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
         actions: &mut Vec<Action>,
     ) {
@@ -118,12 +118,12 @@ impl Core {
     fn apply_offset_reset(
         &mut self,
         now: Millis,
-        search: &OffsetSearch,
+        search: &ResetLookup,
         target: ResetTarget,
         offsets: &[(QueueId, QueueOffset)],
         actions: &mut Vec<Action>,
     ) {
-        let OffsetSearch { request_id, group, topic, .. } = search;
+        let ResetLookup { request_id, group, topic, .. } = search;
         tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
         self.consumption.recent_changes.record_reset(search);
         let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
@@ -135,8 +135,10 @@ impl Core {
         }
         for pull in self.consumption.pending_pulls.release_group(topic, group) {
             match self.consumption.offsets.take_reset(topic, group, pull.queue) {
-                Some(offset) => actions
-                    .push(Action::Reply { to: pull.to, response: offset_reset_response(&self.turn, &pull, offset) }),
+                Some(offset) => actions.push(Action::Reply {
+                    to: pull.request_id,
+                    response: offset_reset_response(&self.turn, &pull, offset),
+                }),
                 None => read_again(vec![pull], actions),
             }
         }

@@ -27,10 +27,10 @@ const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 /// # Errors
 /// [`Error::Busy`] if messages may be in flight but this master cannot cancel their delivery now, because it is still
 /// catching up with its group (pre-online) or Controller mode forbids it to write (fenced).
-pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
+pub fn hold_response_when_ready(core: &mut Core, to: RequestId) -> Result<(), Error> {
     if !core.ha.performs_master_duties(&core.turn) {
         if !core.turn.is_slave()
-            && ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets)
+            && ReviveLog::new(&core.turn).has_unfinished_records(&core.turn.view, &core.consumption.offsets)
         {
             let reason = "this broker does not serve consumers now, and messages may be in flight; try again";
             return Err(Error::Busy { reason: reason.to_owned() });
@@ -50,8 +50,8 @@ pub fn expect_response(core: &mut Core, to: RequestId) -> Result<(), Error> {
     Ok(())
 }
 
-/// Holds the response to a request that `expect_response` registered, instead of letting the broker send it now.
-/// Returns the response if it should be sent at once, because it is an error or the request was not registered.
+/// Holds the response to a request that `hold_response_when_ready` registered, instead of letting the broker send it
+/// now. Returns the response if it should be sent at once, because it is an error or the request was not registered.
 pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Option<Command> {
     let expected = core.pop.admin_responses.take_expected(to).filter(|_| response.code == response::SUCCESS);
     let Some(ExpectedResponse { service_id, mut files }) = expected else { return Some(response) };

@@ -85,7 +85,7 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     let (pop, mut cx) = split_core(core, actions);
     pop.apply_role(serves_consumers, &mut cx);
     if let Some(service) = &mut pop.service {
-        service.read_log(&mut cx);
+        service.read_revive_log(&mut cx);
         if let Some(content) = pop.order_info_to_import.take_if(|_| service.is_loaded) {
             service.import_order_info(&content, &cx);
         }
@@ -146,7 +146,7 @@ pub fn on_appended(core: &mut Core, tag: PopAppendTag, result: Result<Appended, 
         }
         // An in-flight message was copied because retention is about to delete its commit log file.
         (AppendPurpose::RetentionCopy { id, lease }, Some(service), result) => {
-            service.on_kept_copy_appended(id, lease, result, &cx)
+            service.on_retention_copy_appended(id, lease, result, &cx)
         }
         (AppendPurpose::RetryCopy { .. } | AppendPurpose::RetentionCopy { .. }, None, _) => {}
     }
@@ -161,11 +161,11 @@ pub fn retention_pin(core: &Core) -> Option<PhysicalOffset> {
         // topic has unfinished records.
         let may_serve = core.ha.performs_master_duties(&core.turn) || core.ha.links.leader_address.is_none();
         let has_unfinished_revive_records =
-            || ReviveLog::new(&core.turn).has_unfinished(&core.turn.view, &core.consumption.offsets);
+            || ReviveLog::new(&core.turn).has_unfinished_records(&core.turn.view, &core.consumption.offsets);
         return (may_serve && has_unfinished_revive_records()).then_some(PhysicalOffset(0));
     };
     let in_flight = service.leases.checkpoints().values().map(|checkpoint| checkpoint.min_physical_offset());
-    in_flight.chain(service.commit_rounds.retention_pin()).min()
+    in_flight.chain(service.offset_commits.retention_pin()).min()
 }
 
 fn respond_after_durable(

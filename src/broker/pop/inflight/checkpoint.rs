@@ -99,7 +99,7 @@ pub struct Checkpoint {
     /// The state of the messages.
     pub phase: Phase,
     /// Whether the next redelivery is exempt from being counted as an attempt.
-    pub is_suspended: bool,
+    pub skips_attempt_count: bool,
     /// Whether the checkpoint's ordered message was acknowledged while an earlier one was still unacknowledged.
     pub is_ack_deferred: bool,
     /// `attemptId` of the pop.
@@ -121,7 +121,7 @@ impl Checkpoint {
             pins_offset: key.is_ordered,
             key,
             leases,
-            is_suspended: false,
+            skips_attempt_count: false,
             is_ack_deferred: false,
             attempt_id: None,
             acks_due_by: None,

@@ -144,7 +144,7 @@ impl RecordBuilder<'_> {
             offset_deltas: leases.iter().map(|lease| lease.offset - key.start).collect(),
             invisible_time: Some(key.invisible_time),
             messages: Some(leases.len()),
-            suspended: Some(checkpoint.is_suspended),
+            suspended: Some(checkpoint.skips_attempt_count),
             ..self.key_body(key)
         }
     }
@@ -297,7 +297,7 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
     let acks_due_by = (!key.is_ordered).then_some(last_ack_due);
     let checkpoint = Checkpoint {
         phase: Phase::Invisible(now.steady.plus(acks_due_by.unwrap_or(visible_at).since(now.wall).max(0))),
-        is_suspended: body.suspended.unwrap_or(false),
+        skips_attempt_count: body.suspended.unwrap_or(false),
         attempt_id: extras.attempt.as_deref().map(Arc::from),
         acks_due_by,
         ..Checkpoint::new(key, leases, now.steady)

@@ -152,7 +152,7 @@ fn deferred_ack_makes_the_handle_stale_and_is_counted_once_in_metrics() {
 #[test]
 fn the_order_file_keeps_deferred_acks() {
     let (test_broker, popped) = &mut with_unacked_head();
-    let file = test_broker.machine.core.pop.order_info_to_import(test_broker.now.wall).unwrap();
+    let file = test_broker.machine.core.pop.export_order_info(test_broker.now.wall).unwrap();
     assert!(String::from_utf8_lossy(&file).contains(r#""cm":6"#));
     let importing_broker = &mut broker("", &["a", "b", "c", "d"]);
     importing_broker.commit_offset("t", "g", 0);

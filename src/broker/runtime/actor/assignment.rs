@@ -21,11 +21,11 @@ impl ActorHost {
     /// request's slot is the handle through which its response is sent.
     pub(super) fn query_assignment(&mut self, to: RequestId, assignment: ClientAssignment) {
         let Some(slot) = self.reply_slots.remove(&to) else { return };
-        let (client, servers) = (self.resources.server_client.clone(), (self.resources.name_servers)());
+        let (client, servers) = (self.resources.namesrv_and_controller_client.clone(), (self.resources.name_servers)());
         let task = async move {
             slot.respond(assignment.to_response(fetch_route(&client, &servers, &assignment.topic).await.as_ref()))
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }
 }
 

@@ -27,10 +27,10 @@ impl ActorHost {
         then: AfterCall,
     ) {
         let client = match &then {
-            AfterCall::ControllerMode(call) if call.is_to_controller() => &self.resources.server_client,
+            AfterCall::ControllerMode(call) if call.is_to_controller() => &self.resources.namesrv_and_controller_client,
             _ => &self.resources.client,
         };
-        let (client, results) = (client.clone(), self.resources.results.clone());
+        let (client, inbound_sender) = (client.clone(), self.resources.inbound_sender.clone());
         let task = async move {
             let timeout = Duration::from_millis(timeout_millis);
             let response = match &address {
@@ -43,9 +43,9 @@ impl ActorHost {
                 None => Err("the broker's request address is not known yet".to_owned()),
             };
             // The send fails only if the actor has ended and no longer needs the result.
-            let _send_result = results.send(Inbound::Event(Event::CallCompleted { then, response })).await;
+            let _send_result = inbound_sender.send(Inbound::Event(Event::CallCompleted { then, response })).await;
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }
 
     /// Sends a request to the broker that this one replicates from.
@@ -59,7 +59,7 @@ impl ActorHost {
     pub(super) fn escape(&self, message: NewMessage, write_queues: i32, then: AfterEscape) {
         let (done, stored) = oneshot::channel();
         let refused = self.resources.escapes.try_send(EscapeRequest { message, write_queues, done }).err();
-        let (results, limit) = (self.resources.results.clone(), self.resources.escapes.max_capacity());
+        let (inbound_sender, limit) = (self.resources.inbound_sender.clone(), self.resources.escapes.max_capacity());
         let task = async move {
             let result = match refused {
                 Some(refused) => Err(format!(
@@ -69,9 +69,9 @@ impl ActorHost {
                     .await
                     .unwrap_or_else(|_| Err("the task that forwards messages to other masters has stopped".to_owned())),
             };
-            let _send_result = results.send(Inbound::Event(Event::Escaped { then, result })).await;
+            let _send_result = inbound_sender.send(Inbound::Event(Event::Escaped { then, result })).await;
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }
 }
 

@@ -40,12 +40,12 @@ impl ActorHost {
                 Error::ConsumerTimeout { client, millis }.to_response()
             }));
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }
 
     /// Pushes a reply message to the requesting client and reports the client's response to the Core.
     pub(super) fn push_reply(&self, to: ConnectionId, command: Command, reply: Box<PendingReply>) {
-        let (connection, results) = (self.connections.get(&to).cloned(), self.resources.results.clone());
+        let (connection, inbound_sender) = (self.connections.get(&to).cloned(), self.resources.inbound_sender.clone());
         let task = async move {
             let response = match connection {
                 Some(connection) => {
@@ -54,9 +54,9 @@ impl ActorHost {
                 None => Err("the client has just disconnected".to_owned()),
             };
             // The send fails only if the actor has ended and no longer needs the result.
-            let _send_result = results.send(Inbound::Event(Event::ReplyPushed { reply, response })).await;
+            let _send_result = inbound_sender.send(Inbound::Event(Event::ReplyPushed { reply, response })).await;
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }
 
     /// Sends a request to several clients concurrently and responds with their merged responses.
@@ -79,7 +79,7 @@ impl ActorHost {
                     Err(error) => tracing::debug!(%client, %error, "client did not respond"),
                 }
             };
-            drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
+            drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
         }
         drop(responses);
         let task = async move {
@@ -89,6 +89,6 @@ impl ActorHost {
             }
             slot.respond(merge_consumer_status(all));
         };
-        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.owner, task));
+        drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }
 }

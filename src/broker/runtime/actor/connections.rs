@@ -51,7 +51,7 @@ impl Actor {
         }
         let closed = self.host.connections.iter().filter(|(_, connection)| connection.is_closed());
         let closed: Vec<ConnectionId> = closed.map(|(id, _)| *id).collect();
-        tracing::info!(broker = %self.host.resources.owner, connections = closed.len(), "many connections have closed");
+        tracing::info!(broker = %self.host.resources.broker_label, connections = closed.len(), "many connections have closed");
         self.on_connections_closed(&closed);
     }
 }

@@ -44,7 +44,7 @@ impl ActorHost {
         }
         let Some(status) = core.ha.controller_replica().map(Replica::status) else { return };
         if self.resources.controller_mode_status.borrow().as_ref() != Some(&status) {
-            tracing::info!(broker = %self.resources.owner, "{status}");
+            tracing::info!(broker = %self.resources.broker_label, "{status}");
             self.resources.controller_mode_status.send_replace(Some(status));
         }
     }

@@ -40,7 +40,7 @@ impl ActorHost {
         let envelope = Envelope { group: Arc::clone(member.group()), from: member.me(), to, message };
         // Raft tolerates lost messages, so a full queue drops the message instead of blocking the broker.
         if let Err(refused) = self.resources.outgoing_raft_messages.try_send(envelope) {
-            tracing::debug!(broker = %self.resources.owner, %to, %refused, "dropped a Raft message that could not be queued");
+            tracing::debug!(broker = %self.resources.broker_label, %to, %refused, "dropped a Raft message that could not be queued");
         }
     }
 

@@ -67,7 +67,7 @@ impl Host for ActorHost {
             Action::Reply { to, response } => self.reply(to, response),
             Action::ChargeResponse { to, bytes } => self.charge_response(to, bytes),
             Action::Pull { pull } => {
-                if let Some(slot) = self.reply_slots.remove(&pull.to) {
+                if let Some(slot) = self.reply_slots.remove(&pull.request_id) {
                     self.pull(pull, slot);
                 }
             }
@@ -82,14 +82,16 @@ impl Host for ActorHost {
                 }
             }
             Action::Compute(event) => self.resources.readers.compute_event(event),
-            Action::Free(table) => self.drop_on_compute_pool(table),
+            Action::DropOnComputePool(table) => self.drop_on_compute_pool(table),
             Action::QueryAssignment { to, assignment } => self.query_assignment(to, assignment),
             Action::ReadRecord { at, then } => self.resources.readers.read_record(at, then),
             Action::ReadDelayed { level, from } => self.resources.readers.read_delayed(level, from),
             Action::Scan(scan) => self.scan(scan),
             Action::FindOffsets { search } => self.resources.readers.find_offsets(search),
             Action::NotifyClient { to, command } => self.notify_client(to, command),
-            Action::CheckTransaction { producers, index, command } => self.check_transaction(producers, index, command),
+            Action::CheckTransaction { producers, recipient_index, command } => {
+                self.check_transaction(producers, recipient_index, command)
+            }
             Action::CallClient { to, command, reply_to } => self.call_client(to, command, reply_to),
             Action::PushReply { to, command, reply } => self.push_reply(to, command, reply),
             Action::CallClients { clients, command, reply_to } => self.call_clients(clients, &command, reply_to),
@@ -109,7 +111,7 @@ impl Host for ActorHost {
                 self.call_member_or_controller(Some(address), command, timeout_millis, then);
             }
             Action::CallUpstream { command, then } => self.call_upstream(command, then),
-            Action::Escape { message, queues, then } => self.escape(*message, queues, then),
+            Action::Escape { message, write_queue_count, then } => self.escape(*message, write_queue_count, then),
             Action::RewriteConfig { path, changes } => self.rewrite_config(path, changes),
             Action::Disconnect { connection, reason } => {
                 if let Some(connection) = self.connections.get(&connection) {
@@ -155,7 +157,7 @@ impl ActorHost {
     fn notify_client(&self, to: ConnectionId, command: Command) {
         let Some(connection) = self.connections.get(&to) else { return };
         if let Err(error) = connection.push(command) {
-            tracing::debug!(broker = %self.resources.owner, client = %connection.remote(), %error, "notification not sent");
+            tracing::debug!(broker = %self.resources.broker_label, client = %connection.remote(), %error, "notification not sent");
         }
     }
 }

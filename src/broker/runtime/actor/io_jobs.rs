@@ -30,15 +30,15 @@ impl ActorHost {
             return self.write_metadata_file(file, content.run(), pre_persist);
         }
         self.jobs_in_flight += 1;
-        let (tasks, results) = (&self.resources.env.tasks, self.resources.results.clone());
+        let (tasks, inbound_sender) = (&self.resources.env.tasks, self.resources.inbound_sender.clone());
         let pool = tasks.compute_pool().clone();
         let encode = async move {
             let encoded = AssertUnwindSafe(pool.run(content)).catch_unwind().await;
             let inbound =
-                encoded.map_or(Inbound::JobLost, |content| Inbound::FileEncoded { file, content, pre_persist });
-            let _send_result = results.send(inbound).await;
+                encoded.map_or(Inbound::JobPanicked, |content| Inbound::FileEncoded { file, content, pre_persist });
+            let _send_result = inbound_sender.send(inbound).await;
         };
-        drop(tasks.spawn(TaskKind::Compute, &self.resources.owner, encode));
+        drop(tasks.spawn(TaskKind::Compute, &self.resources.broker_label, encode));
     }
 
     /// Drops a large table on the compute pool, so that freeing its memory does not delay the actor. `table` is the
@@ -46,7 +46,7 @@ impl ActorHost {
     pub(super) fn drop_on_compute_pool(&self, table: Computation<()>) {
         let tasks = &self.resources.env.tasks;
         let pool = tasks.compute_pool().clone();
-        drop(tasks.spawn(TaskKind::Compute, &self.resources.owner, async move { pool.run(table).await }));
+        drop(tasks.spawn(TaskKind::Compute, &self.resources.broker_label, async move { pool.run(table).await }));
     }
 
     /// Writes a metadata file and keeps its previous version as `.bak`. `pre_persist` is a disk write that must succeed
@@ -99,9 +99,9 @@ impl ActorHost {
         write: impl FnOnce(&dyn Disk) -> Result<(), String> + Send + 'static,
         to_event: impl FnOnce(Result<(), String>) -> Event + Send + 'static,
     ) {
-        let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
+        let (disk, inbound_sender) = (Arc::clone(&self.resources.env.disk), self.resources.inbound_sender.clone());
         self.unsubmitted_jobs.push_back(Box::new(move || {
-            let mut guard = CompletionGuard::new(results);
+            let mut guard = CompletionGuard::new(inbound_sender);
             let result = write(&*disk);
             guard.send(Inbound::Event(to_event(result)));
         }));
@@ -109,9 +109,9 @@ impl ActorHost {
 
     /// Writes the broker's own properties file.
     pub(super) fn rewrite_config(&mut self, path: PathBuf, changes: Vec<Change>) {
-        let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
+        let (disk, inbound_sender) = (Arc::clone(&self.resources.env.disk), self.resources.inbound_sender.clone());
         self.unsubmitted_jobs.push_back(Box::new(move || {
-            let mut guard = CompletionGuard::new(results);
+            let mut guard = CompletionGuard::new(inbound_sender);
             let result = rewrite_file(&*disk, &path, &changes);
             let result = result.map_err(|error| format!("{}: {error}", path.display()));
             guard.send(Inbound::Event(Event::ConfigWritten { result }));
@@ -134,17 +134,17 @@ impl ActorHost {
     /// combined with the fsyncs of other brokers on the same disk device. The callback's `is_durable` is true if the
     /// shared fsync has already made this job's data durable.
     pub(super) fn wrap_store_job(&self, job: crate::store::Job) -> Job {
-        let (disk, results) = (Arc::clone(&self.resources.env.disk), self.resources.results.clone());
+        let (disk, inbound_sender) = (Arc::clone(&self.resources.env.disk), self.resources.inbound_sender.clone());
         if job.device().is_none() {
             return Box::new(move || {
-                let mut guard = CompletionGuard::new(results);
+                let mut guard = CompletionGuard::new(inbound_sender);
                 guard.send(Inbound::Job(job.run(&*disk)));
             });
         }
         let (clock, stages) = (Arc::clone(&self.resources.env.clock), Arc::clone(&self.resources.stage_metrics));
         let queued_at = clock.monotonic();
         self.resources.device.queue_sync(Box::new(move |is_durable| {
-            let mut guard = CompletionGuard::new(results);
+            let mut guard = CompletionGuard::new(inbound_sender);
             let done = if is_durable { job.complete_as_synced() } else { job.run(&*disk) };
             stages.flush.record_duration(clock.monotonic().saturating_sub(queued_at));
             guard.send(Inbound::Job(done));
@@ -152,27 +152,27 @@ impl ActorHost {
     }
 }
 
-/// Sends a job's result to the actor. If the job panics first, dropping the guard sends `Inbound::JobLost` instead.
+/// Sends a job's result to the actor. If the job panics first, dropping the guard sends `Inbound::JobPanicked` instead.
 struct CompletionGuard {
-    results: Option<Sender<Inbound>>,
+    inbound_sender: Option<Sender<Inbound>>,
 }
 
 impl CompletionGuard {
-    fn new(results: Sender<Inbound>) -> CompletionGuard {
-        CompletionGuard { results: Some(results) }
+    fn new(inbound_sender: Sender<Inbound>) -> CompletionGuard {
+        CompletionGuard { inbound_sender: Some(inbound_sender) }
     }
 
     fn send(&mut self, inbound: Inbound) {
-        if let Some(results) = self.results.take() {
+        if let Some(inbound_sender) = self.inbound_sender.take() {
             // The actor waits for its jobs before it ends, so the receiver still exists.
-            let _send_result = results.blocking_send(inbound);
+            let _send_result = inbound_sender.blocking_send(inbound);
         }
     }
 }
 
 impl Drop for CompletionGuard {
     fn drop(&mut self) {
-        self.send(Inbound::JobLost);
+        self.send(Inbound::JobPanicked);
     }
 }
 

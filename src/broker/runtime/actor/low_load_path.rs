@@ -111,8 +111,8 @@ impl ActorHost {
             return self.resources.readers.pull(pull, slot);
         }
         match self.resources.readers.try_pull_inline(pull, slot) {
-            InlineRead::Found { slot, response, pulled } => {
-                self.low_load.events.push_back(Event::PullCompleted(pulled));
+            InlineRead::Found { slot, response, completion } => {
+                self.low_load.events.push_back(Event::PullCompleted(completion));
                 self.respond(slot, response);
             }
             InlineRead::Empty(inbound) => {

@@ -108,17 +108,16 @@ pub(crate) enum Inbound {
     /// The task that fetches metadata from the master asks for the local topics and groups, to compare them.
     SnapshotTables(oneshot::Sender<TableSnapshots>),
     /// A job panicked and has no result.
-    JobLost,
+    JobPanicked,
     /// The task that fetches metadata from the master asks to be notified when the topics and groups that it fetched
     /// are on disk.
     AwaitMetadataSaved(oneshot::Sender<()>),
 }
 
-/// The channels, paths and services that an actor needs besides its machine. `owner` is the broker's name in logs and
-/// task accounting, and `io_share` is its share of the I/O pool.
+/// The channels, paths and services that an actor needs besides its machine. `io_share` is its share of the I/O pool.
 pub(crate) struct ActorResources {
     pub(crate) env: Env,
-    pub(crate) owner: Arc<str>,
+    pub(crate) broker_label: Arc<str>,
     pub(super) config_dir: PathBuf,
     pub(crate) mailbox: Receiver<MailboxRequest>,
     pub(crate) control: Receiver<Control>,
@@ -135,7 +134,7 @@ pub(crate) struct ActorResources {
     /// The file that lists a master's slaves.
     pub(super) slaves_file: PathBuf,
     /// The sending side of `inbound`, which is cloned for each task and job.
-    pub(crate) results: Sender<Inbound>,
+    pub(crate) inbound_sender: Sender<Inbound>,
     /// Publishes the topics to register with the NameServers.
     pub(super) registration: watch::Sender<RegistrationInfo>,
     /// Publishes whether this broker is currently replicating from another.
@@ -151,7 +150,7 @@ pub(crate) struct ActorResources {
     /// The client for requests to other brokers.
     pub(crate) client: Client,
     /// The client for requests to NameServers and Controllers.
-    pub(crate) server_client: Client,
+    pub(crate) namesrv_and_controller_client: Client,
     /// The queue of messages to forward to other masters.
     pub(crate) escapes: Sender<EscapeRequest>,
     pub(super) name_servers: super::startup::NameServers,
@@ -332,7 +331,9 @@ impl Actor {
         resources.stage_metrics.on_turn_started(dequeued_at);
         resources.readers.take_completed_pulls(&mut self.completed_pulls);
         raft_events.drain(..).for_each(|event| self.inputs.push(Input::Event(Event::Raft(event))));
-        self.completed_pulls.drain(..).for_each(|pulled| self.inputs.push(Input::Event(Event::PullCompleted(pulled))));
+        self.completed_pulls
+            .drain(..)
+            .for_each(|completion| self.inputs.push(Input::Event(Event::PullCompleted(completion))));
         results
             .drain(..)
             .filter_map(|result| self.host.translate_inbound(result))
@@ -350,7 +351,7 @@ impl Actor {
             }
             bytes += mailbox_request.request.reply.request_bytes();
             if let Some(received_at) = mailbox_request.request.reply.admitted_at() {
-                self.host.resources.stage_metrics.queue.record_duration(dequeued_at.saturating_sub(received_at));
+                self.host.resources.stage_metrics.mailbox_wait.record_duration(dequeued_at.saturating_sub(received_at));
             }
             self.host.accept_request(mailbox_request, max_send_wait, &mut self.inputs);
         }
@@ -506,7 +507,7 @@ impl ActorHost {
             }
             Inbound::PullEmpty { pull, read, mut slot } => {
                 slot.suspend();
-                self.reply_slots.insert(pull.to, slot);
+                self.reply_slots.insert(pull.request_id, slot);
                 Some(Input::Event(Event::PullEmpty { pull, read }))
             }
             Inbound::Job(done) => {
@@ -522,9 +523,9 @@ impl ActorHost {
                 self.snapshot_waiter = Some(response);
                 None
             }
-            Inbound::JobLost => {
+            Inbound::JobPanicked => {
                 self.jobs_in_flight -= 1;
-                Some(Input::JobLost)
+                Some(Input::JobPanicked)
             }
             Inbound::AwaitMetadataSaved(done) => {
                 self.metadata_save_waiter = Some(done);

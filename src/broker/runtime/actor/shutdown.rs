@@ -88,7 +88,7 @@ impl Actor {
 
     /// Rejects queued requests, waits for running jobs and ends the actor. The supervisor restarts the broker.
     pub(super) async fn fail(&mut self, reason: String) -> Exit {
-        tracing::error!(broker = %self.host.resources.owner, reason, "broker failed");
+        tracing::error!(broker = %self.host.resources.broker_label, reason, "broker failed");
         self.host.resources.mailbox.close();
         while let Ok(MailboxRequest { request, .. }) = self.host.resources.mailbox.try_recv() {
             let reason = format!("the broker has failed: {reason}");
@@ -97,7 +97,9 @@ impl Actor {
         // Running jobs still hold the store's files, so they must finish before the broker restarts.
         while self.host.jobs_in_flight > 0 {
             match self.host.resources.inbound.recv().await {
-                Some(Inbound::Job(_) | Inbound::JobLost | Inbound::FileEncoded { .. }) => self.host.jobs_in_flight -= 1,
+                Some(Inbound::Job(_) | Inbound::JobPanicked | Inbound::FileEncoded { .. }) => {
+                    self.host.jobs_in_flight -= 1
+                }
                 Some(Inbound::Event(event)) if is_write_completion(&event) => self.host.jobs_in_flight -= 1,
                 Some(_) => {}
                 None => break,

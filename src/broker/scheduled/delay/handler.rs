@@ -100,7 +100,7 @@ impl Core {
             // level.
             let Some(Ok(message)) = to_deliver else {
                 tracing::warn!(broker = %self.turn.identity, level, offset = %entry.offset, "delayed message is gone");
-                if let Some(member) = self.ha.log.member.as_mut().filter(|_| entry.is_corrupt) {
+                if let Some(member) = self.ha.log.raft_member.as_mut().filter(|_| entry.is_corrupt) {
                     member.mark_message_missing();
                 }
                 record_missing(&mut self.schedule, &self.ha, &self.turn, level, entry.offset);
@@ -122,7 +122,7 @@ impl Core {
 impl HaState {
     /// Returns whether another broker may have messages that this one lacks: the master of an acting slave, or the
     /// DLedger member that is to take over as leader.
-    pub(crate) fn others_may_have_more(&self, turn: &Turn) -> bool {
+    pub(crate) fn others_may_have_more_messages(&self, turn: &Turn) -> bool {
         turn.is_slave() || self.dledger_member().is_some_and(Member::lacks_messages_that_peers_may_have)
     }
 }
@@ -140,7 +140,7 @@ fn is_discarded_retry(catalogue: &Catalogue, target: &str, message: &RecordView<
 /// Records that a message is missing locally, if another broker may still have it. The saved delay offset then does not
 /// pass the message, so that the other broker can deliver it later.
 fn record_missing(schedule: &mut Schedule, ha: &HaState, turn: &Turn, level: usize, offset: QueueOffset) {
-    if ha.others_may_have_more(turn) {
+    if ha.others_may_have_more_messages(turn) {
         schedule.delays.mark_missing(level, offset);
     }
 }
@@ -158,7 +158,7 @@ fn to_replacement_timer(
         (turn.time, turn.view.expiring_before().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
     let time = match due {
         // A due message is simply delivered, unless the disk has no space left for deliveries.
-        Due::Now if turn.view.bytes_available_for_pending() > 0 => return None,
+        Due::Now if turn.view.bytes_available_for_pending_work() > 0 => return None,
         Due::Now => now.wall,
         Due::At(due) => due.wall.min(now.wall.plus(due.steady.since(now.steady))),
     };
@@ -197,7 +197,7 @@ fn delivery_action(
 /// Returns the action that forwards a message to another master for storage, which RocketMQ calls an escape.
 pub(crate) fn escape_action(catalogue: &Catalogue, message: NewMessage, then: AfterEscape) -> Action {
     let queues = catalogue.topics.get(&message.topic).map_or(1, |(_, config)| config.write_queue_nums);
-    Action::Escape { message: Box::new(message), queues, then }
+    Action::Escape { message: Box::new(message), write_queue_count: queues, then }
 }
 
 /// Handles the result of forwarding a message to another master.

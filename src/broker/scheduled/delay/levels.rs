@@ -273,12 +273,12 @@ impl Delays {
     }
 
     /// Starts delivering from offsets received from another broker, clamped to each local queue's (min, max) offsets as
-    /// given by `range`. `others_may_have_more` means that another broker may have messages that are missing here: the
-    /// master of an acting slave, or the DLedger member that will take over from a leader with a corrupt log.
+    /// given by `range`. `others_may_have_more_messages` means that another broker may have messages that are missing
+    /// here: the master of an acting slave, or the DLedger member that will take over from a leader with a corrupt log.
     pub fn resume(
         &mut self,
         now: Now,
-        others_may_have_more: bool,
+        others_may_have_more_messages: bool,
         range: impl Fn(QueueId) -> (QueueOffset, QueueOffset),
     ) {
         for (index, level) in self.levels.iter_mut().enumerate() {
@@ -287,7 +287,7 @@ impl Delays {
             level.durable = level.durable.min(level.next);
             let has_expired_messages = level.pending_deliveries.is_empty() && level.durable < level.next;
             let first_expired = has_expired_messages.then_some(level.durable);
-            level.first_missing = first_expired.or(level.first_missing).filter(|_| others_may_have_more);
+            level.first_missing = first_expired.or(level.first_missing).filter(|_| others_may_have_more_messages);
             level.max_offset = max;
             level.due = now;
         }
@@ -342,7 +342,7 @@ impl Delays {
 
     /// Returns the number of changes since startup.
     #[must_use]
-    pub fn changes(&self) -> u64 {
+    pub fn change_count(&self) -> u64 {
         self.changes.count()
     }
 
@@ -616,12 +616,12 @@ mod tests {
 
     #[test]
     fn acting_slave_does_not_skip_messages_its_master_may_have() {
-        let check = |others_may_have_more: bool, expected: i64| {
+        let check = |others_may_have_more_messages: bool, expected: i64| {
             let mut delays = Delays::new(at(0), &[1_000]);
             let range =
                 |queue: QueueId| if queue.0 == 0 { (QueueOffset(3), QueueOffset(9)) } else { Default::default() };
             delays.load(at(0), Some(br#"{"offsetTable":{1:1}}"#), range).unwrap();
-            delays.resume(at(0), others_may_have_more, range);
+            delays.resume(at(0), others_may_have_more_messages, range);
             assert_eq!(delays.start_due_reads(at(0)), [(1, QueueOffset(3))]);
             delays.on_read_done(1, QueueOffset(4), &[QueueOffset(3)], None);
             delays.on_escaped(at(0), 1, QueueOffset(3));

@@ -12,7 +12,7 @@ use super::recent_recalls::RecentRecalls;
 use crate::broker::engine::context::Turn;
 use crate::protocol::ids::{Moment, PhysicalOffset};
 use crate::store::NewMessage;
-use crate::store::timers::{Delivery, ExternalProgress, TimerProgress};
+use crate::store::timers::{DeliveryMode, ExternalProgress, TimerProgress};
 
 /// The pause after a delivery that has failed.
 const RETRY_MILLIS: i64 = 1_000;
@@ -26,7 +26,7 @@ const MASTER_QUERY_INTERVAL_MILLIS: i64 = 1_000;
 #[derive(Debug, Default)]
 pub struct TimerDelivery {
     /// How the broker delivers timers in its current role (by append or by escape), or `None` if it delivers no timers.
-    mode: Option<Delivery>,
+    mode: Option<DeliveryMode>,
     /// The commit log offset that dispatch must reach before the next batch. The log below it may contain progress
     /// records from this broker or the previous leader. Until the wheel has seen them, it would deliver the same timers
     /// again.
@@ -53,7 +53,7 @@ pub struct TimerDelivery {
 impl TimerDelivery {
     /// Switches to the delivery mode `mode`. Returns `mode` if the next batch may start now, and otherwise `None`.
     /// `turn` is the handlers' shared context, which provides the view of the store.
-    pub fn set_mode_and_check_ready(&mut self, turn: &Turn, mode: Option<Delivery>) -> Option<Delivery> {
+    pub fn set_mode_and_check_ready(&mut self, turn: &Turn, mode: Option<DeliveryMode>) -> Option<DeliveryMode> {
         let end = turn.view.log_range().1;
         if mode != self.mode {
             (self.mode, self.awaited_dispatch, self.progress_after_escape, self.unsent) = (mode, end, None, Vec::new());

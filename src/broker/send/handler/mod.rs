@@ -52,7 +52,7 @@ const BATCH_TOPIC_BYTES_MAX: usize = 127;
 #[derive(Debug)]
 pub struct PendingSend {
     /// The request to respond to.
-    pub to: RequestId,
+    pub request_id: RequestId,
     /// The topic in which the message is stored, such as the schedule topic for a delayed message.
     pub topic: Arc<str>,
     /// The topic of each message, for a batch with delayed messages; otherwise empty.
@@ -73,7 +73,7 @@ impl Core {
     pub(in crate::broker) fn handle_send(
         &mut self,
         now: Millis,
-        to: RequestId,
+        request_id: RequestId,
         client: &Client,
         command: &mut Command,
         actions: &mut Vec<Action>,
@@ -81,9 +81,9 @@ impl Core {
         let header = SendRequest::decode(&command.ext)?;
         let (topic, config) = check_send_and_resolve_topic(&mut self.metadata, &self.turn, now, &header, client)?;
         let (messages, mut pending) = if header.batch {
-            self.prepare_batch(&header, to, client, command, topic, &config)?
+            self.prepare_batch(&header, request_id, client, command, topic, &config)?
         } else {
-            self.prepare_single(now, &header, to, client, command, topic, &config)?
+            self.prepare_single(now, &header, request_id, client, command, topic, &config)?
         };
         pending.response_draft.recycled_fields = std::mem::take(&mut command.ext);
         actions.push(Action::Append { messages, then: AfterAppend::Send(Box::new(pending)) });
@@ -94,7 +94,7 @@ impl Core {
         &mut self,
         now: Millis,
         header: &SendRequest<'_>,
-        to: RequestId,
+        request_id: RequestId,
         client: &Client,
         command: &Command,
         topic: Arc<str>,
@@ -167,15 +167,16 @@ impl Core {
         // topic table are durable.
         let topic_revision =
             self.metadata.topics.revision_of(header.topic).filter(|_| !topic_name::is_retry(header.topic));
+        let batch_topics = Vec::new();
         let pending =
-            PendingSend { to, topic, batch_topics: Vec::new(), kind, half, response_draft, durability, topic_revision };
+            PendingSend { request_id, topic, batch_topics, kind, half, response_draft, durability, topic_revision };
         Ok((Append { messages: smallvec![message] }, pending))
     }
 
     fn prepare_batch(
         &mut self,
         header: &SendRequest<'_>,
-        to: RequestId,
+        request_id: RequestId,
         client: &Client,
         command: &Command,
         topic: Arc<str>,
@@ -225,8 +226,16 @@ impl Core {
         };
         let response_draft = SendResponseDraft::new(queue, None);
         let (kind, topic_revision) = (MessageKind::Normal, self.metadata.topics.revision_of(&topic));
-        let pending =
-            PendingSend { to, topic, batch_topics, kind, half: None, response_draft, durability, topic_revision };
+        let pending = PendingSend {
+            request_id,
+            topic,
+            batch_topics,
+            kind,
+            half: None,
+            response_draft,
+            durability,
+            topic_revision,
+        };
         Ok((Append { messages }, pending))
     }
 
@@ -238,7 +247,7 @@ impl Core {
         result: Result<Appended, Error>,
         actions: &mut Vec<Action>,
     ) {
-        let to = pending.to;
+        let request_id = pending.request_id;
         let appended = match result {
             Ok(appended) => appended,
             Err(error) => {
@@ -250,7 +259,7 @@ impl Core {
                         &error,
                     );
                 }
-                return actions.push(count_and_report_store_failure(&mut self.stats, to, &error));
+                return actions.push(count_and_report_store_failure(&mut self.stats, request_id, &error));
             }
         };
         if let Some(half) = pending.half.take() {
@@ -274,7 +283,7 @@ impl Core {
         if durability.is_immediate() {
             self.stats.record_put_latency(elapsed);
         }
-        self.respond_when_stored(to, response, (durability, end), pending.topic_revision, actions);
+        self.respond_when_stored(request_id, response, (durability, end), pending.topic_revision, actions);
     }
 
     /// Picks a queue for a producer that leaves the choice to the broker. It uses round robin instead of a random
@@ -413,7 +422,7 @@ fn redirect_to_dead_letter_queue(
     properties: &mut String,
 ) -> Result<Option<(Arc<str>, QueueId)>, Error> {
     let Some(group) = header.topic.strip_prefix(topic_name::RETRY_PREFIX) else { return Ok(None) };
-    let (group, settings) = catalogue.require_group_for_retry(turn, group)?;
+    let (group, settings) = catalogue.get_or_create_group_ignoring_memory(turn, group)?;
     let reconsume_times_max =
         crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
     let reconsume_times = header.reconsume_times.unwrap_or(0);

@@ -82,7 +82,7 @@ pub(super) enum Outcome {
     /// A slave's registration succeeded and returned its master.
     Master(Upstream),
     /// Result of a data version query: whether the NameServer's topics differ or are missing.
-    Changed(bool),
+    TopicsDiffer(bool),
     /// The group's members, from a member query.
     Members(Members),
     /// The NameServer responded with an error, or its response could not be parsed.
@@ -163,7 +163,7 @@ impl Health {
         match outcome {
             // A heartbeat is oneway, so sending it proves nothing about the NameServer.
             Outcome::Done if kind == CallKind::Heartbeat => {}
-            Outcome::Done | Outcome::Master(_) | Outcome::Changed(_) | Outcome::Members(_) => {
+            Outcome::Done | Outcome::Master(_) | Outcome::TopicsDiffer(_) | Outcome::Members(_) => {
                 self.reachable = Some(true);
                 self.last_success = Some(now);
             }
@@ -319,7 +319,7 @@ impl RegistrationPlan {
                 let (response, error) = match outcome {
                     Outcome::Members(members) => (Some(members), None),
                     Outcome::Failed(error) | Outcome::Unreachable(error) => (None, Some(error)),
-                    Outcome::Done | Outcome::Master(_) | Outcome::Changed(_) | Outcome::DuplicateMaster(_) => {
+                    Outcome::Done | Outcome::Master(_) | Outcome::TopicsDiffer(_) | Outcome::DuplicateMaster(_) => {
                         (None, None)
                     }
                 };

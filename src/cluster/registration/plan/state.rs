@@ -175,11 +175,11 @@ impl RegistrationState {
                 self.failures = 0;
                 self.due = next_due;
             }
-            (_, Outcome::Changed(false)) => {
+            (_, Outcome::TopicsDiffer(false)) => {
                 self.failures = 0;
                 self.due = next_due;
             }
-            (_, Outcome::Changed(true)) => {
+            (_, Outcome::TopicsDiffer(true)) => {
                 self.registered_revision = None;
                 self.due = now;
             }

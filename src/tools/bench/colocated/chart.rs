@@ -1,32 +1,35 @@
 //! Chart of CPU, p99 latency and memory over increasing loads and broker counts, with one line per deployment (a way of
 //! distributing brokers over processes).
-//!
-//! A `Step` is one measured scenario.
 
 use super::brokers::DeploymentKind;
-use super::results::{BenchMetric, Report, Step};
+use super::results::{BenchMetric, Report, Scenario};
 use crate::tools::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel, ORANGE};
 
 /// Renders the chart, with loads in the first row and broker counts in the second.
 pub(super) fn svg(report: &Report) -> String {
     let kinds = report.deployment_kinds();
-    let is_load_step = |step| matches!(step, Step::Rate(_) | Step::Saturated);
-    let is_broker_count_step = |step| matches!(step, Step::BrokerCount(_));
+    let is_load_scenario = |scenario| matches!(scenario, Scenario::Rate(_) | Scenario::Saturated);
+    let is_broker_count_scenario = |scenario| matches!(scenario, Scenario::BrokerCount(_));
     let panels = vec![
-        line_panel(report, &kinds, is_load_step, (BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "us")),
-        line_panel(report, &kinds, is_load_step, (BenchMetric::P99Ms, "p99 by messages/s", "ms")),
         line_panel(
             report,
             &kinds,
-            |step| matches!(step, Step::IdleNeighbour | Step::NoisyNeighbour),
+            is_load_scenario,
+            (BenchMetric::CpuUsPerMessage, "CPU per message by messages/s", "us"),
+        ),
+        line_panel(report, &kinds, is_load_scenario, (BenchMetric::P99Ms, "p99 by messages/s", "ms")),
+        line_panel(
+            report,
+            &kinds,
+            |scenario| matches!(scenario, Scenario::IdleNeighbour | Scenario::NoisyNeighbour),
             (BenchMetric::P99Ms, "p99 beside a saturated broker", "ms"),
         ),
-        line_panel(report, &kinds, is_broker_count_step, (BenchMetric::Cores, "CPU by number of brokers", "cores")),
-        line_panel(report, &kinds, is_broker_count_step, (BenchMetric::P99Ms, "p99 by number of brokers", "ms")),
+        line_panel(report, &kinds, is_broker_count_scenario, (BenchMetric::Cores, "CPU by number of brokers", "cores")),
+        line_panel(report, &kinds, is_broker_count_scenario, (BenchMetric::P99Ms, "p99 by number of brokers", "ms")),
         line_panel(
             report,
             &kinds,
-            is_broker_count_step,
+            is_broker_count_scenario,
             (BenchMetric::MemoryMib, "memory by number of brokers", "MiB (PSS)"),
         ),
     ];
@@ -56,23 +59,24 @@ pub(super) fn svg(report: &Report) -> String {
 fn line_panel(
     report: &Report,
     kinds: &[DeploymentKind],
-    is_wanted: fn(Step) -> bool,
+    is_wanted: fn(Scenario) -> bool,
     (metric, title, unit): (BenchMetric, &str, &'static str),
 ) -> LinePanel {
-    let steps = report.steps(is_wanted);
-    let point = |kind, step| report.spread(kind, step, metric).map(|spread| (spread.median, spread.min, spread.max));
-    let x_label = |step: &Step| match step {
-        Step::Rate(number) | Step::BrokerCount(number) => number.to_string(),
-        Step::Saturated => "full".to_owned(),
-        Step::IdleNeighbour => "alone".to_owned(),
-        Step::NoisyNeighbour => "beside".to_owned(),
-        Step::ProcessKill => "dies".to_owned(),
+    let scenarios = report.scenarios(is_wanted);
+    let point =
+        |kind, scenario| report.spread(kind, scenario, metric).map(|spread| (spread.median, spread.min, spread.max));
+    let x_label = |scenario: &Scenario| match scenario {
+        Scenario::Rate(number) | Scenario::BrokerCount(number) => number.to_string(),
+        Scenario::Saturated => "full".to_owned(),
+        Scenario::IdleNeighbour => "alone".to_owned(),
+        Scenario::NoisyNeighbour => "beside".to_owned(),
+        Scenario::ProcessKill => "dies".to_owned(),
     };
     LinePanel {
         title: title.to_owned(),
         unit,
-        x_labels: steps.iter().map(x_label).collect(),
-        lines: kinds.iter().map(|kind| steps.iter().map(|step| point(*kind, *step)).collect()).collect(),
+        x_labels: scenarios.iter().map(x_label).collect(),
+        lines: kinds.iter().map(|kind| scenarios.iter().map(|scenario| point(*kind, *scenario)).collect()).collect(),
     }
 }
 
@@ -83,9 +87,10 @@ mod tests {
 
     #[test]
     fn each_deployment_has_its_curve() {
-        let rates = [(Step::Rate(500), [1.0, 2.0, 3.0]), (Step::Saturated, [4.0, 5.0, 6.0])];
-        let samples_of =
-            |kind| rates.iter().flat_map(move |(step, values)| samples(kind, *step, BenchMetric::P99Ms, values));
+        let rates = [(Scenario::Rate(500), [1.0, 2.0, 3.0]), (Scenario::Saturated, [4.0, 5.0, 6.0])];
+        let samples_of = |kind| {
+            rates.iter().flat_map(move |(scenario, values)| samples(kind, *scenario, BenchMetric::P99Ms, values))
+        };
         let svg = svg(&report(
             samples_of(DeploymentKind::OneProcess).chain(samples_of(DeploymentKind::ProcessPerBroker)).collect(),
         ));

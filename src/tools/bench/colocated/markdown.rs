@@ -1,13 +1,13 @@
 //! Markdown report: the conclusions, followed by every metric with its range.
 //!
 //! The report compares deployments (ways of distributing brokers over processes). A round measures each deployment once
-//! in every scenario, or `Step`. `BrokerCount` tests whether a deployment can run ("host") a given number of brokers.
-//! It can if each sustains `HOSTED_RATE` messages per second with a p99 latency of at most `HOSTED_P99_MS`.
+//! in every scenario. `BrokerCount` tests whether a deployment can run ("host") a given number of brokers. It can if
+//! each sustains `HOSTED_RATE` messages per second with a p99 latency of at most `HOSTED_P99_MS`.
 
 use std::fmt::Write as _;
 
 use super::brokers::DeploymentKind;
-use super::results::{BenchMetric, Comparison, HOSTED_P99_MS, HOSTED_RATE, ROUNDS_MIN, Report, Spread, Step};
+use super::results::{BenchMetric, Comparison, HOSTED_P99_MS, HOSTED_RATE, ROUNDS_MIN, Report, Scenario, Spread};
 use crate::tools::bench::stats::format_number;
 
 /// Renders the report as Markdown that is also readable in a terminal.
@@ -58,9 +58,10 @@ pub(super) fn render(report: &Report) -> String {
 
 /// Describes the loads at which one process is better, by CPU and by p99 latency.
 fn load_summary(report: &Report) -> String {
-    let steps = report.steps(|step| matches!(step, Step::Rate(_) | Step::Saturated));
+    let scenarios = report.scenarios(|scenario| matches!(scenario, Scenario::Rate(_) | Scenario::Saturated));
     let describe_metric = |metric| {
-        let comparisons = steps.iter().filter_map(|step| Some((*step, report.compare_deployments(*step, metric)?)));
+        let comparisons =
+            scenarios.iter().filter_map(|scenario| Some((*scenario, report.compare_deployments(*scenario, metric)?)));
         describe_break_even(&comparisons.collect::<Vec<_>>())
     };
     format!("By CPU {}. By p99 {}.", describe_metric(BenchMetric::CpuUsPerMessage), describe_metric(BenchMetric::P99Ms))
@@ -68,21 +69,23 @@ fn load_summary(report: &Report) -> String {
 
 /// Describes the lowest load at and above which one process is better than a process for each broker. `comparisons` is
 /// ordered from low to high load, and `Less` means that one process had the lower, and thus better, value.
-fn describe_break_even(comparisons: &[(Step, Comparison)]) -> String {
+fn describe_break_even(comparisons: &[(Scenario, Comparison)]) -> String {
     if comparisons.is_empty() || comparisons.iter().any(|(_, comparison)| *comparison == Comparison::Unknown) {
         return format!("no conclusion is possible from fewer than {ROUNDS_MIN} rounds");
     }
     let loads_with = |wanted: Comparison| {
-        let steps =
-            comparisons.iter().filter(|(_, comparison)| *comparison == wanted).map(|(step, _)| step_label(*step));
-        steps.collect::<Vec<_>>().join(", ")
+        let scenarios = comparisons
+            .iter()
+            .filter(|(_, comparison)| *comparison == wanted)
+            .map(|(scenario, _)| scenario_label(*scenario));
+        scenarios.collect::<Vec<_>>().join(", ")
     };
     let break_even_index =
         comparisons.iter().rposition(|(_, comparison)| *comparison != Comparison::Less).map_or(0, |last| last + 1);
     let worse = loads_with(Comparison::More);
     let mut text = match comparisons.get(break_even_index) {
         Some(_) if break_even_index == 0 => "at every load that was tried".to_owned(),
-        Some((step, _)) => format!("from {} on", step_label(*step)),
+        Some((scenario, _)) => format!("from {} on", scenario_label(*scenario)),
         None if loads_with(Comparison::Less).is_empty() && worse.is_empty() => {
             "there is no difference at any load".to_owned()
         }
@@ -95,14 +98,14 @@ fn describe_break_even(comparisons: &[(Step, Comparison)]) -> String {
     text
 }
 
-fn step_label(step: Step) -> String {
-    match step {
-        Step::Rate(rate) => format!("{rate} messages/s"),
-        Step::Saturated => "full load".to_owned(),
-        Step::IdleNeighbour => "a broker alone".to_owned(),
-        Step::NoisyNeighbour => "beside a saturated one".to_owned(),
-        Step::ProcessKill => "a process dies".to_owned(),
-        Step::BrokerCount(brokers) => format!("{brokers} brokers"),
+fn scenario_label(scenario: Scenario) -> String {
+    match scenario {
+        Scenario::Rate(rate) => format!("{rate} messages/s"),
+        Scenario::Saturated => "full load".to_owned(),
+        Scenario::IdleNeighbour => "a broker alone".to_owned(),
+        Scenario::NoisyNeighbour => "beside a saturated one".to_owned(),
+        Scenario::ProcessKill => "a process dies".to_owned(),
+        Scenario::BrokerCount(brokers) => format!("{brokers} brokers"),
     }
 }
 
@@ -110,15 +113,15 @@ fn capacity_summary(report: &Report) -> String {
     let mqcontainer_kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessPerBroker]
         .into_iter()
         .filter(|kind| report.deployment_kinds().contains(kind));
-    let tried = report.steps(|step| matches!(step, Step::BrokerCount(_)));
-    let smallest = tried.first().map_or_else(String::new, |step| step_label(*step));
+    let tried = report.scenarios(|scenario| matches!(scenario, Scenario::BrokerCount(_)));
+    let smallest = tried.first().map_or_else(String::new, |scenario| scenario_label(*scenario));
     let describe = |kind: DeploymentKind| {
         let (brokers, has_larger_count_failed) = report.max_hosted_brokers(kind);
         let Some(brokers) = brokers else {
             return format!("{}: fewer than the {smallest} that were tried", kind.name());
         };
         let limit = if has_larger_count_failed { "" } else { " or more" };
-        let metric = |metric| report.spread(kind, Step::BrokerCount(brokers), metric);
+        let metric = |metric| report.spread(kind, Scenario::BrokerCount(brokers), metric);
         let (memory, cores) = (metric(BenchMetric::MemoryMib), metric(BenchMetric::Cores));
         let usage = memory.zip(cores).map_or_else(String::new, |(memory, cores)| {
             format!(" ({} MiB, {} cores)", format_number(memory.median), format_number(cores.median))
@@ -133,27 +136,26 @@ fn capacity_summary(report: &Report) -> String {
 
 fn neighbour_summary(report: &Report) -> String {
     let describe = |kind: DeploymentKind| {
-        let p99 = |step| report.spread(kind, step, BenchMetric::P99Ms);
-        let (alone, beside) = p99(Step::IdleNeighbour).zip(p99(Step::NoisyNeighbour))?;
+        let p99 = |scenario| report.spread(kind, scenario, BenchMetric::P99Ms);
+        let (alone, beside) = p99(Scenario::IdleNeighbour).zip(p99(Scenario::NoisyNeighbour))?;
         Some(format!("{}: {} ms instead of {}", kind.name(), format_number(beside.median), format_number(alone.median)))
     };
     let costs: Vec<String> = report.deployment_kinds().into_iter().filter_map(describe).collect();
     let comparison =
-        report.compare_deployments(Step::NoisyNeighbour, BenchMetric::P99Ms).map_or(
-            "",
-            |comparison| match comparison {
+        report.compare_deployments(Scenario::NoisyNeighbour, BenchMetric::P99Ms).map_or("", |comparison| {
+            match comparison {
                 Comparison::NoDifference => " Whether they share a process makes no difference.",
                 Comparison::Less => " One process is better.",
                 Comparison::More => " A process each is better.",
                 Comparison::Unknown => "",
-            },
-        );
+            }
+        });
     format!("The p99 of a broker with a light load beside a saturated one, {}.{comparison}", costs.join("; "))
 }
 
 fn crash_summary(report: &Report) -> String {
     let describe = |kind: DeploymentKind| {
-        let metric = |metric| Some(report.spread(kind, Step::ProcessKill, metric)?.median);
+        let metric = |metric| Some(report.spread(kind, Scenario::ProcessKill, metric)?.median);
         let (brokers, seconds) = (metric(BenchMetric::BrokersDown)?, metric(BenchMetric::DowntimeS)?);
         Some(format!("{}: {brokers:.0} of {} for {} s", kind.name(), report.brokers, format_number(seconds)))
     };
@@ -161,23 +163,26 @@ fn crash_summary(report: &Report) -> String {
     format!("Killed and started again at once, {}.", outages.join("; "))
 }
 
-/// Appends a table with one row for each metric of each step.
+/// Appends a table with one row for each metric of each scenario.
 fn table(text: &mut String, report: &Report) {
     let kinds = report.deployment_kinds();
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
     let _ = writeln!(text, "| | {} | one process against a process each |", names.join(" | "));
     let _ = writeln!(text, "|{}", "---|".repeat(kinds.len() + 2));
-    for step in report.steps(|_| true) {
-        for (metric, name, unit) in metrics_for_step(step) {
-            let cells: Vec<String> =
-                kinds.iter().map(|kind| report.spread(*kind, step, *metric).map_or("-".into(), format_cell)).collect();
-            let comparison = match report.compare_deployments(step, *metric) {
+    for scenario in report.scenarios(|_| true) {
+        for (metric, name, unit) in metrics_for_scenario(scenario) {
+            let cells: Vec<String> = kinds
+                .iter()
+                .map(|kind| report.spread(*kind, scenario, *metric).map_or("-".into(), format_cell))
+                .collect();
+            let comparison = match report.compare_deployments(scenario, *metric) {
                 Some(Comparison::Less) => "less",
                 Some(Comparison::More) => "more",
                 Some(Comparison::NoDifference) => "no difference",
                 Some(Comparison::Unknown) | None => "-",
             };
-            let _ = writeln!(text, "| {}: {name}{unit} | {} | {comparison} |", step_label(step), cells.join(" | "));
+            let _ =
+                writeln!(text, "| {}: {name}{unit} | {} | {comparison} |", scenario_label(scenario), cells.join(" | "));
         }
     }
     let failed: Vec<String> = kinds.iter().map(|kind| format!("{:.0}", report.failed_requests(*kind))).collect();
@@ -193,19 +198,19 @@ fn format_cell(spread: Spread) -> String {
     }
 }
 
-/// Returns the metrics to show for a step, each with its label and its unit suffix.
-fn metrics_for_step(step: Step) -> &'static [(BenchMetric, &'static str, &'static str)] {
+/// Returns the metrics to show for a scenario, each with its label and its unit suffix.
+fn metrics_for_scenario(scenario: Scenario) -> &'static [(BenchMetric, &'static str, &'static str)] {
     const CPU: (BenchMetric, &str, &str) = (BenchMetric::CpuUsPerMessage, "CPU per message", ", us");
     const P99: (BenchMetric, &str, &str) = (BenchMetric::P99Ms, "p99", ", ms");
     const MEMORY: (BenchMetric, &str, &str) = (BenchMetric::MemoryMib, "memory", ", MiB");
-    match step {
-        Step::Rate(_) => &[CPU, P99],
-        Step::Saturated => &[(BenchMetric::MessagesPerS, "messages/s", ""), CPU, P99, MEMORY],
-        Step::IdleNeighbour | Step::NoisyNeighbour => &[P99],
-        Step::ProcessKill => {
+    match scenario {
+        Scenario::Rate(_) => &[CPU, P99],
+        Scenario::Saturated => &[(BenchMetric::MessagesPerS, "messages/s", ""), CPU, P99, MEMORY],
+        Scenario::IdleNeighbour | Scenario::NoisyNeighbour => &[P99],
+        Scenario::ProcessKill => {
             &[(BenchMetric::BrokersDown, "brokers unavailable", ""), (BenchMetric::DowntimeS, "for", ", s")]
         }
-        Step::BrokerCount(_) => {
+        Scenario::BrokerCount(_) => {
             &[(BenchMetric::Cores, "CPU", ", cores"), P99, MEMORY, (BenchMetric::ReadyS, "ready", ", s")]
         }
     }
@@ -220,8 +225,8 @@ mod tests {
     fn the_summary_names_the_break_even_load() {
         use Comparison::{Less, More, NoDifference, Unknown};
         let check = |comparisons: [Comparison; 3], expected: &str| {
-            let steps = [Step::Rate(500), Step::Rate(2000), Step::Saturated];
-            assert_eq!(describe_break_even(&steps.into_iter().zip(comparisons).collect::<Vec<_>>()), expected);
+            let scenarios = [Scenario::Rate(500), Scenario::Rate(2000), Scenario::Saturated];
+            assert_eq!(describe_break_even(&scenarios.into_iter().zip(comparisons).collect::<Vec<_>>()), expected);
         };
         check([Less, Less, Less], "at every load that was tried");
         check([NoDifference, Less, Less], "from 2000 messages/s on");
@@ -234,32 +239,37 @@ mod tests {
 
     #[test]
     fn the_report_has_conclusions_and_every_metric_with_its_range() {
-        let samples_for_both = |step, metric, one_process: [f64; 3], process_each: [f64; 3]| {
+        let samples_for_both = |scenario, metric, one_process: [f64; 3], process_each: [f64; 3]| {
             [
-                samples(DeploymentKind::OneProcess, step, metric, &one_process),
-                samples(DeploymentKind::ProcessPerBroker, step, metric, &process_each),
+                samples(DeploymentKind::OneProcess, scenario, metric, &one_process),
+                samples(DeploymentKind::ProcessPerBroker, scenario, metric, &process_each),
             ]
             .concat()
         };
         let mut report = report(
             [
-                samples_for_both(Step::Rate(500), BenchMetric::CpuUsPerMessage, [10.0, 11.0, 12.0], [20.0, 21.0, 22.0]),
-                samples_for_both(Step::Rate(500), BenchMetric::P99Ms, [1.0, 2.0, 3.0], [2.0, 3.0, 4.0]),
-                samples_for_both(Step::Saturated, BenchMetric::Failed, [0.0, 5.0, 0.0], [0.0; 3]),
-                samples_for_both(Step::IdleNeighbour, BenchMetric::P99Ms, [0.5; 3], [0.5; 3]),
-                samples_for_both(Step::NoisyNeighbour, BenchMetric::P99Ms, [5.0; 3], [4.0; 3]),
-                samples_for_both(Step::ProcessKill, BenchMetric::BrokersDown, [4.0; 3], [1.0; 3]),
-                samples_for_both(Step::ProcessKill, BenchMetric::DowntimeS, [0.3; 3], [0.2; 3]),
+                samples_for_both(
+                    Scenario::Rate(500),
+                    BenchMetric::CpuUsPerMessage,
+                    [10.0, 11.0, 12.0],
+                    [20.0, 21.0, 22.0],
+                ),
+                samples_for_both(Scenario::Rate(500), BenchMetric::P99Ms, [1.0, 2.0, 3.0], [2.0, 3.0, 4.0]),
+                samples_for_both(Scenario::Saturated, BenchMetric::Failed, [0.0, 5.0, 0.0], [0.0; 3]),
+                samples_for_both(Scenario::IdleNeighbour, BenchMetric::P99Ms, [0.5; 3], [0.5; 3]),
+                samples_for_both(Scenario::NoisyNeighbour, BenchMetric::P99Ms, [5.0; 3], [4.0; 3]),
+                samples_for_both(Scenario::ProcessKill, BenchMetric::BrokersDown, [4.0; 3], [1.0; 3]),
+                samples_for_both(Scenario::ProcessKill, BenchMetric::DowntimeS, [0.3; 3], [0.2; 3]),
             ]
             .concat(),
         );
-        // Replace the samples of `Step::ProcessKill` with samples that hold both of its metrics, as those of a real run
-        // do.
-        report.samples.retain(|sample| sample.step != Step::ProcessKill);
+        // Replace the samples of `Scenario::ProcessKill` with samples that hold both of its metrics, as those of a real
+        // run do.
+        report.samples.retain(|sample| sample.scenario != Scenario::ProcessKill);
         for (kind, brokers_down, seconds) in
             [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessPerBroker, 1.0, 0.2)]
         {
-            let mut samples = samples(kind, Step::ProcessKill, BenchMetric::BrokersDown, &[brokers_down; 3]);
+            let mut samples = samples(kind, Scenario::ProcessKill, BenchMetric::BrokersDown, &[brokers_down; 3]);
             for sample in &mut samples {
                 sample.metrics.insert(BenchMetric::DowntimeS, seconds);
             }

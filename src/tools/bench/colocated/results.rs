@@ -2,8 +2,8 @@
 //! whether two results differ.
 //!
 //! A deployment is a way of distributing brokers over processes. A round measures every deployment once, in several
-//! scenarios (`Step`). A deployment can "host" a number of brokers if they meet the `HOSTED_` limits below without a
-//! failed request.
+//! scenarios. A deployment can "host" a number of brokers if they meet the `HOSTED_` limits below without a failed
+//! request.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ const HOSTED_THROUGHPUT_SHARE: f64 = 0.98;
 /// One scenario of a round. The serialized names appear in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Step {
+pub(super) enum Scenario {
     /// A fixed total of messages per second over all brokers.
     Rate(u32),
     /// As many messages as the brokers accept.
@@ -70,12 +70,13 @@ pub(super) enum BenchMetric {
     BrokersDown,
 }
 
-/// The result of one step of one deployment in one round.
+/// The result of one scenario of one deployment in one round.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Sample {
     pub(super) kind: DeploymentKind,
     pub(super) round: u32,
-    pub(super) step: Step,
+    #[serde(rename = "step")]
+    pub(super) scenario: Scenario,
     #[serde(rename = "figures")]
     pub(super) metrics: BTreeMap<BenchMetric, f64>,
 }
@@ -145,28 +146,28 @@ impl Report {
         DeploymentKind::ALL.into_iter().filter(|kind| self.samples.iter().any(|sample| sample.kind == *kind)).collect()
     }
 
-    /// Returns the distinct steps that match `is_wanted`, in report order.
-    pub(super) fn steps(&self, is_wanted: impl Fn(Step) -> bool) -> Vec<Step> {
-        let mut steps: Vec<Step> =
-            self.samples.iter().map(|sample| sample.step).filter(|step| is_wanted(*step)).collect();
-        steps.sort();
-        steps.dedup();
-        steps
+    /// Returns the distinct scenarios that match `is_wanted`, in report order.
+    pub(super) fn scenarios(&self, is_wanted: impl Fn(Scenario) -> bool) -> Vec<Scenario> {
+        let mut scenarios: Vec<Scenario> =
+            self.samples.iter().map(|sample| sample.scenario).filter(|scenario| is_wanted(*scenario)).collect();
+        scenarios.sort();
+        scenarios.dedup();
+        scenarios
     }
 
-    fn values(&self, kind: DeploymentKind, step: Step, metric: BenchMetric) -> Vec<f64> {
-        let samples = self.samples.iter().filter(|sample| (sample.kind, sample.step) == (kind, step));
+    fn values(&self, kind: DeploymentKind, scenario: Scenario, metric: BenchMetric) -> Vec<f64> {
+        let samples = self.samples.iter().filter(|sample| (sample.kind, sample.scenario) == (kind, scenario));
         samples.filter_map(|sample| sample.metrics.get(&metric).copied()).collect()
     }
 
-    pub(super) fn spread(&self, kind: DeploymentKind, step: Step, metric: BenchMetric) -> Option<Spread> {
-        Spread::from_values(&self.values(kind, step, metric))
+    pub(super) fn spread(&self, kind: DeploymentKind, scenario: Scenario, metric: BenchMetric) -> Option<Spread> {
+        Spread::from_values(&self.values(kind, scenario, metric))
     }
 
     /// Compares the single-process deployment with the process-per-broker deployment.
-    pub(super) fn compare_deployments(&self, step: Step, metric: BenchMetric) -> Option<Comparison> {
-        let one_process = self.spread(DeploymentKind::OneProcess, step, metric)?;
-        Some(one_process.compare(&self.spread(DeploymentKind::ProcessPerBroker, step, metric)?))
+    pub(super) fn compare_deployments(&self, scenario: Scenario, metric: BenchMetric) -> Option<Comparison> {
+        let one_process = self.spread(DeploymentKind::OneProcess, scenario, metric)?;
+        Some(one_process.compare(&self.spread(DeploymentKind::ProcessPerBroker, scenario, metric)?))
     }
 
     /// Returns the total of failed requests over all rounds. A median would hide a single round with failures.
@@ -178,20 +179,24 @@ impl Report {
     /// Returns the largest number of brokers that was hosted in every round, and whether a larger number was tried and
     /// failed.
     pub(super) fn max_hosted_brokers(&self, kind: DeploymentKind) -> (Option<u32>, bool) {
-        let samples_of = |step| self.samples.iter().filter(move |sample| (sample.kind, sample.step) == (kind, step));
-        let tried = self.steps(|step| matches!(step, Step::BrokerCount(_)) && samples_of(step).next().is_some());
-        let is_always_hosted = |step: &&Step| samples_of(**step).all(|sample| is_hosted(**step, &sample.metrics));
+        let samples_of =
+            |scenario| self.samples.iter().filter(move |sample| (sample.kind, sample.scenario) == (kind, scenario));
+        let tried = self.scenarios(|scenario| {
+            matches!(scenario, Scenario::BrokerCount(_)) && samples_of(scenario).next().is_some()
+        });
+        let is_always_hosted =
+            |scenario: &&Scenario| samples_of(**scenario).all(|sample| is_hosted(**scenario, &sample.metrics));
         let largest_hosted = tried.iter().take_while(is_always_hosted).last();
         (
-            largest_hosted.map(|step| if let Step::BrokerCount(brokers) = step { *brokers } else { 0 }),
+            largest_hosted.map(|scenario| if let Scenario::BrokerCount(brokers) = scenario { *brokers } else { 0 }),
             largest_hosted != tried.last(),
         )
     }
 }
 
-/// Returns whether the brokers of a `BrokerCount` step met the latency and throughput limits without failures.
-pub(super) fn is_hosted(step: Step, metrics: &BTreeMap<BenchMetric, f64>) -> bool {
-    let Step::BrokerCount(brokers) = step else { return false };
+/// Returns whether the brokers of a `BrokerCount` scenario met the latency and throughput limits without failures.
+pub(super) fn is_hosted(scenario: Scenario, metrics: &BTreeMap<BenchMetric, f64>) -> bool {
+    let Scenario::BrokerCount(brokers) = scenario else { return false };
     let metric = |metric| metrics.get(&metric).copied().unwrap_or(f64::NAN);
     metric(BenchMetric::Failed) == 0.0
         && metric(BenchMetric::P99Ms) <= HOSTED_P99_MS
@@ -205,14 +210,14 @@ pub(super) mod tests {
     /// Builds one sample of a metric per round.
     pub(in crate::tools::bench::colocated) fn samples(
         kind: DeploymentKind,
-        step: Step,
+        scenario: Scenario,
         metric: BenchMetric,
         values: &[f64],
     ) -> Vec<Sample> {
         let sample = |(round, value): (usize, &f64)| Sample {
             kind,
             round: u32::try_from(round).unwrap(),
-            step,
+            scenario,
             metrics: [(metric, *value)].into(),
         };
         values.iter().enumerate().map(sample).collect()
@@ -254,7 +259,7 @@ pub(super) mod tests {
     #[test]
     fn failed_requests_are_reported_even_if_only_one_round_has_them() {
         let report =
-            report(samples(DeploymentKind::OneProcess, Step::Saturated, BenchMetric::Failed, &[0.0, 7.0, 0.0]));
+            report(samples(DeploymentKind::OneProcess, Scenario::Saturated, BenchMetric::Failed, &[0.0, 7.0, 0.0]));
         assert!((report.failed_requests(DeploymentKind::OneProcess) - 7.0).abs() < 1e-9);
     }
 
@@ -263,7 +268,7 @@ pub(super) mod tests {
         let sample = |brokers, p99_ms: f64| Sample {
             kind: DeploymentKind::OneProcess,
             round: 0,
-            step: Step::BrokerCount(brokers),
+            scenario: Scenario::BrokerCount(brokers),
             metrics: [
                 (BenchMetric::Failed, 0.0),
                 (BenchMetric::P99Ms, p99_ms),

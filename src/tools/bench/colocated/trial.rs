@@ -1,8 +1,8 @@
 //! The rounds of the benchmark. A round measures one deployment (a way of distributing brokers over processes): it
-//! applies loads and crashes to the brokers and records one `Sample` per step.
+//! applies loads and crashes to the brokers and records one `Sample` per scenario.
 //!
-//! A `Step` is one measured scenario. `BrokerCount` tests whether a deployment can run ("host") a given number of
-//! brokers within the rate and latency limits (`is_hosted`).
+//! `Scenario::BrokerCount` tests whether a deployment can run ("host") a given number of brokers within the rate and
+//! latency limits (`is_hosted`).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::Arguments;
 use super::brokers::{Brokers, DeploymentKind, DeploymentPlan, Ports, call_once};
-use super::results::{BenchMetric, HOSTED_RATE, Sample, Step, is_hosted};
+use super::results::{BenchMetric, HOSTED_RATE, Sample, Scenario, is_hosted};
 use crate::env::Env;
 use crate::protocol::codes::response;
 use crate::protocol::ids::{Millis, QueueId};
@@ -66,14 +66,17 @@ struct Load<'a> {
 }
 
 impl TrialRunner<'_> {
-    /// Returns the number of samples of a run in which no step fails.
+    /// Returns the number of samples of a run in which no scenario fails.
     pub(super) fn planned_samples(&self) -> u64 {
         let Arguments { rounds, rates, hosts: broker_counts, .. } = self.arguments;
-        let load_steps = (rates.len() + [Step::IdleNeighbour, Step::Saturated, Step::NoisyNeighbour].len()) as u64;
-        // In each round, both mqcontainer deployments run the load steps, one crash and the broker counts.
-        let mqcontainer_samples = 2 * u64::from(*rounds) * (load_steps + 1 + broker_counts.len() as u64);
+        let load_scenarios =
+            (rates.len() + [Scenario::IdleNeighbour, Scenario::Saturated, Scenario::NoisyNeighbour].len()) as u64;
+        // In each round, both mqcontainer deployments run the load scenarios, one crash and the broker counts.
+        let mqcontainer_samples = 2 * u64::from(*rounds) * (load_scenarios + 1 + broker_counts.len() as u64);
         mqcontainer_samples
-            + self.class_path.map_or(0, |_| u64::from(*rounds) * load_steps + u64::from(JAVA_CRASHES_MAX.min(*rounds)))
+            + self
+                .class_path
+                .map_or(0, |_| u64::from(*rounds) * load_scenarios + u64::from(JAVA_CRASHES_MAX.min(*rounds)))
     }
 
     pub(super) fn announce_round(&self, kind: DeploymentKind, round: u32) {
@@ -92,10 +95,10 @@ impl TrialRunner<'_> {
         round: u32,
         samples: &mut Vec<Sample>,
     ) -> Result<(), Error> {
-        let mut record = |step, metrics| self.record(samples, Sample { kind, round, step, metrics });
+        let mut record = |scenario, metrics| self.record(samples, Sample { kind, round, scenario, metrics });
         let mut brokers = self.start(kind, self.arguments.brokers).await?;
         self.measure_loads(&brokers, &mut record).await?;
-        record(Step::ProcessKill, self.measure_crash_recovery(&mut brokers).await?);
+        record(Scenario::ProcessKill, self.measure_crash_recovery(&mut brokers).await?);
         brokers.stop().await;
         self.measure_capacity(kind, &mut record).await
     }
@@ -104,14 +107,14 @@ impl TrialRunner<'_> {
     async fn measure_capacity(
         &self,
         kind: DeploymentKind,
-        record: &mut impl FnMut(Step, MetricValues),
+        record: &mut impl FnMut(Scenario, MetricValues),
     ) -> Result<(), Error> {
         let broker_counts = &self.arguments.hosts;
         for count in broker_counts {
-            let (step, metrics) = (Step::BrokerCount(*count), self.measure_broker_count(kind, *count).await);
-            // If the brokers fail to start, record the step without metrics, which counts as not hosted.
-            record(step, metrics.as_ref().ok().cloned().unwrap_or_default());
-            if !is_hosted(step, &metrics?) {
+            let (scenario, metrics) = (Scenario::BrokerCount(*count), self.measure_broker_count(kind, *count).await);
+            // If the brokers fail to start, record the scenario without metrics, which counts as not hosted.
+            record(scenario, metrics.as_ref().ok().cloned().unwrap_or_default());
+            if !is_hosted(scenario, &metrics?) {
                 // Larger counts would fail too and only take longer.
                 break;
             }
@@ -139,12 +142,12 @@ impl TrialRunner<'_> {
         }
         for round in 0..self.arguments.rounds {
             self.announce_round(kind, round);
-            let mut record = |step, metrics| self.record(samples, Sample { kind, round, step, metrics });
+            let mut record = |scenario, metrics| self.record(samples, Sample { kind, round, scenario, metrics });
             self.measure_loads(&brokers, &mut record).await?;
         }
         for round in 0..self.arguments.rounds.min(JAVA_CRASHES_MAX) {
             let metrics = self.measure_crash_recovery(&mut brokers).await?;
-            self.record(samples, Sample { kind, round, step: Step::ProcessKill, metrics });
+            self.record(samples, Sample { kind, round, scenario: Scenario::ProcessKill, metrics });
         }
         brokers.stop().await;
         Ok(())
@@ -156,16 +159,20 @@ impl TrialRunner<'_> {
     }
 
     /// Measures, in this order: increasing loads on all brokers, a light load on the first broker alone, full load, and
-    /// the light load beside a saturated second broker. The lighter steps come first, because the data of a full load
-    /// is still being written to disk for some seconds afterwards and would disturb them.
-    async fn measure_loads(&self, brokers: &Brokers, record: &mut impl FnMut(Step, MetricValues)) -> Result<(), Error> {
+    /// the light load beside a saturated second broker. The lighter scenarios come first, because the data of a full
+    /// load is still being written to disk for some seconds afterwards and would disturb them.
+    async fn measure_loads(
+        &self,
+        brokers: &Brokers,
+        record: &mut impl FnMut(Scenario, MetricValues),
+    ) -> Result<(), Error> {
         for rate in &self.arguments.rates {
             let load = Load { rate: Some(*rate), ..self.full_load() };
-            record(Step::Rate(*rate), metrics_from_report(&self.run_send_load(brokers, load).await?));
+            record(Scenario::Rate(*rate), metrics_from_report(&self.run_send_load(brokers, load).await?));
         }
         let light_load = Load { broker: Some("broker-0"), rate: Some(LIGHT_RATE), ..self.full_load() };
-        record(Step::IdleNeighbour, metrics_from_report(&self.run_send_load(brokers, light_load).await?));
-        record(Step::Saturated, metrics_from_report(&self.run_send_load(brokers, self.full_load()).await?));
+        record(Scenario::IdleNeighbour, metrics_from_report(&self.run_send_load(brokers, light_load).await?));
+        record(Scenario::Saturated, metrics_from_report(&self.run_send_load(brokers, self.full_load()).await?));
         let heavy_load = Load {
             broker: Some("broker-1"),
             duration: light_load.duration + self.pick_duration(NEIGHBOUR_OVERRUN),
@@ -174,7 +181,7 @@ impl TrialRunner<'_> {
         let (light_report, heavy_report) =
             tokio::join!(self.run_send_load(brokers, light_load), self.run_send_load(brokers, heavy_load));
         record(
-            Step::NoisyNeighbour,
+            Scenario::NoisyNeighbour,
             with_failures_of(metrics_from_report(&light_report?), &metrics_from_report(&heavy_report?)),
         );
         Ok(())
@@ -292,7 +299,7 @@ mod tests {
     use crate::env::{IoPool, SystemClock, SystemDisk, SystemEntropy, Tasks};
 
     #[tokio::test]
-    async fn brokers_that_do_not_start_fail_the_capacity_step() {
+    async fn brokers_that_do_not_start_fail_the_capacity_scenario() {
         let arguments = Arguments {
             output: None,
             rounds: 1,
@@ -316,7 +323,7 @@ mod tests {
         let trial = TrialRunner { env: &env, arguments: &arguments, program, class_path: None, ports, progress };
         let mut samples = Vec::new();
         let kind = DeploymentKind::OneProcess;
-        let mut record = |step, metrics| samples.push(Sample { kind, round: 0, step, metrics });
+        let mut record = |scenario, metrics| samples.push(Sample { kind, round: 0, scenario, metrics });
         let error = trial.measure_capacity(kind, &mut record).await.unwrap_err().to_string();
         assert!(error.contains("a server has exited"), "{error}");
         assert_eq!(report(samples).max_hosted_brokers(kind), (None, true));

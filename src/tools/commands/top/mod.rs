@@ -58,7 +58,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     if !arguments.once && !out.is_json() && out.is_terminal() && io::stdin().is_terminal() {
         return screen::run(admin, &arguments, snapshot).await.map_err(Error::Output);
     }
-    let snapshot = out.warn_and_unwrap(snapshot);
+    let snapshot = out.warn_and_take_value(snapshot);
     for problem in snapshot.problems() {
         out.note(format_args!("warning: {problem}"));
     }
@@ -74,21 +74,21 @@ async fn query(admin: &AdminClient, view: View) -> Result<Partial<Snapshot>, adm
     let value = match view {
         View::Brokers => Snapshot::Brokers(admin.health().await?),
         View::Topics => {
-            let mut topics = admin.topics(include_system).await?.report_to(&mut errors);
+            let mut topics = admin.topics(include_system).await?.collect_errors_into(&mut errors);
             let rate = |topic: &Topic| topic.brokers.iter().map(|broker| broker.put_rate).sum::<f64>();
             topics.sort_by(|a, b| rate(b).total_cmp(&rate(a)));
             Snapshot::Topics(topics)
         }
         View::Groups => {
-            let mut groups = admin.groups(include_system).await?.report_to(&mut errors);
+            let mut groups = admin.groups(include_system).await?.collect_errors_into(&mut errors);
             groups.sort_by_key(|group| Reverse(group.lag));
             Snapshot::Groups(groups)
         }
         View::Clients => {
             let (groups, producers) = tokio::try_join!(admin.groups(include_system), producers(admin))?;
-            let consumers = groups.report_to(&mut errors).into_iter().flat_map(|group| group.consumers);
+            let consumers = groups.collect_errors_into(&mut errors).into_iter().flat_map(|group| group.consumers);
             let mut clients: Vec<_> = consumers.map(|connection| Client { role: "consumer", connection }).collect();
-            let producers = producers.report_to(&mut errors).into_iter();
+            let producers = producers.collect_errors_into(&mut errors).into_iter();
             clients.extend(producers.map(|connection| Client { role: "producer", connection }));
             clients.sort_by(|a, b| a.connection.cmp(&b.connection));
             Snapshot::Clients(clients)

@@ -143,7 +143,7 @@ proptest! {
         for chunk in stream.chunks(chunk_bytes) {
             frames.push(chunk.to_vec().into());
             while let Some(message) = frames.pop(64).unwrap() {
-                output.push(frames::fields(&message, 1).next().unwrap_or_default().to_vec());
+                output.push(frames::length_delimited_fields(&message, 1).next().unwrap_or_default().to_vec());
             }
         }
         prop_assert_eq!((output, frames.is_empty()), (sent, true));
@@ -195,7 +195,7 @@ proptest! {
 
     #[test]
     fn fields_lie_within_their_message(bytes in vec(prop_oneof![0..16_u8, any::<u8>()], 0..40)) {
-        prop_assert!(frames::fields(&bytes, 1).map(|field| field.len() + 2).sum::<usize>() <= bytes.len());
+        prop_assert!(frames::length_delimited_fields(&bytes, 1).map(|field| field.len() + 2).sum::<usize>() <= bytes.len());
     }
 
     #[test]

@@ -25,7 +25,7 @@ async fn health_follows_the_brokers() {
 
 #[tokio::test]
 async fn reflection_has_every_service_with_its_imports() {
-    use mqcontainer::proxy::grpc::frames::{encode_frame, fields};
+    use mqcontainer::proxy::grpc::frames::{encode_frame, length_delimited_fields};
     use reflection::{
         server_reflection_request::MessageRequest as ReflectionRequest,
         server_reflection_response::MessageResponse as ReflectionResponse, *,
@@ -54,7 +54,7 @@ async fn reflection_has_every_service_with_its_imports() {
                 panic!("expected a file descriptor")
             };
             // Field 1 of a `FileDescriptorProto` is the path of the file.
-            let paths = files.file_descriptor_proto.iter().flat_map(|file| fields(file, 1));
+            let paths = files.file_descriptor_proto.iter().flat_map(|file| length_delimited_fields(file, 1));
             file_names
                 .extend(paths.map(|path| str::from_utf8(path).unwrap().rsplit(['/', '.']).nth(1).unwrap().to_owned()));
         }

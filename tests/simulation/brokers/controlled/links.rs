@@ -180,7 +180,7 @@ impl World {
             LinkMessage::Welcome(welcome) => {
                 let up = up?;
                 let (truncate_to, term) = (follower.on_welcome(now, &welcome, log).ok()?.truncate_to, Some(up.term));
-                up.stage = Stage::Truncating(welcome, truncate_to.unwrap_or(log.end), log.rejected_frames);
+                up.stage = Stage::Truncating(welcome, truncate_to.unwrap_or(log.end), log.rejected_writes);
                 if let Some(to) = truncate_to.filter(|_| self.bug != Some(Bug::SkipTruncation)) {
                     self.record_coverage("logs truncated");
                     self.trace(|| format!("broker {broker} truncates its log to {to}"));
@@ -259,7 +259,7 @@ impl World {
             log.durable = log.end;
         }
         match &up.stage {
-            Stage::Truncating(_, to, rejected_before) if log.end < *to || log.rejected_frames != *rejected_before => {
+            Stage::Truncating(_, to, rejected_before) if log.end < *to || log.rejected_writes != *rejected_before => {
                 return None;
             }
             Stage::Truncating(welcome, to, _) if log.end == *to => {

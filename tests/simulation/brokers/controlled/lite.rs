@@ -15,7 +15,7 @@ use mqcontainer::protocol::codes::request;
 use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Millis, QueueOffset};
 use mqcontainer::protocol::topic_name::{LITE_JOURNAL, LITE_JOURNAL_GROUP};
-use mqcontainer::store::{LITE_DELETIONS, LMQ_QUEUE_ID};
+use mqcontainer::store::{LITE_DELETIONS_QUEUE, LMQ_QUEUE_ID};
 
 use super::{RECOVERY_DEADLINE, World};
 use crate::brokers::lite::clients::{Clients, LiteBug};
@@ -39,7 +39,7 @@ fn keep_stale_offsets(offsets: &mut ConsumerOffsets, highest: &HighestOffsets) {
     for (topic_and_group, offset) in highest.iter() {
         offsets.commit(Millis(0), &topic_and_group.topic, &topic_and_group.group, LMQ_QUEUE_ID, *offset);
     }
-    offsets.commit(Millis(0), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS, QueueOffset(i64::MAX));
+    offsets.commit(Millis(0), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, QueueOffset(i64::MAX));
 }
 
 impl World {

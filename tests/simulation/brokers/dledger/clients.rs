@@ -428,7 +428,7 @@ impl World {
         }
         let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
         let response = mqcontainer::broker::pull::handler::pull_response(&pull, &batch.read, batch.records);
-        let (incarnation, id) = (running.incarnation, pull.to);
+        let (incarnation, id) = (running.incarnation, pull.request_id);
         let pulled = PullCompleted { topic: pull.topic, group: pull.group, queue: pull.queue, next, messages, bytes };
         self.push_input(member, Input::Event(Event::PullCompleted(pulled)));
         self.reply(member, incarnation, id, &response)

@@ -159,7 +159,7 @@ impl World {
             Ok(agreement) => agreement,
             Err(closed) => return self.on_link_closed(id, follower, &closed),
         };
-        let (truncate_to, refused) = (agreement.truncate_to.filter(|_| !skips_truncation), log.rejected_frames);
+        let (truncate_to, refused) = (agreement.truncate_to.filter(|_| !skips_truncation), log.rejected_writes);
         let epochs = Epochs::new(welcome.epochs.iter().copied());
         running.handshake = Some(Handshake {
             truncate_to,
@@ -271,7 +271,7 @@ impl World {
         let is_truncated = handshake.truncate_to.is_none_or(|to| log.end == to);
         let has_failed = log.term != term
             || handshake.truncate_to.is_some_and(|to| !handshake.is_adopting_epochs && log.end < to)
-            || log.rejected_frames != handshake.refused;
+            || log.rejected_writes != handshake.refused;
         if has_failed {
             return self.break_link(id);
         }

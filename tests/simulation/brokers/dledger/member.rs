@@ -209,7 +209,7 @@ fn vote_despite_log_loss(core: &mut Core, store: &Store, now: Now, seed: u64) {
     if member.raft().suspected_log_loss().is_none() {
         return;
     }
-    let hard_state = HardState { suspected_log_loss: None, ..member.raft().saved().clone() };
+    let hard_state = HardState { suspected_log_loss: None, ..member.raft().saved_hard_state().clone() };
     let (election_min_millis, election_max_millis) = ELECTION_MILLIS;
     let options =
         Options { heartbeat_millis: HEARTBEAT_MILLIS, election_min_millis, election_max_millis, ..Options::default() };

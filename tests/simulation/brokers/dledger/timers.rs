@@ -15,7 +15,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Millis, QueueId};
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 use mqcontainer::protocol::topic_name::WHEEL_TIMER;
-use mqcontainer::store::timers::{Delivery, DueTimer, ExternalProgress};
+use mqcontainer::store::timers::{DeliveryMode, DueTimer, ExternalProgress};
 use mqcontainer::store::{self, Append, NewMessage};
 
 use super::clients::RequestKind;
@@ -180,7 +180,7 @@ impl World {
             }
             (Some(Bug::DeliverAtOnce), true) => {
                 let store = &mut running.machine.store;
-                store.set_timer_delivery(Some(Delivery::Append));
+                store.set_timer_delivery(Some(DeliveryMode::Append));
                 for job in store.take_due_jobs(now) {
                     let is_timer_wheel_job = job.name() == "turn timer wheel";
                     let job_result = job.run(&node.disk);

@@ -18,7 +18,7 @@ use mqcontainer::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use mqcontainer::protocol::record::{BodyCrc, RecordView, records};
 use mqcontainer::protocol::topic_name::LITE_JOURNAL;
 use mqcontainer::protocol::{lite, message_id};
-use mqcontainer::store::{LITE_DELETIONS, LiteDeletion, ReadMode, ScanLimit, View};
+use mqcontainer::store::{LITE_DELETIONS_QUEUE, LiteDeletion, ReadMode, ScanLimit, View};
 use serde_json::json;
 
 use crate::brokers::pops::consumers::command;
@@ -376,7 +376,7 @@ impl Clients {
     pub fn read_journal(&mut self, view: &View) {
         let all = ScanLimit { messages: usize::MAX, bytes: usize::MAX };
         let scanned =
-            view.scan_queue(LITE_JOURNAL, LITE_DELETIONS, self.journal_offset, all, ReadMode::Blocking).unwrap();
+            view.scan_queue(LITE_JOURNAL, LITE_DELETIONS_QUEUE, self.journal_offset, all, ReadMode::Blocking).unwrap();
         self.journal_offset = scanned.next;
         for bytes in scanned.entries.iter().filter_map(|entry| entry.record.as_ref()) {
             let record = RecordView::parse(bytes, BodyCrc::Check).unwrap();

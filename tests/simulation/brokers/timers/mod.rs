@@ -127,7 +127,7 @@ fn a_burst_keeps_its_order_and_delays_no_later_timer() {
     broker.advance(5_000);
     broker.delivered.remove(later);
     assert!(broker.delivered.iter().map(|(body, _)| body.parse::<usize>().unwrap()).eq(0..BURST));
-    assert_eq!(broker.view().timer_metrics().unwrap().all.waiting, 0);
+    assert_eq!(broker.view().timer_metrics().unwrap().totals.waiting, 0);
     assert_eq!(broker.disk.paths().iter().filter(|path| path.starts_with("/b/timerlog")).count(), 1);
 }
 
@@ -181,7 +181,7 @@ fn a_recall_stays_in_force_until_its_whole_slot_is_delivered() {
     broker.crash(Crash::Process, 0);
     broker.advance(5_000);
     assert_eq!((broker.delivered.len(), broker.delivery_history().contains("recalled")), (OTHER_TIMERS, false));
-    assert_eq!(broker.view().timer_metrics().unwrap().all.waiting, 0);
+    assert_eq!(broker.view().timer_metrics().unwrap().totals.waiting, 0);
 }
 
 #[test]
@@ -269,7 +269,7 @@ fn startup_does_not_scan_pending_timers() {
             broker.delivery_history().contains(body)
         });
         broker.advance(5_000);
-        assert_eq!(broker.view().timer_metrics().unwrap().all.waiting, WAITING, "{body}");
+        assert_eq!(broker.view().timer_metrics().unwrap().totals.waiting, WAITING, "{body}");
         broker.disk.flip_bit(Path::new("/b/config/timerslots"), 55, 0);
         turns.expect(body)
     });
@@ -337,7 +337,7 @@ fn run(seed: u64) {
         assert!(*delivered_at >= at, "seed {seed}: {body} was delivered at {delivered_at} instead of {at}");
     }
     assert!(waiting.is_empty(), "seed {seed}: lost {:?}", waiting.keys());
-    assert_eq!(broker.view().timer_metrics().map_or(0, |wheel| wheel.all.waiting), 0, "seed {seed}");
+    assert_eq!(broker.view().timer_metrics().map_or(0, |wheel| wheel.totals.waiting), 0, "seed {seed}");
 }
 
 #[test]

@@ -318,7 +318,7 @@ impl World {
             self.send(link, Direction::ToLeader, LinkMessage::Report(report));
             return Ok(());
         }
-        running.handshake = Some(Handshake::Truncate { to, refused: log.rejected_frames, epochs });
+        running.handshake = Some(Handshake::Truncate { to, refused: log.rejected_writes, epochs });
         if member == LEADER {
             running.truncate(to);
             return self.turn(member);

@@ -23,7 +23,7 @@ impl World {
         match action {
             Action::Lead { term } => self.lead(member, term.0),
             Action::Follow { term, leader } => self.follow(member, term.0, leader.map(index)),
-            Action::Members { .. } => self.drop_non_member_links(member),
+            Action::MembershipChanged { .. } => self.drop_non_member_links(member),
             Action::Save { hard_state } => self.save(member, hard_state),
             Action::Send { to, message } => self.send(member, to, message),
             Action::Commit { end } => self.commit(member, end.0),

@@ -105,7 +105,7 @@ impl World {
             {
                 self.coverage.hit("transfers begun");
             }
-            return self.handle_event(leader, Event::Transfer { to: other });
+            return self.handle_event(leader, Event::TransferLeadership { to: other });
         }
         // Runs in which disks may be replaced by empty ones have no membership changes.
         if self.wipes_disks {
@@ -130,7 +130,7 @@ impl World {
             Ok(_) => self.coverage.hit("changes begun"),
             Err(_) => self.coverage.hit("changes refused"),
         }
-        self.handle_event(leader, Event::Change { change })
+        self.handle_event(leader, Event::ChangeMembership { change })
     }
 
     pub(super) fn inject_fault(&mut self) -> Result<(), String> {

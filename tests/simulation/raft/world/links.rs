@@ -160,7 +160,7 @@ impl World {
         // `end` is the end of the leader's log. A member that has lost data counts as recovered once its own log
         // reaches that offset. The injected bug passes 0, so that the member counts as recovered at once.
         let end = if self.bug == Some(Bug::RecoverOnConnect) { 0 } else { end };
-        self.handle_event(member, Event::Following { term: Term(link.term), end: World::position(end) })?;
+        self.handle_event(member, Event::LeaderLinkEstablished { term: Term(link.term), end: World::position(end) })?;
         self.report_durable(member)?;
         self.report(member);
         Ok(())

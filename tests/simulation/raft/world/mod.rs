@@ -39,7 +39,7 @@ const CONVERGENCE_TIMEOUT: i64 = 20 * SECOND;
 const SIM_EVENTS_MAX: u64 = 300_000;
 /// Raft timeouts that are shorter than in production, so that more elections fit into a simulated second.
 const OPTIONS: Options =
-    Options { heartbeat_millis: 40, election_min_millis: 200, election_max_millis: 400, transfer_millis: 150 };
+    Options { heartbeat_millis: 40, election_min_millis: 200, election_max_millis: 400, transfer_timeout_millis: 150 };
 
 /// A scheduled event. An event for a specific incarnation of a process is dropped if that incarnation has ended.
 #[derive(Clone, Debug)]

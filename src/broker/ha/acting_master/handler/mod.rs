@@ -141,8 +141,7 @@ impl HaState {
         if let Some(replica) = self.controller_replica() {
             return replica.is_ready_for_promotion();
         }
-        // `log.member` is set only in DLedger mode.
-        if let Some(member) = &self.log.member {
+        if let Some(member) = &self.log.raft_member {
             return member.is_promoting();
         }
         !self.group.has_own_epoch && self.group.pre_online.as_ref().is_some_and(PreOnline::is_about_to_lead)
@@ -153,7 +152,7 @@ impl HaState {
         if self.controller_replica().is_some() {
             return self.open_epoch(turn, end);
         }
-        if self.log.member.is_some() {
+        if self.log.raft_member.is_some() {
             return self.log.on_promoted(end);
         }
         self.group.has_own_epoch = true;
@@ -175,7 +174,7 @@ impl HaState {
         if let Some(replica) = self.controller_replica() {
             return replica.is_leading();
         }
-        if let Some(member) = &self.log.member {
+        if let Some(member) = &self.log.raft_member {
             return member.accepts_followers();
         }
         turn.is_slave() || self.group.pre_online.as_ref().is_none_or(PreOnline::is_leading)
@@ -497,8 +496,8 @@ fn update_acting_master(schedule: &mut Schedule, ha: &mut HaState, turn: &Turn) 
 /// Resumes the delivery of delayed messages. The delay offsets may come from another broker with longer queues, so they
 /// are checked against the local queue ranges.
 pub(crate) fn resume_delays(schedule: &mut Schedule, ha: &HaState, turn: &Turn) {
-    let (view, others_may_have_more) = (&turn.view, ha.others_may_have_more(turn));
-    schedule.delays.resume(turn.time, others_may_have_more, |queue| {
+    let (view, others_may_have_more_messages) = (&turn.view, ha.others_may_have_more_messages(turn));
+    schedule.delays.resume(turn.time, others_may_have_more_messages, |queue| {
         let range = view.queue_range(crate::protocol::topic_name::SCHEDULE, queue);
         (range.min, range.max)
     });

@@ -17,28 +17,28 @@ use crate::broker::error::Error;
 use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::deferred_queries::{DeferredQueries, DeferredQuery, commit_unknown_error};
 use crate::broker::lite;
-use crate::broker::offsets::reset_plan::OffsetSearch;
+use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::protocol::command::Command;
 use crate::protocol::headers::offset::QueryConsumerOffsetRequest;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
 use crate::protocol::requests::Requirement;
 
-fn reject_reset(search: &OffsetSearch) -> Action {
+fn reject_reset(search: &ResetLookup) -> Action {
     let reason = "this broker's queues are behind its log, or it no longer leads; try again".to_owned();
     Action::Reply { to: search.request_id, response: Error::Busy { reason }.to_response() }
 }
 
 impl Core {
     /// Looks up the target offsets of a reset, as soon as all messages acknowledged so far are in their queues.
-    pub(in crate::broker) fn search_reset_offsets(&mut self, search: OffsetSearch, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn search_reset_offsets(&mut self, search: ResetLookup, actions: &mut Vec<Action>) {
         match self.ha.acknowledged_end(&self.turn).filter(|end| self.turn.view.dispatched() < *end) {
-            Some(_) if self.deferred_queries.is_full_of_resets() => actions.push(reject_reset(&search)),
+            Some(_) if self.deferred_queries.is_reset_queue_full() => actions.push(reject_reset(&search)),
             Some(end) => self.deferred_queries.defer_reset(search, end, self.turn.time.steady),
             None => actions.push(self.search_action(search)),
         }
     }
 
-    fn search_action(&self, search: OffsetSearch) -> Action {
+    fn search_action(&self, search: ResetLookup) -> Action {
         match lite::handler::admin::consumes_lite_topics(&self.metadata, &search.group, &search.topic) {
             true => lite::handler::admin::reset_scan(search),
             false => Action::FindOffsets { search: Box::new(search) },
@@ -80,7 +80,7 @@ impl HaState {
     fn acknowledged_end(&self, turn: &Turn) -> Option<PhysicalOffset> {
         match self.controller_replica() {
             Some(_) => Some(turn.view.log_range().1),
-            None => self.log.member.as_ref().map(|member| member.raft().committed()),
+            None => self.log.raft_member.as_ref().map(|member| member.raft().committed()),
         }
     }
 
@@ -91,7 +91,7 @@ impl HaState {
         if let Some(replica) = self.controller_replica() {
             return !replica.is_leading() || replica.has_dispatched_earlier_epochs(turn.view.dispatched());
         }
-        let Some(member) = &self.log.member else { return true };
+        let Some(member) = &self.log.raft_member else { return true };
         let (term, leader) = (member.raft_status().term, member.raft_status().leader);
         let has_current_leader = if leader == Some(member.me()) { member.has_leader_lease() } else { leader.is_some() };
         let epoch = self.log.epoch_log.epochs().newest().filter(|epoch| epoch.number == term.0);

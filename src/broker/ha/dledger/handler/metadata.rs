@@ -206,7 +206,7 @@ impl Core {
                 && !is_dirty
                 && !self.responses.metadata_writes.has_unfinished_write(file)
         };
-        self.ha.log.member.is_none()
+        self.ha.log.raft_member.is_none()
             || has_leader_copy_on_disk(ConfigFile::Topics, self.metadata.topics.is_dirty())
                 && has_leader_copy_on_disk(ConfigFile::Groups, self.metadata.groups.is_dirty())
     }
@@ -216,7 +216,7 @@ impl HaState {
     /// Returns whether a fetched table, which contains all changes up to `position`, may replace the local one, which
     /// contains all changes up to `own_position`. Outside DLedger mode it always may.
     pub(in crate::broker) fn may_adopt_table(&self, position: i64, own_position: PhysicalOffset) -> bool {
-        let Some(member) = &self.log.member else { return true };
+        let Some(member) = &self.log.raft_member else { return true };
         member.is_follower() && position >= own_position.0
     }
 }
@@ -231,7 +231,7 @@ pub(in crate::broker) fn append_metadata_changes(
     insert_at: usize,
     actions: &mut Vec<Action>,
 ) {
-    let is_dledger_member = ha.log.member.is_some();
+    let is_dledger_member = ha.log.raft_member.is_some();
     if !is_dledger_member {
         return;
     }

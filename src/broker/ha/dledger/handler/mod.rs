@@ -56,7 +56,7 @@ impl Core {
     /// Returns when the DLedger member must next be ticked.
     #[must_use]
     pub fn member_deadline(&self) -> Option<Moment> {
-        let member = self.ha.log.member.as_ref()?;
+        let member = self.ha.log.raft_member.as_ref()?;
         let shutdown_deadline = self.ha.pending_shutdown.map_or(Moment(i64::MAX), |shutdown| shutdown.deadline);
         Some(member.next_deadline().min(offsets_deadline(&self.consumption, &self.ha)).min(shutdown_deadline))
     }
@@ -71,8 +71,8 @@ impl Core {
     /// Runs the member's timers, continues a promotion in progress, and appends changed consumer offsets. A leader also
     /// adds or removes learners to match the configuration, and transfers leadership if another member is the preferred
     /// leader or the local disk is full.
-    pub(in crate::broker) fn tick_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
-        if self.ha.log.member.is_none() {
+    pub(in crate::broker) fn tick_dledger_member(&mut self, now: Millis, actions: &mut Vec<Action>) {
+        if self.ha.log.raft_member.is_none() {
             return;
         }
         let mut effects = Vec::new();
@@ -199,7 +199,7 @@ impl Core {
         if let Some(replica) = &mut self.ha.controller_replica {
             replica.on_log_compared(term, end);
         }
-        self.handle_raft_event(now, Event::Following { term, end }, actions);
+        self.handle_raft_event(now, Event::LeaderLinkEstablished { term, end }, actions);
     }
 
     /// Tells Raft which offset a follower has acknowledged. `session` identifies the follower's replication link.
@@ -220,7 +220,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) {
         let end = self.turn.view.log_range().1;
-        let (Some(member), Some(term)) = (&self.ha.log.member, link_term) else { return };
+        let (Some(member), Some(term)) = (&self.ha.log.raft_member, link_term) else { return };
         let event = Event::Matched { member: member.me(), term, end };
         self.handle_raft_event(now, event, actions);
     }
@@ -242,11 +242,11 @@ impl Core {
         config: Option<&Dledger>,
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
-        let (Some(member), Some(config)) = (&self.ha.log.member, config) else { return Ok(()) };
+        let (Some(member), Some(config)) = (&self.ha.log.raft_member, config) else { return Ok(()) };
         let refused = |reason: String| Error::ConfigForbidden { reason: format!("dLegerPeers: {reason}") };
         let Some(change) = member.next_voter_change(config).map_err(refused)? else { return Ok(()) };
         tracing::info!(broker = %self.turn.identity, ?change, "changing the members of the group at an operator's request");
-        self.handle_raft_event(now, Event::Change { change }, actions);
+        self.handle_raft_event(now, Event::ChangeMembership { change }, actions);
         Ok(())
     }
 }
@@ -254,19 +254,19 @@ impl Core {
 impl HaState {
     /// Makes this broker a member of a DLedger group.
     pub fn join_group(&mut self, member: Member) {
-        self.log.member = Some(member);
+        self.log.raft_member = Some(member);
     }
 
     /// Returns the member state, if the broker runs in DLedger mode.
     #[must_use]
     pub fn dledger_member(&self) -> Option<&Member> {
-        self.log.member.as_ref()
+        self.log.raft_member.as_ref()
     }
 
     /// Returns the member's status, which is reported to the container.
     #[must_use]
     pub fn raft_status(&self) -> Option<RaftStatus> {
-        self.log.member.as_ref().map(Member::raft_status)
+        self.log.raft_member.as_ref().map(Member::raft_status)
     }
 
     /// Returns whether data from a replication link that was opened in `link_term` may be written to the log. In
@@ -276,7 +276,7 @@ impl HaState {
         if let Some(replica) = self.controller_replica() {
             return link_term.is_some_and(|term| replica.is_following_in(term));
         }
-        match (&self.log.member, link_term) {
+        match (&self.log.raft_member, link_term) {
             (None, None) => true,
             (Some(member), Some(term)) => member.is_following_in(term),
             _ => false,
@@ -290,7 +290,7 @@ impl HaState {
         turn: &Turn,
         result: Result<Appended, AppendError>,
     ) -> Result<Appended, Error> {
-        match &self.log.member {
+        match &self.log.raft_member {
             Some(member) if !member.is_leader() => Err(self.not_leader_error(turn)),
             None if self.controller_replica().is_some_and(|replica| !replica.is_leading()) => {
                 Err(self.not_leader_error(turn))
@@ -307,7 +307,7 @@ impl HaState {
         let raft_status = self.raft_status();
         Error::NotLeader {
             broker: turn.identity.name.clone(),
-            member: self.log.member.as_ref().map(|member| member.me().to_string()).unwrap_or_default(),
+            member: self.log.raft_member.as_ref().map(|member| member.me().to_string()).unwrap_or_default(),
             term: raft_status.map_or(0, |raft_status| raft_status.term.0),
             leader: raft_status
                 .and_then(|raft_status| raft_status.leader)
@@ -344,7 +344,7 @@ pub(in crate::broker) fn check_leadership(
     if ha.is_fenced(turn) {
         return Err(ha.not_leader_error(turn));
     }
-    let Some(member) = &ha.log.member else { return Ok(()) };
+    let Some(member) = &ha.log.raft_member else { return Ok(()) };
     if !(member.has_leader_lease()) {
         return Err(ha.not_leader_error(turn));
     }

@@ -48,13 +48,12 @@ pub(super) fn append_changed_offsets(
     now: Millis,
     actions: &mut Vec<Action>,
 ) {
-    // Only a broker in DLedger mode has a Raft member.
-    if ha.log.member.is_none() {
+    if ha.log.raft_member.is_none() {
         return;
     }
     advance_offsets_position(consumption, turn);
     let host = turn.store_host();
-    let Some(member) = &ha.log.member else { return };
+    let Some(member) = &ha.log.raft_member else { return };
     if !member.has_leader_lease() || turn.time.steady < ha.next_offsets_record_at || !consumption.offsets.has_unlogged()
     {
         return;
@@ -89,7 +88,8 @@ pub(in crate::broker) fn retry_offsets_append(
 
 /// Returns when the next offset record is due.
 pub(super) fn offsets_deadline(consumption: &Consumption, ha: &HaState) -> Moment {
-    let due = ha.log.member.as_ref().filter(|member| member.has_leader_lease() && consumption.offsets.has_unlogged());
+    let due =
+        ha.log.raft_member.as_ref().filter(|member| member.has_leader_lease() && consumption.offsets.has_unlogged());
     due.map_or(Moment(i64::MAX), |_| ha.next_offsets_record_at)
 }
 
@@ -106,7 +106,7 @@ pub(super) fn apply_if_offsets_record(
     if record.topic != topic_name::DLEDGER_OFFSETS {
         return false;
     }
-    if consumption.offsets.has_applied(start) || ha.log.member.as_ref().is_some_and(Member::is_leader) {
+    if consumption.offsets.has_applied(start) || ha.log.raft_member.as_ref().is_some_and(Member::is_leader) {
         return true;
     }
     match json::from_java::<BTreeMap<String, BTreeMap<String, i64>>>(record.body) {

@@ -24,8 +24,7 @@ impl Core {
     pub fn begin_ha_shutdown(&mut self, now: Now) {
         self.set_time(now);
         self.ha.links.shutdown_deadline = Some(self.turn.time.steady.plus(SLAVE_CATCH_UP_TIMEOUT_MILLIS));
-        // `log.member`, this broker's Raft member, is set only in DLedger mode.
-        if let Some(member) = &self.ha.log.member {
+        if let Some(member) = &self.ha.log.raft_member {
             let deadline = self.turn.time.steady.plus(MEMBER_SHUTDOWN_TIMEOUT_MILLIS);
             self.ha.pending_shutdown = Some(PendingShutdown { leader: member.raft().leader(), deadline });
             // Append the last consumer offsets at once.
@@ -36,7 +35,7 @@ impl Core {
     /// Returns whether a broker that is shutting down may stop now.
     #[must_use]
     pub fn may_stop(&self) -> bool {
-        let Some(member) = &self.ha.log.member else { return self.ha.is_done_waiting_for_slaves(&self.turn) };
+        let Some(member) = &self.ha.log.raft_member else { return self.ha.is_done_waiting_for_slaves(&self.turn) };
         let Some(shutdown) = self.ha.pending_shutdown else { return true };
         let now = self.turn.time.steady;
         let (leader, end) = (member.raft().leader(), self.turn.view.log_range().1);

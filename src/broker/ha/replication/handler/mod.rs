@@ -3,8 +3,6 @@
 //!
 //! This file serves all HA modes, so "leader" means a master or a DLedger leader, and "follower" means any broker that
 //! replicates from it.
-//!
-//! `log.member` is the broker's Raft member, which is set only in DLedger mode.
 
 pub(crate) mod admin;
 pub mod slave;
@@ -43,7 +41,7 @@ impl Core {
         match incoming {
             LinkEvent::SlaveConnected { slave, address, end } => {
                 self.ha.on_slave_handshake(&self.turn, slave, address, end);
-                self.ha.record_handshake(&self.turn, slave, end);
+                self.ha.check_handshake_for_divergence(&self.turn, slave, end);
             }
             LinkEvent::FollowerOpened { session, info, traffic } => {
                 self.ha.on_follower_connected(&self.turn, info.replica);
@@ -66,7 +64,7 @@ impl Core {
                 if !self.ha.is_following_in(leader_info.map(|leader_info| leader_info.term)) => {}
             LinkEvent::LeaderConnected { leader, dialect, leader_info } => {
                 self.ha.on_following(&self.turn, now, leader, dialect);
-                if let (Some(leader_info), Some(member)) = (leader_info, &self.ha.log.member) {
+                if let (Some(leader_info), Some(member)) = (leader_info, &self.ha.log.raft_member) {
                     let (term, leader) = (leader_info.term, member.raft().leader());
                     // `requests` is the address at which the leader serves remoting requests.
                     actions.push(Action::FollowMember { term, leader, request_address: Some(leader_info.requests) });
@@ -129,7 +127,7 @@ impl Core {
     /// Returns whether this broker currently accepts messages. A broker is fenced while Controller mode forbids it to
     /// write.
     pub(crate) fn accepts_messages(&self) -> bool {
-        let leads = self.ha.log.member.as_ref().map_or(!self.turn.is_slave(), Member::has_leader_lease);
+        let leads = self.ha.log.raft_member.as_ref().map_or(!self.turn.is_slave(), Member::has_leader_lease);
         leads
             && !self.ha.group.is_pre_online()
             && !self.ha.is_fenced(&self.turn)
@@ -141,7 +139,7 @@ impl Core {
     /// Returns whether this broker fulfills its role. A master or leader must accept messages, a DLedger follower must
     /// know its leader, and a slave must be able to serve reads.
     pub(crate) fn is_up(&self) -> bool {
-        let follows = match &self.ha.log.member {
+        let follows = match &self.ha.log.raft_member {
             Some(member) => !member.is_leader() && member.raft().leader().is_some_and(|leader| leader != member.me()),
             None => self
                 .ha
@@ -197,7 +195,7 @@ impl HaState {
         if turn.is_slave() {
             return BTreeMap::new();
         }
-        let known: Vec<BrokerId> = match &self.log.member {
+        let known: Vec<BrokerId> = match &self.log.raft_member {
             Some(member) => {
                 let others = member.raft().membership().members().filter(|other| *other != member.me());
                 others.map(follower_id).collect()
@@ -218,7 +216,7 @@ impl HaState {
     /// Returns how many bytes each follower is behind, keyed by its `broker_id` or host.
     pub(crate) fn replica_lags(&self, turn: &Turn) -> BTreeMap<String, i64> {
         let (log_start, end) = turn.view.log_range();
-        let name = |replica: Replica| match (&self.log.member, dledger_member_id(replica)) {
+        let name = |replica: Replica| match (&self.log.raft_member, dledger_member_id(replica)) {
             // DLedger members are identified by their member numbers, as in the configuration.
             (Some(_), Some(member)) => member.0.to_string(),
             _ => replica.name(),
@@ -233,7 +231,7 @@ impl HaState {
     /// higher.
     pub(crate) fn replicas_expected(&self, turn: &Turn) -> usize {
         let configured = turn.config.replication.total as usize;
-        let configured = if self.log.member.is_some() { 0 } else { configured.saturating_sub(1) };
+        let configured = if self.log.raft_member.is_some() { 0 } else { configured.saturating_sub(1) };
         self.followers(turn).len().max(configured)
     }
 
@@ -250,10 +248,10 @@ impl HaState {
         self.log.epoch_log.accepts_epoch(number)
     }
 
-    /// Returns the state of the log that replication links need. `rejected_frames` is the number of appends and
+    /// Returns the state of the log that replication links need. `rejected_writes` is the number of appends and
     /// truncations that a leader requested and the store rejected.
     #[must_use]
-    pub fn log_state(&self, turn: &Turn, store: &Store, rejected_frames: u64) -> LogState {
+    pub fn log_state(&self, turn: &Turn, store: &Store, rejected_writes: u64) -> LogState {
         let end = store.written();
         let durable = match turn.flush_disk_type() {
             FlushDiskType::Sync => store.flushed(),
@@ -266,7 +264,7 @@ impl HaState {
             segment_bytes: turn.view.segment_bytes(),
             epochs: Arc::clone(self.log.epoch_log.epochs()),
             epochs_saved: self.log.epoch_log.is_saved(),
-            rejected_frames,
+            rejected_writes,
             leader_contacts: self
                 .links
                 .leader_address
@@ -276,7 +274,7 @@ impl HaState {
             accepts_followers: self.accepts_followers(turn),
             term: self
                 .log
-                .member
+                .raft_member
                 .as_ref()
                 .map(Member::term)
                 .or(self.controller_replica().map(|replica| replica.term())),
@@ -290,7 +288,7 @@ impl HaState {
     /// # Errors
     /// Fails if the message must be rejected because too few replicas are in sync.
     pub(crate) fn required_durability(&self, turn: &Turn, wait_store_ok: bool) -> Result<Durability, Error> {
-        if self.log.member.is_some() {
+        if self.log.raft_member.is_some() {
             return Ok(Durability { commit: true, ..Durability::default() });
         }
         let options = &turn.config.replication;
@@ -308,12 +306,17 @@ impl HaState {
     /// Returns whether this master started with an empty commit log and still waits for the other brokers of its name,
     /// which may have older messages. It waits until the NameServers have listed them and they have connected.
     #[must_use]
-    pub fn awaits_other_replicas(&self) -> bool {
+    pub fn awaits_replicas_after_empty_start(&self) -> bool {
         self.divergence.is_awaiting_members()
     }
 
     /// Records the handshake of a slave that has connected to the HA port and is not replicating yet.
-    pub(in crate::broker) fn record_handshake(&mut self, turn: &Turn, slave: BrokerId, end: PhysicalOffset) {
+    pub(in crate::broker) fn check_handshake_for_divergence(
+        &mut self,
+        turn: &Turn,
+        slave: BrokerId,
+        end: PhysicalOffset,
+    ) {
         if turn.is_slave() || self.group.is_pre_online() || self.controller_replica().is_some() {
             return;
         }

@@ -18,8 +18,7 @@
 //! wrong directory. A diverged slave therefore serves the data that it has, accepts neither log data nor metadata from
 //! that leader, and waits for an operator to decide which data to keep.
 //!
-//! `Core` is the state of the whole broker. `log.member` is set only in DLedger mode. An epoch is the part of the log
-//! that one leader wrote.
+//! `Core` is the state of the whole broker. An epoch is the part of the log that one leader wrote.
 
 use bytes::Bytes;
 
@@ -102,7 +101,7 @@ impl Core {
     /// Decides whether the replication link may make this change to the local log.
     #[must_use]
     pub fn decide_replication(&self, request: ReplicationRequest, local: &LocalLog) -> ReplicationDecision {
-        let in_dledger = self.ha.log.member.is_some();
+        let in_dledger = self.ha.log.raft_member.is_some();
         match request {
             ReplicationRequest::Append { epoch, .. } if !self.ha.knows_epoch(epoch) => {
                 ReplicationDecision::Refuse("the leader sent data of an epoch that it has not announced")
@@ -123,7 +122,7 @@ impl Core {
             ReplicationRequest::Truncate { .. } if !may_truncate(&self.turn) => {
                 ReplicationDecision::Refuse("a master never truncates its commit log")
             }
-            ReplicationRequest::Truncate { .. } if self.ha.log.member.is_some() => ReplicationDecision::Truncate,
+            ReplicationRequest::Truncate { .. } if self.ha.log.raft_member.is_some() => ReplicationDecision::Truncate,
             // In Controller mode, the elected master's log wins. This applies only if the local log has no epoch later
             // than the master's. Otherwise the Controller did not consider this log when it elected the master.
             ReplicationRequest::Truncate { to }
@@ -198,7 +197,7 @@ impl HaState {
     /// Returns this replica's catch-up status, or `None` if the broker is not a slave.
     pub fn catch_up_status(&mut self, turn: &Turn) -> Option<CatchUpStatus> {
         let is_linked = self.links.leader_address.is_some();
-        let local_end = match &self.log.member {
+        let local_end = match &self.log.raft_member {
             _ if !turn.is_slave() => return None,
             None => turn.durable_offset(),
             Some(member) => {
@@ -240,7 +239,7 @@ pub fn apply_replication(
                 queue_ends_position: store.reported_ends_position(),
             };
             if at.0 > 0 && local.end.0 == 0 {
-                let in_dledger = core.ha.log.member.is_some();
+                let in_dledger = core.ha.log.raft_member.is_some();
                 core.ha.queue_ends.require_ends(&core.turn, now.steady, at, local.queue_ends_position, in_dledger);
             }
             if let ReplicationDecision::Refuse(reason) =

@@ -110,7 +110,7 @@ impl Core {
 fn free(drop_table: Computation<()>, actions: &mut Vec<Action>) {
     match drop_table.is_short() {
         true => drop_table.run(),
-        false => actions.push(Action::Free(drop_table)),
+        false => actions.push(Action::DropOnComputePool(drop_table)),
     }
 }
 

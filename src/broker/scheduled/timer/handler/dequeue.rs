@@ -26,7 +26,7 @@ use crate::protocol::ids::{Millis, Now, QueueId};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
-use crate::store::timers::{self, Delivery, DueBatch, DueTimer, ExternalProgress, TimerProgress};
+use crate::store::timers::{self, DeliveryMode, DueBatch, DueTimer, ExternalProgress, TimerProgress};
 use crate::store::{Append, Appended, NewMessage};
 
 impl Core {
@@ -39,7 +39,7 @@ impl Core {
         // If timers are corrupt in a DLedger leader's log, the leader pauses for a limited time, so that a member with
         // an intact log can take over. Otherwise its progress record would mark the lost timers as delivered on every
         // member.
-        if let Some(member) = &mut self.ha.log.member {
+        if let Some(member) = &mut self.ha.log.raft_member {
             if due.has_lost_timers {
                 member.mark_message_missing();
             }
@@ -57,15 +57,15 @@ impl Core {
         let frees_file =
             self.turn.view.expiring_before().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
         let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
-        let fits = (bytes_before_last as u64) < self.turn.view.bytes_available_for_pending();
-        let has_space = due.delivery == Delivery::Escape || fits || frees_file;
+        let fits = (bytes_before_last as u64) < self.turn.view.bytes_available_for_pending_work();
+        let has_space = due.delivery == DeliveryMode::Escape || fits || frees_file;
         if !has_space || messages.iter().any(|message| matches!(message, Err(UndeliveredReason::TopicDeletionPending)))
         {
             return self.schedule.timers.pause(self.turn.time.steady);
         }
         let messages: Vec<_> = messages.into_iter().flatten().collect();
-        if due.delivery == Delivery::Escape {
-            return self.schedule.timers.begin_escape(messages, due.progress);
+        if due.delivery == DeliveryMode::Escape {
+            return self.schedule.timers.begin_escape(messages, due.progress_after);
         }
         // A failed write also fails all later writes, so the progress record is never stored without its messages.
         let progress_record = |progress: &TimerProgress| {
@@ -79,7 +79,7 @@ impl Core {
         };
         let start_record = (!messages.is_empty())
             .then(|| NewMessage { flag: timers::BATCH_START_FLAG, ..progress_record(&due.progress_before) });
-        actions.extend(start_record.into_iter().chain(messages).chain([progress_record(&due.progress)]).map(
+        actions.extend(start_record.into_iter().chain(messages).chain([progress_record(&due.progress_after)]).map(
             |message| {
                 let then = AfterAppend::Timer { topic: Arc::clone(&message.topic) };
                 Action::Append { messages: Append { messages: smallvec![message] }, then }
@@ -90,9 +90,10 @@ impl Core {
 
 /// Updates the timer delivery mode for the broker's current role. Returns that mode, or `None` if the broker cannot
 /// start a batch now.
-pub(crate) fn update_delivery_mode(schedule: &mut Schedule, ha: &HaState, turn: &Turn) -> Option<Delivery> {
-    let mode =
-        ha.performs_master_duties(turn).then(|| if turn.is_slave() { Delivery::Escape } else { Delivery::Append });
+pub(crate) fn update_delivery_mode(schedule: &mut Schedule, ha: &HaState, turn: &Turn) -> Option<DeliveryMode> {
+    let mode = ha
+        .performs_master_duties(turn)
+        .then(|| if turn.is_slave() { DeliveryMode::Escape } else { DeliveryMode::Append });
     schedule.timers.set_mode_and_check_ready(turn, mode)
 }
 

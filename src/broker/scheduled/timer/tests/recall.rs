@@ -40,7 +40,7 @@ fn a_repeated_recall_is_not_stored_or_counted_again() {
         assert_eq!(response_codes(&mut broker, &[&recall]), [0]);
         advance_seconds(&mut broker, 3);
         assert_eq!(
-            (broker.machine.store.view().timer_metrics().unwrap().all.waiting, broker.machine.store.written()),
+            (broker.machine.store.view().timer_metrics().unwrap().totals.waiting, broker.machine.store.written()),
             (2, log_end)
         );
     }

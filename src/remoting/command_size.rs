@@ -1,23 +1,22 @@
-//! The weight of a command (the bytes that it counts against the memory budgets while it is queued), and the frame
-//! length check.
+//! The bytes that a queued command counts against the memory budgets, and the frame length check.
 
 use crate::protocol::codes::response;
 use crate::protocol::command::{Command, FLAG_RESPONSE};
 use crate::protocol::frame;
 
-/// The weight of a command without header fields, remark and body.
-pub(super) const BASE_WEIGHT: usize = 160;
+/// The bytes charged for a command without header fields, remark and body.
+pub(super) const BASE_CHARGED_BYTES: usize = 160;
 
 /// Returns an upper bound on the length of a command's frame. JSON escaping may expand one byte of text to six.
 pub(super) fn frame_length_max(command: &Command) -> usize {
     let body = command.body.len();
-    body + (weight(command) - body).saturating_mul(6)
+    body + (charged_bytes(command) - body).saturating_mul(6)
 }
 
 /// Returns the bytes charged to budgets while the command is queued. This is the memory that it holds, which is usually
 /// more than the length of its frame.
-pub(super) fn weight(command: &Command) -> usize {
-    BASE_WEIGHT + command.ext.held_bytes() + command.remark.as_ref().map_or(0, String::len) + command.body.len()
+pub(super) fn charged_bytes(command: &Command) -> usize {
+    BASE_CHARGED_BYTES + command.ext.held_bytes() + command.remark.as_ref().map_or(0, String::len) + command.body.len()
 }
 
 /// Returns the response, or an error response if the upper bound on its length exceeds the maximum frame length.
