@@ -256,7 +256,7 @@ impl Groups {
         let name: Arc<str> = group.group_name.as_str().into();
         let before = self.entry(&name);
         self.table.insert_mut(Arc::clone(&name), Arc::new(group));
-        self.record_change(name, before);
+        self.record_in_undo_log(name, before);
         if !is_unchanged {
             self.mark_changed(now);
         }
@@ -269,7 +269,7 @@ impl Groups {
         if removed {
             self.forbidden.remove_mut(name);
         }
-        self.record_change(name.into(), before);
+        self.record_in_undo_log(name.into(), before);
         if removed {
             self.mark_changed(now);
         }
@@ -297,7 +297,7 @@ impl Groups {
             bits => topics.insert(topic.to_owned(), bits),
         };
         set_forbidden(&mut self.forbidden, group, topics);
-        self.record_change(group.into(), before);
+        self.record_in_undo_log(group.into(), before);
         if !is_unchanged {
             self.mark_changed(now);
         }
@@ -325,7 +325,7 @@ impl Groups {
         Some(GroupEntry { config, forbidden: self.forbidden.get(name).cloned().unwrap_or_default() })
     }
 
-    fn record_change(&mut self, name: Arc<str>, before: Option<GroupEntry>) {
+    fn record_in_undo_log(&mut self, name: Arc<str>, before: Option<GroupEntry>) {
         if self.versioning.undo_log.is_enabled() {
             let after = self.entry(&name);
             self.versioning.undo_log.record(EntryChange { name, before, after });

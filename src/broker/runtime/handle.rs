@@ -18,7 +18,7 @@ use crate::replication::link::local::LocalLink;
 
 use super::actor::is_send;
 use crate::broker::access::GroupView;
-use crate::broker::access::handler::Users;
+use crate::broker::access::handler::UserService;
 use crate::broker::engine::action::RegistrationInfo;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
@@ -48,7 +48,7 @@ pub struct Handle {
     /// The broker's status in Controller mode.
     controller_mode_status: watch::Receiver<Option<ReplicaStatus>>,
     /// Serves the requests that manage access control users and policies, outside the actor.
-    users: Arc<Users>,
+    users: Arc<UserService>,
     /// Collects the broker's metrics for a scrape.
     pub(crate) collector: Arc<MetricsCollector>,
 }
@@ -122,7 +122,7 @@ impl Handle {
             Sender<raft::Event>,
             watch::Receiver<Option<CatchUpStatus>>,
         ),
-        (controller_mode_status, users): (watch::Receiver<Option<ReplicaStatus>>, Arc<Users>),
+        (controller_mode_status, users): (watch::Receiver<Option<ReplicaStatus>>, Arc<UserService>),
     ) -> Handle {
         let (rejected_requests, collector) = Default::default();
         Handle {
@@ -215,7 +215,7 @@ impl Handle {
 
     /// Passes a request to the service for users and policies, or else to the actor.
     fn route(&self, request: Request) {
-        if Users::serves(request.command.code) {
+        if UserService::serves(request.command.code) {
             self.users.serve(request);
         } else if let Err(error) = self.users.authorize_address_change(&request.command) {
             request.reply.respond(error.to_response());

@@ -34,7 +34,7 @@ use super::actor::{Actor, ActorResources, LocalLinks};
 use super::handle::{Control, Exit, Handle, StartedBroker};
 use super::readers::Readers;
 use super::replication_tasks::ReplicationTasks;
-use crate::broker::access::handler::{self as access, RoleSources, Users};
+use crate::broker::access::handler::{self as access, RoleSources, UserService};
 use crate::broker::access::{AccessContext, LoadError, Storage};
 use crate::broker::engine::context::initial_role;
 use crate::broker::engine::core::{Core, LoadedMetadata};
@@ -255,7 +255,7 @@ fn start_users(
     (resources, env): (&ActorResources, &Env),
     storage: Storage,
     control: &mailbox::Sender<Control>,
-) -> Arc<Users> {
+) -> Arc<UserService> {
     let sources = RoleSources {
         raft_status: resources.raft_status.subscribe(),
         controller_mode_status: resources.controller_mode_status.subscribe(),
@@ -264,7 +264,7 @@ fn start_users(
         is_following: resources.is_following.subscribe(),
     };
     let tasks = (env.clone(), Arc::clone(&resources.broker_label));
-    Users::start((Arc::clone(config), context), tasks, storage, (&resources.client, control.clone()), sources)
+    UserService::start((Arc::clone(config), context), tasks, storage, (&resources.client, control.clone()), sources)
 }
 
 /// Spawns the tasks that replicate the commit log and the metadata, in the task group of `env`. Returns the link on
@@ -272,7 +272,7 @@ fn start_users(
 fn spawn_replication(
     config: &Broker,
     (resources, env): (&ActorResources, &Env),
-    (store, users): (&Store, &Users),
+    (store, users): (&Store, &UserService),
     link_events: mailbox::Sender<LinkEvent>,
     (listener, security): (Listener, LinkSecurity),
 ) -> LocalLink {

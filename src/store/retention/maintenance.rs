@@ -79,8 +79,8 @@ pub(crate) struct Maintenance {
     /// in `backlog`.
     pinned_from: Option<PhysicalOffset>,
     backlog: Backlog,
-    /// How many of the queues that were loaded or created since the store was opened have files on disk. A checkpoint
-    /// creates the files of the others.
+    /// The number of queues that have files on disk, out of all that were loaded or created since the store was opened.
+    /// The next checkpoint creates files for the rest.
     queues_with_files: u64,
     /// The value that `queues_with_files` gets once the running checkpoint is done.
     next_queues_with_files: u64,
@@ -497,9 +497,9 @@ impl Store {
         // Ask the broker to copy the pending work below this position forward.
         let copy_forward_before = first_pinned_file_end.filter(|_| is_copying && has_space);
         self.shared.expiring_before.store(copy_forward_before.unwrap_or_default().0, Ordering::Relaxed);
-        // Delivering pending messages makes their old records deletable. That frees space only if forced cleaning then
-        // deletes their files. `PendingWork` says whether such deliveries may write to a disk that is too full for
-        // sends.
+        // Delivering a pending message appends a record, but makes the old one deletable. On a disk that is too full
+        // for sends, deliveries continue only if a pinned file awaits deletion or forced cleaning can reclaim the old
+        // records. If copying them forward has freed too little, they may also use the headroom (`MustProceed`).
         let frees_space = disk.is_leader && retention.clean_forcibly && !decision.is_queue_disk_full();
         self.set_byte_limits(disk.limits(match first_pinned_file_end {
             Some(_) if disk.is_leader && !is_copying => PendingWork::MustProceed,

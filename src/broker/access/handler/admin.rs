@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::master::CONFIRM_TIMEOUT;
 use super::role::{Session, SyncRole, stopping};
 use super::slave::Link;
-use super::{SUPPORTS_SYNC_FIELD, Users};
+use super::{SUPPORTS_SYNC_FIELD, UserService};
 use crate::auth::{EditError, User};
 use crate::broker::access::caller::Caller;
 use crate::broker::access::edit;
@@ -38,7 +38,7 @@ enum Destination {
     Stopped,
 }
 
-impl Users {
+impl UserService {
     pub(super) async fn respond_to_admin(&self, command: Command) -> Result<Command, Error> {
         // A new master is "current" once it has merged the users of enough replicas.
         self.wait_until_current().await;

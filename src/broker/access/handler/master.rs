@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::role::SyncRole;
-use super::{LONG_POLL_TIMEOUT, Users, response_credentials};
+use super::{LONG_POLL_TIMEOUT, UserService, response_credentials};
 use crate::auth::Credentials;
 use crate::broker::access::caller::Caller;
 use crate::broker::engine::request::ok;
@@ -24,7 +24,7 @@ pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often `await_replicas` rereads the group's members. If the SyncStateSet has shrunk, fewer replicas are needed.
 const GROUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Users {
+impl UserService {
     /// Handles SYNC_USERS. Merges the replica's ledger if it has sent one. If the replica is up to date, holds the
     /// request until the ledger or the session changes, or the long poll times out.
     pub(super) async fn respond_to_replica(

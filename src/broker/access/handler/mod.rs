@@ -41,7 +41,7 @@ const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 const SUPPORTS_SYNC_FIELD: &str = "syncUsers";
 
 /// The users and policies of one running broker.
-pub(crate) struct Users {
+pub(crate) struct UserService {
     config: Arc<Broker>,
     context: AccessContext,
     /// The clock, disk and task group. Tasks spawned through it end with the broker.
@@ -78,7 +78,7 @@ pub(crate) async fn load(
     share.run(move || Storage::load(&config, io, table, Millis(now))).await
 }
 
-impl Users {
+impl UserService {
     /// Starts the task that replicates users according to the broker's role. `env` holds the task group that ends with
     /// the broker.
     pub(crate) fn start(
@@ -87,8 +87,8 @@ impl Users {
         storage: Storage,
         (client, actor): (&Client, Sender<Control>),
         sources: RoleSources,
-    ) -> Arc<Users> {
-        let users = Arc::new(Users {
+    ) -> Arc<UserService> {
+        let users = Arc::new(UserService {
             config,
             context,
             env,
@@ -111,7 +111,7 @@ impl Users {
     }
 
     /// Handles a request in a task of its own. Admission control limits their number.
-    pub(crate) fn serve(self: &Arc<Users>, Request { command, mut reply, connection }: Request) {
+    pub(crate) fn serve(self: &Arc<UserService>, Request { command, mut reply, connection }: Request) {
         let users = Arc::clone(self);
         self.spawn(async move {
             let result = match command.code {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::Users;
+use super::UserService;
 use super::slave::Link;
 use crate::auth::ACCESS_KEY_FIELD;
 use crate::broker::access::replicas::{GroupView, Mode, Replicas};
@@ -83,7 +83,7 @@ pub(super) enum SyncRole {
 /// The state that lasts as long as one [`SyncRole`].
 #[derive(Default)]
 pub(super) struct Session {
-    /// A random number. Revisions (change counts of the users) are comparable only within one session.
+    /// A random id. Two revisions (values of the user table's change counter) are comparable only if their ids match.
     pub(super) id: i64,
     /// The role that the broker has during this session.
     pub(super) role: SyncRole,
@@ -91,13 +91,13 @@ pub(super) struct Session {
     pub(super) is_current: bool,
     /// On a slave, the state of its replication of users.
     pub(super) link: Link,
-    /// On a master, which revision (change count) of the users each replica has saved.
+    /// On a master, which revision of the user table each replica has saved.
     pub(super) replicas: Replicas,
 }
 
-impl Users {
+impl UserService {
     /// Runs until the broker's actor has ended.
-    pub(super) async fn run(self: Arc<Users>) {
+    pub(super) async fn run(self: Arc<UserService>) {
         tokio::select! {
             () = self.follow_role() => {}
             () = self.retry_failed_writes() => {}
@@ -206,8 +206,8 @@ impl Users {
         view.await.map_err(|_| stopping())
     }
 
-    /// Returns whether the request was authenticated against users that may be outdated. Requests from other brokers
-    /// are never delayed, because the master cannot come online without serving them.
+    /// Returns whether the request must wait because it was authenticated against a user table that may be outdated.
+    /// Returns false for requests from other brokers, which the master must serve in order to come online.
     pub(crate) fn must_delay(&self, command: &Command) -> bool {
         let Some(own_credentials) = self.context.credentials.as_ref().filter(|_| self.config.access.authenticates)
         else {
@@ -227,7 +227,7 @@ impl Users {
 
     /// Holds a request until the users are current. If they have not changed meanwhile, the request proceeds. Otherwise
     /// it is refused as busy, so that the client's retry is checked against the new users.
-    pub(crate) fn delay(self: &Arc<Users>, request: Request, proceed: impl FnOnce(Request) + Send + 'static) {
+    pub(crate) fn delay(self: &Arc<UserService>, request: Request, proceed: impl FnOnce(Request) + Send + 'static) {
         let (users, revision) = (Arc::clone(self), self.storage.snapshot().revision);
         self.spawn(async move {
             users.wait_until_current().await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
-use super::{LONG_POLL_TIMEOUT, SUPPORTS_SYNC_FIELD, Users, response_credentials};
+use super::{LONG_POLL_TIMEOUT, SUPPORTS_SYNC_FIELD, UserService, response_credentials};
 use crate::auth::{Credentials, Signature};
 use crate::broker::access::storage::Snapshot;
 use crate::broker::error::Error;
@@ -63,7 +63,7 @@ enum Failure {
     Rejected(i32, String),
 }
 
-impl Users {
+impl UserService {
     /// Replicates users from the master at the address `upstream` until the future is dropped.
     pub(super) async fn replicate(&self, id: BrokerId, upstream: Option<&str>) {
         let Some(credentials) = &self.context.credentials else { return self.set_link(Link::Unsupported, upstream) };

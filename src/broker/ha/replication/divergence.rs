@@ -91,7 +91,7 @@ impl DivergenceDetector {
         self.handshakes.values().find_map(|handshakes| handshakes.divergence_reason.clone())
     }
 
-    /// Records a handshake of a slave whose commit log ends at `end`. The local one ends at `local_end`.
+    /// Records a handshake of a slave that asks to replicate from `end`. The local commit log ends at `local_end`.
     pub(super) fn on_handshake(&mut self, slave: BrokerId, end: PhysicalOffset, local_end: PhysicalOffset) {
         let handshakes = self.handshakes.entry(slave).or_default();
         handshakes.count += 1;

@@ -180,7 +180,8 @@ impl HaState {
         turn.is_slave() || self.group.pre_online.as_ref().is_none_or(PreOnline::is_leading)
     }
 
-    /// Records the handshake of a slave on the HA port of a pre-online master. `end` is the end of the slave's log.
+    /// Records the handshake of a slave on the HA port of a pre-online master. `end` is the offset from which the
+    /// slave asks to replicate, at or slightly before the end of its log.
     ///
     /// If the slave reports its request address, the master will query it. A slave without an address cannot be
     /// queried, so the master stops waiting for it, unless the slave's log is longer. In that case the handshake is
