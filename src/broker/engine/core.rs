@@ -312,11 +312,10 @@ impl Core {
             }
             AfterAppend::Pop(tag) => pop::handler::on_appended(self, tag, result, actions),
             AfterAppend::LiteJournal => lite::handler::on_journal_appended(&self.turn, result),
-            AfterAppend::Offsets { table } => {
-                if result.is_err() {
-                    retry_offsets_append(&mut self.consumption, &mut self.ha, &self.turn, &table);
-                }
-            }
+            AfterAppend::Offsets { table } => match result {
+                Ok(_) => self.consumption.offsets.on_record_appended(),
+                Err(_) => retry_offsets_append(&mut self.consumption, &mut self.ha, &self.turn, &table),
+            },
             AfterAppend::Send(sent) => self.on_send_appended(elapsed, sent, result, actions),
             AfterAppend::Transaction(tag) => transactions::handler::on_write_done(self, *tag, result, actions),
             AfterAppend::ReplyMessage { reply, push_result, durability } => {

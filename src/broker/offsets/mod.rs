@@ -118,6 +118,8 @@ pub struct ConsumerOffsets {
     log_position: Option<PhysicalOffset>,
     /// On a DLedger leader, the entries whose changes have not been written to the commit log yet.
     unlogged: Option<UnloggedEntries>,
+    /// The number of times that an appended record has left no entry unlogged.
+    fully_logged_count: u64,
 }
 
 /// Number of commits after which the data version advances (Java: `consumerOffsetUpdateVersionStep`).
@@ -153,6 +155,7 @@ impl ConsumerOffsets {
             master_offsets_at_last_sync: PairTable::default(),
             rewinds: self.rewinds.clone(),
             unlogged: None,
+            fully_logged_count: 0,
             ..*self
         }
     }
@@ -430,6 +433,23 @@ impl ConsumerOffsets {
             table.entry(key).or_default().insert(LITE_DELETIONS_QUEUE, count);
         }
         table
+    }
+
+    /// Notes that a record from [`ConsumerOffsets::take_unlogged`] is in the commit log.
+    pub fn on_record_appended(&mut self) {
+        self.fully_logged_count += u64::from(!self.has_unlogged());
+    }
+
+    /// Returns a value that stands for all changes so far, for [`ConsumerOffsets::is_logged`].
+    #[must_use]
+    pub fn logging_mark(&self) -> u64 {
+        self.fully_logged_count
+    }
+
+    /// Returns whether all changes from before `mark` are in the commit log. Later changes may still be unlogged.
+    #[must_use]
+    pub fn is_logged(&self, mark: u64) -> bool {
+        !self.has_unlogged() || self.fully_logged_count > mark
     }
 
     /// Marks entries as unlogged again after their record failed to be written.

@@ -288,3 +288,25 @@ fn cloning_a_group_logs_the_offsets_that_it_removes() {
     follower.apply(leader.take_unlogged(usize::MAX));
     assert_eq!(follower.committed, leader.committed);
 }
+
+#[test]
+fn changes_are_not_logged_after_a_partial_or_failed_record() {
+    let mut offsets = ConsumerOffsets::default();
+    offsets.set_change_logging(true);
+    offsets.reset(Millis(1), "t", "g", QUEUE, QueueOffset(1));
+    offsets.reset(Millis(1), "t", "g", QueueId(1), QueueOffset(1));
+    let mark = offsets.logging_mark();
+
+    offsets.take_unlogged(1);
+    offsets.on_record_appended();
+    assert!(!offsets.is_logged(mark), "the record held only one of the two queues");
+    let failed_record = offsets.take_unlogged(1);
+    offsets.requeue_unlogged(&failed_record);
+    assert!(!offsets.is_logged(mark), "the second append failed");
+
+    offsets.take_unlogged(1);
+    offsets.on_record_appended();
+    offsets.commit(Millis(2), "t", "other", QUEUE, QueueOffset(1));
+    assert!(offsets.is_logged(mark), "a later change does not matter");
+    assert!(!offsets.is_logged(offsets.logging_mark()));
+}

@@ -41,6 +41,8 @@ pub(super) struct HeldResponse {
     pub(super) response: Command,
     pub(super) service_id: u64,
     pub(super) held_since: Moment,
+    /// Stands for the consumer offset changes that a DLedger leader must append to its log before it responds.
+    pub(super) offsets_mark: u64,
     /// The time at which the response must be checked again even if no event occurs.
     pub(super) recheck_at: Moment,
 }

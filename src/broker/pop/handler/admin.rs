@@ -70,6 +70,7 @@ pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Optio
         response,
         service_id,
         held_since: now,
+        offsets_mark: core.consumption.offsets.logging_mark(),
         recheck_at: now,
     });
     None
@@ -79,11 +80,7 @@ pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Optio
 /// the broker's actor), after its last append.
 pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     for held in core.pop.admin_responses.take_held() {
-        // "Unlogged" consumer offsets are those that a DLedger leader has not appended to its log yet. `hold_response`
-        // set `next_offsets_record_at` to `held_since`, and the leader advances it when it next appends
-        // offsets.
-        let are_offsets_logged =
-            !core.consumption.offsets.has_unlogged() || core.ha.next_offsets_record_at > held.held_since;
+        let are_offsets_logged = core.consumption.offsets.is_logged(held.offsets_mark);
         let service = core.pop.service.as_ref().filter(|service| service.id == held.service_id && service.is_loaded);
         let service_if_applied = service.filter(|_| core.pop.admin_changes.is_empty() && are_offsets_logged);
         let deadline = held.held_since.plus(APPEND_TIMEOUT_MILLIS);
