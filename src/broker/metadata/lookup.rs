@@ -87,7 +87,7 @@ impl Catalogue {
                 turn.is_slave() || turn.serves_lmq_group(name) || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
             !is_exempt && turn.config.topics.auto_create_group && self.groups.get(name).is_none()
         })?;
-        self.get_or_create_group_ignoring_memory(turn, name)
+        self.get_or_create_group_despite_low_memory(turn, name)
     }
 
     /// Like [`Catalogue::get_or_create_group`], but ignores a memory shortage, because an accepted message must reach
@@ -95,7 +95,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// The group does not exist and may not be created.
-    pub fn get_or_create_group_ignoring_memory(
+    pub fn get_or_create_group_despite_low_memory(
         &mut self,
         turn: &Turn,
         name: &str,

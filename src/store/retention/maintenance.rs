@@ -481,13 +481,14 @@ impl Store {
         let retention = &settings.retention;
         let retained_from = self.flush.flushed().min(self.reput.dispatched());
         let retained_from = self.retained_from.map_or(retained_from, |kept| kept.min(retained_from));
-        let active_base = self.shared.log.base_of(retained_from);
+        let first_retained_base = self.shared.log.base_of(retained_from);
         let is_manual = self.maintenance.manual_checks_left > 0;
         // A replica's log start may have moved since the check ran.
         let log_start = self.shared.log.start();
         let segments: Vec<_> = report.segments.iter().copied().filter(|segment| segment.base >= log_start.0).collect();
         let now_and_jumps = (self.maintenance.clock_jumps.clamp_to_observed(now), &self.maintenance.clock_jumps);
-        let mut decision = policy::decide(retention, &segments, active_base, report.disks, now_and_jumps, is_manual);
+        let mut decision =
+            policy::decide(retention, &segments, first_retained_base, report.disks, now_and_jumps, is_manual);
         let disk = self.commit_log_disk(report.disks.log, report.input.written);
         let first_pinned_file_end = self.exclude_pinned(report, &disk, &mut decision);
         let is_copying = self.advance_copy_pass(first_pinned_file_end, &disk, report.input.started_at);

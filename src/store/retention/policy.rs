@@ -130,7 +130,7 @@ impl RetentionDecision {
 /// Chooses the files to delete from their ages, the local hour and the disk usage. `is_manual` overrides `deleteWhen`
 /// when an operator requests deletion (request code 329).
 ///
-/// `active_base` is the start of the file being written. That file and later ones are never deleted. The caller must
+/// `first_retained_base` is the start of the file being written. That file and later ones are never deleted. The caller must
 /// supply this position: the active file has length 0 while it is being created, so it cannot be identified from the
 /// lengths in `segments`.
 ///
@@ -140,7 +140,7 @@ impl RetentionDecision {
 pub(crate) fn decide(
     options: &Retention,
     segments: &[SegmentInfo],
-    active_base: i64,
+    first_retained_base: i64,
     disks: Disks,
     (now, jumps): (Millis, &ClockJumps),
     is_manual: bool,
@@ -157,7 +157,8 @@ pub(crate) fn decide(
     };
     let mut decision = RetentionDecision { to_delete: Vec::new(), full_disk, is_forced: false };
     let mut space_after_deletion = log;
-    let deletable = segments.iter().zip(jumps.ages(segments, now)).filter(|(segment, _)| segment.base < active_base);
+    let deletable =
+        segments.iter().zip(jumps.ages(segments, now)).filter(|(segment, _)| segment.base < first_retained_base);
     for (segment, age) in deletable.take(options.delete_file_batch_max as usize) {
         let expired = age > millis(options.file_reserved);
         let limit = options.disk_clean_forcibly_percent;
@@ -364,8 +365,9 @@ mod tests {
         let now = Millis(1_700_000_000_000);
         let old: Vec<_> =
             segments(now.0).into_iter().map(|s| SegmentInfo { modified: Millis(0), ..s }).skip(4).collect();
-        let decide = |segments: &[SegmentInfo], active_base| {
-            decide(&options(vec![]), segments, active_base, used(9_900), (now, &ClockJumps::default()), false).to_delete
+        let decide = |segments: &[SegmentInfo], first_retained_base| {
+            decide(&options(vec![]), segments, first_retained_base, used(9_900), (now, &ClockJumps::default()), false)
+                .to_delete
         };
         assert_eq!(decide(&old, 500), [400]);
         // The first file of an empty log has length 0 while it is being created. Deleting it would make every send

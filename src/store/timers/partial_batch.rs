@@ -47,7 +47,7 @@ impl Wheel {
             }
             ControlFlow::Continue(())
         })?;
-        self.note_log_dependency(end);
+        self.require_log_flush_before_save(end);
         for timer_position in timer_positions {
             let record = match self.view.record_at(timer_position, ReadMode::Blocking) {
                 Err(ReadError::Failed(error)) => return Err(error),

@@ -175,8 +175,8 @@ impl Store {
     /// Returns the commit log offset from which retention must keep the log for the wheel. Returns `None` if the wheel
     /// needed no record at its last step and the timer topic has not grown since.
     pub(in crate::store) fn timer_retention_pin(&self) -> Option<PhysicalOffset> {
-        let TimerRetentionPin { from, idle_queue_end } = self.timers.status.pin;
-        (self.timers.is_active && idle_queue_end != Some(self.view().queue_range(WHEEL_TIMER, QueueId(0)).max))
+        let TimerRetentionPin { from, max_offset_when_idle } = self.timers.status.pin;
+        (self.timers.is_active && max_offset_when_idle != Some(self.view().queue_range(WHEEL_TIMER, QueueId(0)).max))
             .then_some(from)
     }
 

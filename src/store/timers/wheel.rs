@@ -111,7 +111,7 @@ pub(super) struct TimerRetentionPin {
     /// The wheel needs no record below this position.
     pub(super) from: PhysicalOffset,
     /// If no timer is pending, the timer topic's end offset. Nothing is pinned until the topic grows beyond it.
-    pub(super) idle_queue_end: Option<QueueOffset>,
+    pub(super) max_offset_when_idle: Option<QueueOffset>,
 }
 
 impl Wheel {
@@ -229,7 +229,9 @@ impl Wheel {
     fn scan_topic(&mut self, topic: &str, from: QueueOffset) -> Result<QueueScan, Error> {
         match self.view.scan_queue(topic, QueueId(0), from, SCAN_LIMIT, ReadMode::Blocking) {
             Ok(scan) => {
-                self.note_log_dependency(scan.entries.last().map(|last| last.physical + 1).unwrap_or_default());
+                self.require_log_flush_before_save(
+                    scan.entries.last().map(|last| last.physical + 1).unwrap_or_default(),
+                );
                 Ok(scan)
             }
             Err(ReadError::Failed(error)) => Err(error),
@@ -238,7 +240,7 @@ impl Wheel {
     }
 
     /// Notes that the wheel reflects the commit log below `end`, which `save` must therefore fsync first.
-    pub(super) fn note_log_dependency(&mut self, end: PhysicalOffset) {
+    pub(super) fn require_log_flush_before_save(&mut self, end: PhysicalOffset) {
         self.checkpoint.commit_log_end = self.checkpoint.commit_log_end.max(end);
     }
 
@@ -518,10 +520,11 @@ impl Wheel {
             sync_log(&self.view.shared, flushed, position)?;
         }
         self.pin = match self.oldest_record() {
-            Some(from) => TimerRetentionPin { from, idle_queue_end: None },
-            None => {
-                TimerRetentionPin { from: self.newest_indexed.0, idle_queue_end: Some(self.first_unindexed_offset) }
-            }
+            Some(from) => TimerRetentionPin { from, max_offset_when_idle: None },
+            None => TimerRetentionPin {
+                from: self.newest_indexed.0,
+                max_offset_when_idle: Some(self.first_unindexed_offset),
+            },
         };
         let has_completed_file = self.timer_log.save(disk)?;
         self.refresh_snapshot(disk);

@@ -55,7 +55,7 @@ pub(crate) fn defer_query(
     command: &mut Command,
 ) -> Result<(), Error> {
     if deferred_queries.queries.len() >= WAITING_MAX {
-        return Err(commit_unknown_error());
+        return Err(unknown_commit_offset_error());
     }
     let (client, command) = (client.clone(), std::mem::take(command));
     deferred_queries.queries.push_back(DeferredQuery { request_id, client, command, received_at: turn.time.steady });
@@ -63,7 +63,7 @@ pub(crate) fn defer_query(
 }
 
 /// Returns the error for a query that cannot be served because the committed offset is still unknown.
-pub(super) fn commit_unknown_error() -> Error {
+pub(super) fn unknown_commit_offset_error() -> Error {
     let reason = "this broker does not know yet what its group has committed, try again";
     Error::Busy { reason: reason.to_owned() }
 }

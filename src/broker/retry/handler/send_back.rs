@@ -103,7 +103,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = SendBackRequest::decode(&command.ext)?;
-        let (group, settings) = self.metadata.get_or_create_group_ignoring_memory(&self.turn, header.group)?;
+        let (group, settings) = self.metadata.get_or_create_group_despite_low_memory(&self.turn, header.group)?;
         // The name of a `%LMQ%` group may contain characters that are illegal in the name of its retry topic.
         if self.turn.serves_lmq_group(&group) && topic_name::check_group(&group).is_err() {
             return Err(Error::GroupIllegal { group: group.to_string() });

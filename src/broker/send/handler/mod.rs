@@ -422,7 +422,7 @@ fn redirect_to_dead_letter_queue(
     properties: &mut String,
 ) -> Result<Option<(Arc<str>, QueueId)>, Error> {
     let Some(group) = header.topic.strip_prefix(topic_name::RETRY_PREFIX) else { return Ok(None) };
-    let (group, settings) = catalogue.get_or_create_group_ignoring_memory(turn, group)?;
+    let (group, settings) = catalogue.get_or_create_group_despite_low_memory(turn, group)?;
     let reconsume_times_max =
         crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
     let reconsume_times = header.reconsume_times.unwrap_or(0);

@@ -15,7 +15,7 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
-use crate::broker::ha::dledger::deferred_queries::{DeferredQueries, DeferredQuery, commit_unknown_error};
+use crate::broker::ha::dledger::deferred_queries::{DeferredQueries, DeferredQuery, unknown_commit_offset_error};
 use crate::broker::lite;
 use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::protocol::command::Command;
@@ -68,7 +68,7 @@ impl Core {
         }
         while let Some(DeferredQuery { request_id: to, .. }) = self.deferred_queries.pop_expired(self.turn.time.steady)
         {
-            actions.push(Action::Reply { to, response: commit_unknown_error().to_response() });
+            actions.push(Action::Reply { to, response: unknown_commit_offset_error().to_response() });
         }
     }
 }
