@@ -130,9 +130,9 @@ impl RetentionDecision {
 /// Chooses the files to delete from their ages, the local hour and the disk usage. `is_manual` overrides `deleteWhen`
 /// when an operator requests deletion (request code 329).
 ///
-/// `first_retained_base` is the start of the file being written. That file and later ones are never deleted. The caller must
-/// supply this position: the active file has length 0 while it is being created, so it cannot be identified from the
-/// lengths in `segments`.
+/// `first_retained_base` is the start of the oldest file that must stay, at the latest the one being written. That file
+/// and later ones are never deleted. The caller must supply this position: the active file has length 0 while it is
+/// being created, so it cannot be identified from the lengths in `segments`.
 ///
 /// Above `diskSpaceCleanForciblyRatio`, unexpired files are deleted only until the disk usage is back at that ratio,
 /// whereas Java deletes a full batch of ten. For a separate queue disk, the space freed per log file is not known in
