@@ -24,7 +24,7 @@ fn check(content: &[u8], expected: &[&str]) {
 const EXPECTED_SUMMARY: [&str; 4] = [
     "registers   nowhere",
     "",
-    "BROKER_CONF      CLUSTER         ROLE          ADDRESS         FAST   HA     FLUSH  STORE",
+    "BROKER      CLUSTER         ROLE          ADDRESS         FAST   HA     FLUSH  STORE",
     "broker-b-0  DefaultCluster  ASYNC_MASTER  10.0.0.1:20911  20909  20912  async  /home/mq/store",
 ];
 
