@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -93,7 +92,8 @@ impl Group {
                         && (caught_up, connected_members) == (MEMBERS - 1, MEMBERS),
                 )
             };
-            matches!(tokio::time::timeout(Duration::from_secs(1), is_healthy).await, Ok(Ok(true)))
+            // An attempt has no timeout of its own, because three scrapes can take seconds on a busy machine.
+            matches!(is_healthy.await, Ok(true))
         })
         .await;
         leader_watcher.leader().await
