@@ -7,7 +7,7 @@
 //!
 //! load -> fault, until sends are accepted again -> undo the fault -> the group is healthy -> next fault ...
 //!   -> history --DeliveryReport--> lost, duplicated, out of order, never sent
-//!   -> history --Pauses--> the table in docs/benchmarks/features.md
+//!   -> history --Pauses--> the table in docs/benchmarks/failover.md
 //! ```
 //! The history is a file that records every send, delivery and fault. `Pauses` are the times without a successful send.
 //!
