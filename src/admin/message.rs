@@ -102,7 +102,8 @@ impl Message {
 
 /// A set of conditions, all of which a message must meet. The default accepts every message.
 ///
-/// The client evaluates them, so an SQL92 expression also works with brokers that have `enablePropertyFilter` off.
+/// The admin client evaluates the conditions itself, so an SQL92 expression also works with brokers that have
+/// `enablePropertyFilter` off.
 #[derive(Clone, Debug, Default)]
 pub struct MessageFilter {
     tags: Vec<String>,
@@ -117,6 +118,7 @@ impl MessageFilter {
     /// # Errors
     /// The expression names no tag, or too many.
     pub fn with_tags(mut self, expression: &str) -> Result<MessageFilter, Error> {
+        // `tag_codes` validates the expression, and returns `None` if it matches all tags.
         if filter::tag_codes(expression).map_err(Error::invalid)?.is_some() {
             self.tags =
                 expression.split("||").map(str::trim).filter(|tag| !tag.is_empty()).map(str::to_owned).collect();
@@ -131,6 +133,7 @@ impl MessageFilter {
     pub fn with_sql(self, expression: &str) -> Result<MessageFilter, Error> {
         let invalid = |reason| Error::Invalid(format!("invalid SQL92 expression: {reason}"));
         let sql = sql92::Filter::parse(expression).map_err(|error| invalid(error.to_string()))?;
+        // The parser ignores text after a complete expression. Reject such text, because it is probably a mistake.
         if let Some(position) = sql.ignored_from() {
             return Err(invalid(format!("unexpected text at position {position}")));
         }

@@ -135,8 +135,8 @@ pub struct AuditSummaries {
 }
 
 impl AuditSummaries {
-    /// Adds a record and returns the JSON line to write, or `None` if it is counted for the next summaries instead. A
-    /// new record of an allowed request always gets a line.
+    /// Adds a record and returns the JSON line to write, or `None` if it is counted for the next summaries instead. The
+    /// first occurrence of an allowed request always gets a line, even if the table is full.
     pub fn record(&mut self, now_millis: i64, mut record: AuditRecord) -> Option<String> {
         record.truncate();
         let is_allowed = record.verdict == AuditVerdict::Allowed;
@@ -210,13 +210,13 @@ mod tests {
     #[test]
     fn flood_of_refusals_is_counted_and_hides_no_allowed_request() {
         let mut log = AuditSummaries::default();
-        let mut written = |verdict| {
+        let mut count_written_lines = |verdict| {
             (0..3 * DISTINCT_RECORDS_MAX)
                 .filter_map(|number| log.record(0, record(&number.to_string(), verdict)))
                 .count()
         };
-        assert_eq!(written(AuditVerdict::Refused), DISTINCT_RECORDS_MAX);
-        assert_eq!(written(AuditVerdict::Allowed), 3 * DISTINCT_RECORDS_MAX);
+        assert_eq!(count_written_lines(AuditVerdict::Refused), DISTINCT_RECORDS_MAX);
+        assert_eq!(count_written_lines(AuditVerdict::Allowed), 3 * DISTINCT_RECORDS_MAX);
         assert_eq!(log.allowed.len(), DISTINCT_RECORDS_MAX);
         let summaries = log.take_summaries(0);
         assert_eq!(summaries.len(), 1);

@@ -10,9 +10,9 @@
 //!
 //! RocketMQ's signature does not cover the request code, so a captured request could be replayed with another code.
 //! `Credentials::sign` therefore adds a header field with a tag such as `!code=310;`, which comes first in the signed
-//! content. Java includes that field in its signature check and otherwise ignores it. The verifier looks for the tag at
-//! the start of the signed content and not in the field, because an attacker could rename the field, split it, or move
-//! it into the body: field names and the boundaries between values are not signed.
+//! content. Java includes that field in its signature check and otherwise ignores it. Field names and the boundaries
+//! between values are not signed, so an attacker could rename the field, split it, or move it into the body. The
+//! verifier therefore looks for the tag at the start of the signed content, not in the field.
 
 use std::sync::LazyLock;
 
@@ -159,8 +159,8 @@ impl<'a> Signature<'a> {
     }
 
     fn is_made_with(&self, secret: &Secret) -> bool {
-        let Some(claimed) = self.digest else { return false };
-        let matches = |digest: Digest| bool::from(digest[..].ct_eq(&claimed[..]));
+        let Some(claimed_digest) = self.digest else { return false };
+        let matches = |digest: Digest| bool::from(digest[..].ct_eq(&claimed_digest[..]));
         match self.content {
             // The date may be any text, so an attacker could reuse the signature of a captured remoting request in a
             // gRPC call, by sending that request's signed content as the date. A date that starts with the code tag is
@@ -181,11 +181,11 @@ impl<'a> Signature<'a> {
 impl Credentials {
     /// Signs a request, replacing an earlier signature. Its code, header fields and body must not change afterwards.
     pub fn sign(&self, command: &mut Command) {
-        // The tag must come first, even in a forwarded request, so fields that sort before it are removed. No field of
-        // RocketMQ's protocol sorts before it.
-        let earlier: Vec<String> =
+        // The tag must come first in the signed content, so remove the fields whose names sort before `CODE_FIELD`.
+        // RocketMQ defines no such field, but a forwarded request may contain one.
+        let names_before_tag: Vec<String> =
             command.ext.iter().filter(|(name, _)| *name < CODE_FIELD).map(|(name, _)| name.to_owned()).collect();
-        for name in &earlier {
+        for name in &names_before_tag {
             command.ext.remove(name);
         }
         command.ext.set(CODE_FIELD, format_args!("{CODE_TAG_PREFIX}{};", command.code));
@@ -223,7 +223,7 @@ impl<'a> SignedContent<'a> {
     fn new(command: &'a Command, is_excluded: impl Fn(&str) -> bool) -> SignedContent<'a> {
         let mut fields: SmallVec<[(&str, &str); 32]> =
             command.ext.iter().filter(|(name, _)| *name != SIGNATURE_FIELD && !is_excluded(name)).collect();
-        // The first byte nearly always decides, which avoids a call of memcmp per comparison.
+        // The names nearly always differ in their first byte, so sorting by it avoids most calls of memcmp.
         fields.sort_unstable_by_key(|(name, _)| (name.as_bytes().first().copied(), *name));
         SignedContent { fields, body: &command.body }
     }
@@ -259,7 +259,7 @@ fn decode_base64(text: &str) -> Option<Digest> {
     buffer[..length].try_into().ok()
 }
 
-/// Accepts both letter cases, because the clients differ.
+/// Decodes a hex digest. Some clients write it in upper case and others in lower case, so both are accepted.
 fn decode_hex(text: &str) -> Option<Digest> {
     let mut digest = Digest::default();
     if text.len() != 2 * digest.len() {

@@ -1,7 +1,9 @@
 //! Loading of a [`Config`] from `container.toml` and the files that it refers to, and of a [`Broker`] from one `.conf`
 //! file.
 //!
-//! A `Document` holds the unvalidated tables of a file, and `Values` the validated values of one table.
+//! A `Document` holds the unvalidated tables of a file, and `Values` the validated values of one table. A *standalone*
+//! broker is one whose `.conf` file is the process's main file, as with Java's `mqbroker`. `file_start` is line 1 of
+//! the main file, the location for errors that have no line of their own.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -182,7 +184,7 @@ pub(super) fn build(
     diagnostics: &mut Diagnostics,
 ) -> Option<Config> {
     let defaults = document.defaults.as_ref().map_or_else(Vec::new, |table| table.entries.clone());
-    let process = build_process(file_start, document, host_env, diagnostics);
+    let process = build_process_config(file_start, document, host_env, diagnostics);
     let security = security::build(document.security.as_ref(), file_start, host_env, diagnostics);
     let sources = broker_sources(document, process.as_ref(), host_env, diagnostics);
     if sources.is_empty() {
@@ -210,7 +212,7 @@ pub(super) fn build(
         || document.java_options.as_ref().is_some_and(|options| options.server != JavaServer::Container)
         || document.namesrv.iter().chain(&document.controller).any(is_properties_file)
     {
-        // Port 0 means that the container opens no admin port.
+        // The process replaces a single Java server, not a container, so it opens no admin port (port 0).
         container.ports = ContainerPorts { main: 0, fast: 0 };
     }
     warn_overridden_name_servers(&container, &brokers, &mut diagnostics.warnings);
@@ -287,7 +289,7 @@ fn is_properties_file(table: &RawTable) -> bool {
 type ProcessConfig = (Values, Option<Namesrv>);
 
 /// Builds the settings that belong to the whole process and not to one broker.
-fn build_process(
+fn build_process_config(
     file_start: &SourceLocation,
     document: &Document,
     host_env: &HostEnv,
@@ -325,8 +327,9 @@ fn build_process(
     Some((values, namesrv))
 }
 
-/// Returns the NameServers to use when `[container]` sets none. Without an embedded NameServer, a `namesrvAddr` in the
-/// brokers' own files takes precedence, as in Java. The next choices are NAMESRV_ADDR and then the embedded NameServer.
+/// Returns the NameServers to use when `[container]` sets none. The first choice is the `namesrvAddr` in the brokers'
+/// own files, as in Java, but only if there is no embedded NameServer. The second is the NAMESRV_ADDR environment
+/// variable, and the third is the embedded NameServer.
 fn namesrv_addrs(
     embedded: Option<&Namesrv>,
     brokers: &[Broker],
@@ -391,13 +394,14 @@ fn build_http(document: &Document, diagnostics: &mut Diagnostics) -> Option<Http
 
 /// The raw configuration of one broker, without `[defaults]`.
 struct BrokerSource {
+    /// Location of the broker's keys: its `[[broker]]` table or, without one, its `.conf` file.
     location: SourceLocation,
     /// Location of the broker's declaration in the main file.
     declared_at: SourceLocation,
     /// The included file's entries, then the table's own.
     entries: Vec<RawEntry>,
     /// The broker's `.conf` file, if it has one.
-    origin: Option<PathBuf>,
+    conf_file: Option<PathBuf>,
     /// Whether the `[[broker]]` table has keys other than `include`.
     has_inline_keys: bool,
 }
@@ -408,7 +412,7 @@ impl BrokerSource {
             location: table.location,
             declared_at,
             entries: table.entries,
-            origin: Some(path),
+            conf_file: Some(path),
             has_inline_keys: false,
         }
     }
@@ -416,7 +420,7 @@ impl BrokerSource {
     fn declaration(&self) -> BrokerDeclaration {
         BrokerDeclaration {
             location: self.declared_at.clone(),
-            conf: self.origin.clone(),
+            conf: self.conf_file.clone(),
             has_inline_keys: self.has_inline_keys,
         }
     }
@@ -435,7 +439,7 @@ fn broker_sources(
         let file = table.location.file.to_path_buf();
         let mut source = BrokerSource::from_conf(table.clone(), table.location.clone(), file);
         // `NO_FILE` is the placeholder name for a broker that was configured only on the command line.
-        source.origin.take_if(|file| file.as_os_str() == NO_FILE);
+        source.conf_file.take_if(|file| file.as_os_str() == NO_FILE);
         sources.push(source);
     }
     if let Some((container, _)) = process {
@@ -462,7 +466,7 @@ fn source_from_broker_table(
         location,
         declared_at,
         entries: Vec::new(),
-        origin: None,
+        conf_file: None,
         has_inline_keys: !inline_entries.is_empty(),
     };
     if let Some(entry) = include.first() {
@@ -478,7 +482,7 @@ fn source_from_broker_table(
         let path = resolve_relative_to(&entry.location, path);
         let conf = read_conf(&path, Some(&entry.location), host_env, &mut diagnostics.errors)?;
         source.entries = conf.entries;
-        source.origin = Some(path);
+        source.conf_file = Some(path);
     }
     source.entries.extend(inline_entries.into_iter().cloned());
     Some(source)
@@ -535,7 +539,7 @@ fn build_broker(
     access::check(&values, diagnostics);
     check_broker(&values, &mut diagnostics.errors);
     warn_broker(&values, &mut diagnostics.warnings);
-    Some(Broker::from_values(values, source.origin.clone()))
+    Some(Broker::from_values(values, source.conf_file.clone()))
 }
 
 /// Corrects the table name in errors about unknown keys of `[defaults]`. The errors would otherwise say `[[broker]]`,
@@ -568,7 +572,7 @@ fn check_unused_defaults(
         location: file_start.clone(),
         declared_at: file_start.clone(),
         entries: vec![name],
-        origin: None,
+        conf_file: None,
         has_inline_keys: true,
     };
     drop(build_broker(&source, defaults, host_env, diagnostics));

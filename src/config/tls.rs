@@ -64,11 +64,11 @@ impl Tls {
     /// Returns the settings of one of the Proxy's ports, given the values of `[proxy]`.
     pub(super) fn for_proxy(&self, proxy: &Values, client_auth: ClientAuth) -> TlsServerOptions {
         let identity = (!proxy.bool("tlsTestModeEnable")).then(|| {
-            let own_password = proxy.secret("tlsKeyPassword").map(Secret::expose);
+            let proxy_password = proxy.secret("tlsKeyPassword").map(Secret::expose);
             TlsIdentity {
                 certificate: proxy.path("tlsCertPath"),
                 key: proxy.path("tlsKeyPath"),
-                password: own_password.map(Into::into).or_else(|| self.server.identity.as_ref()?.password.clone()),
+                password: proxy_password.map(Into::into).or_else(|| self.server.identity.as_ref()?.password.clone()),
             }
         });
         TlsServerOptions { identity, client_auth, offers_http2: true, ..self.server.clone() }
@@ -107,6 +107,8 @@ pub(super) fn java_entry(key: &str, value: &str, location: SourceLocation) -> Ra
     RawEntry { key: key.to_owned(), value: RawValue::Text(value.to_owned()), location, java_format_info }
 }
 
+/// Removes `tls.` from an entry's key, and trims its value unless it is a password. Returns `None` if the key lacks the
+/// prefix or the value is blank.
 fn without_prefix(entry: RawEntry) -> Option<RawEntry> {
     let key = entry.key.strip_prefix(PREFIX)?.to_owned();
     let value = match entry.value {
@@ -117,7 +119,8 @@ fn without_prefix(entry: RawEntry) -> Option<RawEntry> {
     Some(RawEntry { key, value, ..entry })
 }
 
-/// Builds the TLS settings. `uses_tls` is whether any table sets `useTLS`. Returns `None` if a value is invalid.
+/// Builds the TLS settings. `uses_tls` is whether any table sets `useTLS`, which becomes the default of `enable`.
+/// `file_start` is the location that errors name if there is no `[tls]` table. Returns `None` if a value is invalid.
 pub(super) fn build(
     table: Option<&RawTable>,
     file_start: &SourceLocation,
@@ -127,7 +130,7 @@ pub(super) fn build(
 ) -> Option<Tls> {
     let empty = RawTable { location: file_start.clone(), entries: Vec::new() };
     let table = table.unwrap_or(&empty);
-    let from_tls_properties = read_config_file(table, host_env, diagnostics)?;
+    let from_tls_properties = read_tls_properties(table, host_env, diagnostics)?;
     // As in Java, `tls.properties` overrides the `-D` options from the environment. The main file overrides both.
     let (from_environment, from_main_file): (Vec<_>, Vec<_>) =
         table.entries.iter().partition(|entry| entry.location.file != table.location.file);
@@ -146,7 +149,9 @@ pub(super) fn build(
     Some(tls)
 }
 
-fn read_config_file(table: &RawTable, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<Vec<RawEntry>> {
+/// Returns the entries of the `tls.properties` file that `config.file` names, or an empty list if that key is not set.
+/// Returns `None` if the file cannot be read.
+fn read_tls_properties(table: &RawTable, host_env: &HostEnv, diagnostics: &mut Diagnostics) -> Option<Vec<RawEntry>> {
     let Some(RawEntry { value: RawValue::Text(path), location, .. }) =
         table.entries.iter().rfind(|entry| entry.key == CONFIG_FILE_KEY)
     else {
@@ -234,8 +239,8 @@ fn trust_file(values: &Values, [verify_key, path_key]: [&str; 2], errors: &mut E
     values.optional_path(path_key).filter(|_| values.bool(verify_key))
 }
 
-fn missing_key_error(values: &Values, key: &str, other: &str) -> Error {
-    Error::Contradiction { place: values.location(key), what: format!("tls.{key} also needs tls.{other}") }
+fn missing_key_error(values: &Values, key: &str, required_key: &str) -> Error {
+    Error::Contradiction { place: values.location(key), what: format!("tls.{key} also needs tls.{required_key}") }
 }
 
 /// Reports settings that protect less than they seem to.

@@ -28,18 +28,18 @@ use crate::protocol::ids::Moment;
 use crate::remoting::{Client, Connection, ReplySlot, Request, Service, Transport};
 
 /// Maximum number of inputs waiting for a turn. Further requests are rejected with SYSTEM_BUSY.
-const WAITING_MAX: usize = 16_384;
+const WAITING_INPUTS_MAX: usize = 16_384;
 /// Maximum number of inputs in one turn.
 const BATCH_MAX: usize = 256;
 /// Maximum number of messages queued for one other Controller. Further ones are dropped, which is safe because Raft
 /// retransmits.
 const PEER_QUEUE_MAX: usize = 32;
 /// Maximum number of configuration changes waiting to be written to disk.
-const CHANGES_MAX: usize = 16;
+const PENDING_CONFIG_CHANGES_MAX: usize = 16;
 /// Delay between a panic and the restart of the state machine.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// A running Controller; serves any number of ports.
+/// A handle to a running Controller. It is the `Service` that receives the requests of any number of ports.
 #[derive(Clone)]
 pub struct Handle {
     /// The state machine. Only the Controller's task modifies it.
@@ -62,6 +62,7 @@ pub async fn start(
     transport: &Arc<Transport>,
 ) -> Result<Handle, OpenError> {
     let env = Env { tasks: env.tasks.child(), ..env.clone() };
+    // The Controller's share of the I/O pool has weight 1 and allows 2 jobs at a time.
     let (share, disk, config_copy) = (env.pool.share(1, 2), Arc::clone(&env.disk), config.clone());
     let pool_error =
         |pool_full| OpenError::Directory { path: config.store.clone(), source: io::Error::other(pool_full) };
@@ -69,19 +70,19 @@ pub async fn start(
         share.run(move || storage::open(&*disk, &config_copy)).await.map_err(pool_error)??;
     let machine =
         Machine::open(config.clone(), content.as_deref(), env.clock.monotonic().into(), env.entropy.next_u64())?;
-    let (mailbox, inputs) = mailbox::bounded(WAITING_MAX);
+    let (mailbox, inputs) = mailbox::bounded(WAITING_INPUTS_MAX);
     let owner = "controller".into();
     let client = Client::new(&owner, transport, Arc::clone(&env.clock), &env.tasks, None);
     let peer_access = Arc::new(PeerAccess::new(security, &env.entropy));
     let handle =
         Handle { machine: Arc::new(Mutex::new(machine)), mailbox, has_failed: Arc::default(), peer_access, env };
-    let (changes, pending_changes) = mailbox::bounded(CHANGES_MAX);
+    let (changes, pending_changes) = mailbox::bounded(PENDING_CONFIG_CHANGES_MAX);
     let mut task = ControllerTask {
         handle: handle.clone(),
         owner: Arc::clone(&owner),
         client: client.with_credentials(security.credentials_for_callbacks(&security.controller)),
         peers: BTreeMap::new(),
-        reachable: ReachableBrokers::default(),
+        reachable_brokers: ReachableBrokers::default(),
         pool_share: share,
         state_file: config.file(),
         dir_lock: lock,
@@ -90,6 +91,7 @@ pub async fn start(
     };
     task.spawn(Box::pin(run_config_writer(task.pool_share.clone(), Arc::clone(&handle.env.disk), pending_changes)));
     let peer_client = client.with_credentials(security.credentials.clone());
+    // `config.me` is this Controller's member number.
     for peer in config.peers.iter().filter(|peer| peer.member != config.me) {
         let (sender, receiver) = mailbox::bounded(PEER_QUEUE_MAX);
         task.peers.insert(peer.address.clone(), sender);
@@ -136,19 +138,20 @@ impl Handle {
 
 impl Service for Handle {
     fn request(&self, Request { command, reply, connection }: Request) {
+        // `intercept` authenticates other Controllers, and refuses Raft messages on unauthenticated connections.
         if let Some(response) = self.peer_access.intercept(&command, &connection) {
             return reply.respond(response);
         }
         match self.mailbox.try_reserve() {
             Ok(permit) => permit.send(Input::Request { connection: connection.id().0, command, reply }),
-            Err(_) => reply.respond(Error::Busy(WAITING_MAX).to_response()),
+            Err(_) => reply.respond(Error::Busy(WAITING_INPUTS_MAX).to_response()),
         }
     }
 
     fn closed(&self, connection: &Connection) {
         self.peer_access.on_closed(connection);
-        // A closed connection only speeds up failover. If the mailbox is full and this input is dropped, a dead master
-        // is still replaced when its lease (its time-limited permission to write) expires.
+        // The state machine uses this input only to speed up failover. If the mailbox is full and this input is
+        // dropped, a dead master is still replaced when its lease (its time-limited permission to write) expires.
         let _send_result = self.mailbox.try_send(Input::Closed { connection: connection.id().0 });
     }
 }
@@ -160,7 +163,7 @@ struct ControllerTask {
     client: Client,
     /// Send queues of the other Controllers, keyed by address.
     peers: BTreeMap<String, Sender<Command>>,
-    reachable: ReachableBrokers,
+    reachable_brokers: ReachableBrokers,
     /// The Controller's quota of the I/O pool.
     pool_share: PoolShare,
     state_file: PathBuf,
@@ -236,7 +239,7 @@ impl ControllerTask {
         if let Input::Request { command: Command { code: request::BROKER_HEARTBEAT, ext, .. }, .. } = input
             && let Ok(heartbeat) = BrokerHeartbeatRequest::decode(ext)
             && self.handle.machine().has_replica_at(heartbeat.broker_name, heartbeat.broker_address)
-            && let Some(attempt) = self.reachable.check_once(heartbeat.broker_address)
+            && let Some(attempt) = self.reachable_brokers.check_once(heartbeat.broker_address)
         {
             self.spawn(Box::pin(attempt));
         }
@@ -254,7 +257,7 @@ impl ControllerTask {
                 self.spawn(Box::pin(outbound::notify_broker(self.client.clone(), address, command)))
             }
             Output::Probe { address, .. }
-                if !self.peers.contains_key(&address) && !self.reachable.is_reachable(&address) =>
+                if !self.peers.contains_key(&address) && !self.reachable_brokers.is_reachable(&address) =>
             {
                 tracing::info!(
                     address,

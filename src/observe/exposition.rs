@@ -1,10 +1,11 @@
 //! Rendering of a `/metrics` response, chunk by chunk while the client reads it.
 //!
-//! A family is all series with one metric name. A recorder is the series store of `metrics-exporter-prometheus` (the
-//! exporter). A recorder cannot remove a series, and rendering copies all its series. Series of brokers, ports, topics
-//! and groups therefore go into short-lived recorders. Each such recorder takes a slice (a limited number of series) of
-//! one family, is rendered, and is dropped. A source is a callback that adds the samples of one component, such as a
-//! broker.
+//! A *family* is all series with one metric name. A *source* is a callback that adds the samples of one component, such
+//! as a broker. A *recorder* is the series store of the *exporter*, the crate `metrics-exporter-prometheus`.
+//!
+//! A recorder cannot remove a series, and rendering copies all its series. The series of brokers, ports, topics and
+//! groups can be numerous and can disappear, so they go into short-lived recorders. Each such recorder takes a *slice*
+//! (a limited number of series) of one family, is rendered, and is dropped.
 //!
 //! The series of a family stay contiguous, as both output formats require, and a response of any size holds only one
 //! slice and one chunk in memory at a time.
@@ -51,7 +52,8 @@ impl OwnerLabels {
     }
 }
 
-/// Adds the samples of one component. It is called once for each family, and samples of other families are ignored.
+/// Adds the samples of one component. It is called once for each family. It may add all its samples each time, because
+/// the `Exposition` keeps only those of the current family.
 pub type Source = Box<dyn Fn(&mut Exposition) + Send>;
 
 /// The part of a response that is being built ("exposition" is Prometheus's term). It collects the samples of one
@@ -92,7 +94,7 @@ impl Exposition {
         if !self.wants(&[family]) {
             return;
         }
-        let (recorder, series) = self.slice.get_or_insert_with(|| (PrometheusBuilder::new().build_recorder(), 0));
+        let (recorder, series_count) = self.slice.get_or_insert_with(|| (PrometheusBuilder::new().build_recorder(), 0));
         let key = key(family, owner, labels);
         if family.kind == Kind::Counter {
             debug_assert!(value >= 0.0 && value.fract() == 0.0, "{} is {value}", family.name);
@@ -100,8 +102,8 @@ impl Exposition {
         } else {
             recorder.register_gauge(&key, &METADATA).set(value);
         }
-        *series += 1;
-        if *series == SLICE_SERIES_MAX {
+        *series_count += 1;
+        if *series_count == SLICE_SERIES_MAX {
             self.render_slice();
         }
     }
@@ -314,7 +316,7 @@ mod tests {
                 out.add_histogram(&catalogue::STAGE_SECONDS, Some(&owner(value, "0")), &[value], buckets);
             });
             let out = text(Format::Text, vec![source]);
-            assert_eq!(out.matches(&format!("=\"{escaped}\"")).count(), 2 * 5, "{out}");
+            assert_eq!(out.matches(&format!("=\"{escaped}\"")).count(), 2 * 5, "two labels in each of five lines: {out}");
         }
     }
 
@@ -331,16 +333,16 @@ mod tests {
             process.histogram(family, &["7".into(), "OK".into()]).record(seconds);
         }
         for (format, bound) in [(Format::Text, "3"), (Format::OpenMetrics, "3.0")] {
-            let recorded: Vec<u8> = ScrapeResponse::new(format, &process, Vec::new()).flatten().collect();
+            let from_single_values: Vec<u8> = ScrapeResponse::new(format, &process, Vec::new()).flatten().collect();
             let buckets = Buckets { bounds: &[0.25, 3.0], counts: &[2, 0, 1], sum: 4.375 };
-            let counted = text(
+            let from_bucket_counts = text(
                 format,
                 vec![Box::new(move |exposition| exposition.add_histogram(family, None, &["7", "OK"], buckets))],
             );
-            assert_eq!(String::from_utf8(recorded).unwrap(), counted);
+            assert_eq!(String::from_utf8(from_single_values).unwrap(), from_bucket_counts);
             for (bound, count) in [("0.25", 2), (bound, 2), ("+Inf", 3)] {
                 let line = format!("_bucket{{method=\"7\",code=\"OK\",le=\"{bound}\"}} {count}\n");
-                assert!(counted.contains(&line), "{counted}");
+                assert!(from_bucket_counts.contains(&line), "{from_bucket_counts}");
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Encoding of `offsetMsgId`, a message's storage location as 32 (IPv4) or 56 (IPv6) upper-case hex digits.
 //!
 //! ```text
-//! store host ip 4/16 | port i32 | commit log offset i64
+//! store host IP (4 or 16 bytes) | port (4 bytes) | commit log offset (8 bytes)
 //! ```
 //!
 //! The format follows Java's `MessageDecoder.createMessageId` and `decodeMessageId`. Clients use the address in the id
@@ -79,7 +79,7 @@ fn hex_digit(digit: u8) -> Option<u8> {
 mod tests {
     use super::*;
 
-    fn check(host: &str, offset: i64, id: &str) {
+    fn assert_round_trip(host: &str, offset: i64, id: &str) {
         let host: SocketAddr = host.parse().unwrap();
         assert_eq!(encode(host, PhysicalOffset(offset)), id);
         assert_eq!(decode(id), Some((host, PhysicalOffset(offset))));
@@ -88,8 +88,8 @@ mod tests {
 
     #[test]
     fn ipv4_and_ipv6_ids_round_trip() {
-        check("127.0.0.1:10911", 258, "7F00000100002A9F0000000000000102");
-        check("[::1]:10911", i64::MAX, "0000000000000000000000000000000100002A9F7FFFFFFFFFFFFFFF");
+        assert_round_trip("127.0.0.1:10911", 258, "7F00000100002A9F0000000000000102");
+        assert_round_trip("[::1]:10911", i64::MAX, "0000000000000000000000000000000100002A9F7FFFFFFFFFFFFFFF");
     }
 
     #[test]

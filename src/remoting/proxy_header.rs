@@ -2,12 +2,13 @@
 //! unrelated to the RocketMQ Proxy. This module does no I/O.
 //!
 //! Format: <https://www.haproxy.org/download/2.9/doc/proxy-protocol.txt>; Java accepts it through Netty's
-//! `HAProxyMessageDecoder` (`NettyRemotingServer.HandshakeHandler`). Only the source address is used; TLVs are skipped.
+//! `HAProxyMessageDecoder` (`NettyRemotingServer.HandshakeHandler`). Only the source address is used; the optional
+//! type-length-value extensions (TLVs) of v2 are skipped.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 const V1_START: &[u8] = b"PROXY ";
-/// Longest v1 line with its CRLF, as the specification fixes it.
+/// Maximum length of a v1 header, including its CRLF, according to the specification.
 const V1_LENGTH_MAX: usize = 107;
 const V2_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const V2_FIXED_BYTES: usize = 16;
@@ -86,13 +87,13 @@ fn detect_v2(input: &[u8]) -> Detected {
     // Command 0 is LOCAL and 1 is PROXY. The address families are 0 (unspecified), 1 (IPv4), 2 (IPv6) and 3 (Unix).
     match (version_command & 0x0f, family >> 4) {
         (0, _) | (1, 0 | 3) => Detected::Header { length, source: None },
-        (1, 1) => with_source(length, source_v4(addresses)),
-        (1, 2) => with_source(length, source_v6(addresses)),
+        (1, 1) => header_with_source(length, source_v4(addresses)),
+        (1, 2) => header_with_source(length, source_v6(addresses)),
         _ => Detected::Invalid("PROXY v2 header with an unknown command or address family"),
     }
 }
 
-fn with_source(length: usize, source: Option<SocketAddr>) -> Detected {
+fn header_with_source(length: usize, source: Option<SocketAddr>) -> Detected {
     match source {
         Some(_) => Detected::Header { length, source },
         None => Detected::Invalid("PROXY v2 header is too short for its addresses"),

@@ -1,12 +1,10 @@
 //! Acknowledgement policy: how many replicas must hold a message before the producer gets a response, and whether the
 //! message may be stored at all. This module does no I/O.
 //!
-//! ```text
-//! role, inSyncReplicas, .. + replicas alive and in sync -> number of acknowledgements needed | not enough replicas
-//! ```
-//!
-//! Follows Java's `CommitLog.asyncPutMessage`, `needHandleHA` and `calcNeedAckNums`. Leader and follower mean master
-//! and slave. The configured counts include the leader; the returned number of acknowledgements does not.
+//! The decision depends on the broker's role, on settings such as `inSyncReplicas`, and on how many replicas are alive
+//! and in sync. It follows Java's `CommitLog.asyncPutMessage`, `needHandleHA` and `calcNeedAckNums`. Leader and
+//! follower mean master and slave. The configured counts include the leader; the returned number of acknowledgements
+//! does not.
 
 use crate::config::{Replication, Role};
 
@@ -31,23 +29,23 @@ pub struct NotEnoughReplicas {
 
 /// Returns the number of followers (slaves) that must acknowledge a message, or 0 if the producer need not wait.
 ///
-/// `wait_store_ok` is the producer's `WAIT` message property. `group` is known only with `enableSlaveActingMaster`, and
-/// as in Java the replica counts are checked only then.
+/// `wait_store_ok` is the producer's `WAIT` message property. `replica_counts` is `None` without
+/// `enableSlaveActingMaster`. As in Java, no message is then rejected for a lack of replicas.
 ///
 /// # Errors
 /// Returns [`NotEnoughReplicas`] if the message must not be stored.
 pub fn required_slave_acks(
     role: Role,
     options: &Replication,
-    group: Option<ReplicaCounts>,
+    replica_counts: Option<ReplicaCounts>,
     wait_store_ok: bool,
 ) -> Result<usize, NotEnoughReplicas> {
     if role != Role::SyncMaster || !wait_store_ok {
         return Ok(0);
     }
     let configured_replicas = options.in_sync as usize;
-    let Some(group) = group else { return Ok(configured_replicas.saturating_sub(1)) };
-    let available_replicas = group.alive.min(group.in_sync + 1);
+    let Some(replica_counts) = replica_counts else { return Ok(configured_replicas.saturating_sub(1)) };
+    let available_replicas = replica_counts.alive.min(replica_counts.in_sync + 1);
     // With `enableAutoInSyncReplicas`, the requirement drops to the available replicas, but not below
     // `minInSyncReplicas`.
     let needed = match options.auto_in_sync {

@@ -71,8 +71,8 @@ pub enum Error {
         /// from another broker.
         resync_marker: PathBuf,
     },
-    /// The quarantine directory, which keeps log data that a replica discarded in order to replicate afresh from its
-    /// master, holds too many logs. An operator must review and remove some.
+    /// The quarantine directory holds too many logs, so an operator must review and remove some. The directory keeps
+    /// the log data that a replica has discarded in order to replicate from its master again.
     #[error("{} holds {kept} quarantined logs: inspect them and remove those that are no longer needed", path.display())]
     QuarantineFull {
         /// The quarantine directory.
@@ -108,12 +108,13 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns a function that converts an I/O error of `action` (a verb) on `path`.
+    /// Returns a function that wraps an I/O error in `Error::Io`, for `map_err`. `action` is a verb such as "read".
     pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
         move |source| Error::Io { action, path: path.to_owned(), source }
     }
 
-    /// Returns a function that converts a failure to take a lock. `key` is the configuration key that sets `path`.
+    /// Returns a function that converts a failure to lock `path`, for `map_err`. `key` is the configuration key that
+    /// sets `path`.
     pub(super) fn lock(path: &Path, key: &'static str) -> impl FnOnce(io::Error) -> Error {
         move |error| match error.kind() {
             io::ErrorKind::WouldBlock => Error::Locked { path: path.to_owned(), key },

@@ -89,6 +89,7 @@ impl PlainAcl {
     }
 }
 
+/// Converts the permissions of the account `name` into policies, and adds to `notes` what they cannot express.
 fn policies(name: &str, account: &Account, notes: &mut Vec<MigrationNote>) -> Vec<PolicyInfo> {
     if account.is_admin {
         notes.push(MigrationNote::RestrictedAdmin(name.to_owned()));
@@ -110,9 +111,9 @@ fn policies(name: &str, account: &Account, notes: &mut Vec<MigrationNote>) -> Ve
 }
 
 /// Converts an account's topic or group permissions into policy entries. In ACL 1.0, the permission of a listed name
-/// replaces the default permission. In ACL 2.0, an action that the Custom policy does not mention falls through to the
-/// Default policy. For each listed name, the Default policy therefore gets a Deny entry with the actions that are
-/// allowed by default but not for that name.
+/// replaces the default permission. In ACL 2.0, listed names go into the Custom policy, and an action that this policy
+/// does not mention falls through to the Default policy. The Default policy must therefore deny, for each listed name,
+/// the actions that the default permission has but the name's own permission lacks.
 fn add_entries(kind: ResourceKind, grants: &Grants, is_admin: bool, entries: &mut Vec<PolicyEntry>) {
     // `sources` restricts an entry to certain client addresses. The empty list means no restriction.
     let mut add = |policy, resource, actions: Actions, effect| {

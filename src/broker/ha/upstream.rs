@@ -7,7 +7,7 @@ use crate::replication::link::local::LocalLink;
 /// when the master goes down.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upstream {
-    /// The request address, as `ip:port`.
+    /// The address for remoting requests, as `ip:port`.
     pub address: Option<String>,
     /// The HA address for commit log replication, as `ip:port`.
     pub ha_address: Option<String>,

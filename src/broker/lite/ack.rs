@@ -88,15 +88,16 @@ impl Delivery {
 pub(super) struct InheritedAck {
     request_id: RequestId,
     delivery: Delivery,
-    /// The queue's serial number when the ack arrived. It changes if the queue is deleted and recreated.
-    serial: Option<u64>,
+    /// Identifies the queue as it existed when the ack arrived. The number changes if the queue is deleted and
+    /// recreated.
+    queue_incarnation: Option<u64>,
 }
 
 impl Scan for InheritedAck {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         let Delivery { pair, offset, pop_time } = &self.delivery;
-        let stored = view.store_time(&pair.topic, LMQ_QUEUE_ID, *offset, read_mode)?;
-        Ok(ReadOutcome::InheritedAck(self.clone(), Ok(stored.is_some_and(|stored| stored <= *pop_time))).into())
+        let store_time = view.store_time(&pair.topic, LMQ_QUEUE_ID, *offset, read_mode)?;
+        Ok(ReadOutcome::InheritedAck(self.clone(), Ok(store_time.is_some_and(|store_time| store_time <= *pop_time))).into())
     }
 
     fn failure_event(&self, reason: String) -> Event {
@@ -133,29 +134,31 @@ impl Lite {
         if is_already_acked || !self.inherited_handles.is_inherited(&delivery) {
             return Ok(Some(ok()));
         }
-        // If the group is exclusive or resets its offset on unsubscribe, a change of subscriber can invalidate a
-        // handle. That may have happened before the restart or failover, so an inherited handle cannot be trusted.
+        // If the group is exclusive (one subscriber per lite topic) or resets its offset on unsubscribe, a change of
+        // subscriber can invalidate a handle. That may have happened before the restart or failover, so an inherited
+        // handle cannot be trusted.
         if group.is_exclusive() || group.resets_offset_on_unsubscribe() {
             return Err(stale_handle_error());
         }
-        let serial = context.turn.view.lite_queue_incarnation(&pair.topic);
-        context.effects.push(LiteEffect::Scan(Arc::new(InheritedAck { request_id, delivery, serial })));
+        let queue_incarnation = context.turn.view.lite_queue_incarnation(&pair.topic);
+        context.effects.push(LiteEffect::Scan(Arc::new(InheritedAck { request_id, delivery, queue_incarnation })));
         Ok(None)
     }
 
     /// Completes an ack with an inherited handle. Only the ack of the message at the consumer offset is accepted,
-    /// because no lease exists to record out-of-order acks.
+    /// because no lease exists to record out-of-order acks. `is_same_message` is the result of the store read: whether
+    /// the message at the acked offset already existed at the handle's pop time.
     pub(super) fn acknowledge_inherited(
         &mut self,
         context: &mut LiteContext<'_>,
-        InheritedAck { request_id, delivery, serial }: InheritedAck,
+        InheritedAck { request_id, delivery, queue_incarnation }: InheritedAck,
         is_same_message: Result<bool, String>,
     ) {
         let Delivery { pair, offset, .. } = &delivery;
         let is_valid = self.journal.is_replayed()
             && self.inherited_handles.is_valid(&delivery)
             && self.leases.get(pair).is_none()
-            && context.turn.view.lite_queue_incarnation(&pair.topic) == serial
+            && context.turn.view.lite_queue_incarnation(&pair.topic) == queue_incarnation
             && context.offsets.committed(pair, LMQ_QUEUE_ID) == Some(*offset);
         let response = match is_same_message {
             Ok(true) if is_valid => {
@@ -182,6 +185,8 @@ impl Lite {
             .get(&pair)
             .and_then(|lease| lease.unacked.iter().find(|message| message.matches_handle(offset, pop_time)));
         let newest_pop_time = message.ok_or_else(stale_handle_error)?.last_pop_time;
+        // The Proxy sets `exact_handle` when it changes the invisible time on its own initiative, so that it cannot
+        // override a newer change by the consumer.
         if ExactHandle::decode(&command.ext)?.exact_handle && pop_time != newest_pop_time {
             return Err(Error::NoMessage { reason: "the message has a newer handle".to_owned() });
         }

@@ -26,6 +26,7 @@ pub(super) struct LiteConsumer {
     pub(super) client: Arc<str>,
 }
 
+/// The state of a `LiteConsumer` that has at least one subscription.
 pub(super) struct Subscriber {
     /// The connection of the client's most recent request, which arrived at `last_contact`.
     pub(super) connection: ConnectionId,
@@ -58,6 +59,7 @@ pub(super) enum SubscriptionOrigin {
 #[derive(Default)]
 pub(super) struct Subscriptions {
     pub(super) subscribers: BTreeMap<LiteConsumer, Subscriber>,
+    /// Every subscription, keyed by its queue name (or wildcard prefix) and its consumer.
     by_queue: BTreeMap<(Arc<str>, LiteConsumer), SubscriptionOrigin>,
     /// The ready queues of each group's wildcard subscription. The key's `topic` holds the wildcard's name prefix.
     /// After its last client leaves, an entry stays until the next call of `housekeeping`.
@@ -65,7 +67,7 @@ pub(super) struct Subscriptions {
     /// Wildcard subscriptions for which the parent's existing queues must still be read from the store and marked as
     /// ready.
     pub(super) wildcards_awaiting_queue_list: BTreeSet<TopicGroup>,
-    /// Consumers that have a new ready queue or a new poll.
+    /// Consumers whose polls must be checked, because they have a new ready queue or a new poll.
     pub(super) woken_consumers: BTreeSet<LiteConsumer>,
     /// Keys of `wildcards` that have a new ready queue.
     pub(super) woken_wildcards: BTreeSet<TopicGroup>,
@@ -81,6 +83,7 @@ fn is_wildcard(queue: &str) -> bool {
 }
 
 impl Subscriptions {
+    /// Returns the number of subscriptions of all clients.
     pub(super) fn len(&self) -> usize {
         self.by_queue.len()
     }
@@ -94,8 +97,8 @@ impl Subscriptions {
     }
 
     pub(super) fn clients_of(&self, group: &str) -> Vec<LiteConsumer> {
-        let first = LiteConsumer { group: group.into(), client: Arc::default() };
-        let consumers = self.subscribers.range(first..).map(|(consumer, _)| consumer);
+        let range_start = LiteConsumer { group: group.into(), client: Arc::default() };
+        let consumers = self.subscribers.range(range_start..).map(|(consumer, _)| consumer);
         consumers.take_while(|consumer| *consumer.group == *group).cloned().collect()
     }
 
@@ -105,10 +108,10 @@ impl Subscriptions {
         name: &Arc<str>,
         group: Option<&str>,
     ) -> Vec<(LiteConsumer, SubscriptionOrigin)> {
-        let first = LiteConsumer { group: group.map(Arc::from).unwrap_or_default(), client: Arc::default() };
+        let range_start = LiteConsumer { group: group.map(Arc::from).unwrap_or_default(), client: Arc::default() };
         let entries = self
             .by_queue
-            .range((Arc::clone(name), first)..)
+            .range((Arc::clone(name), range_start)..)
             .take_while(|((queue, consumer), _)| queue == name && group.is_none_or(|group| *consumer.group == *group));
         entries.map(|((_, consumer), origin)| (consumer.clone(), *origin)).collect()
     }
@@ -134,14 +137,14 @@ impl Subscriptions {
         contact: (ConnectionId, Now),
     ) {
         let (connection, last_contact) = contact;
-        let new = || Subscriber {
+        let new_subscriber = || Subscriber {
             connection,
             last_contact,
             queues: Queues::new(),
             ready_queues: ReadyQueues::default(),
             last_attempt: None,
         };
-        let subscriber = self.subscribers.entry(consumer.clone()).or_insert_with(new);
+        let subscriber = self.subscribers.entry(consumer.clone()).or_insert_with(new_subscriber);
         subscriber.queues.insert(Arc::clone(queue));
         self.by_queue.insert((Arc::clone(queue), consumer.clone()), origin);
         let wildcard = TopicGroup { topic: Arc::clone(queue), group: Arc::clone(&consumer.group) };
@@ -196,9 +199,9 @@ impl Subscriptions {
         if self.wildcards.is_empty() {
             return;
         }
-        let first = TopicGroup { topic: wildcard_of(lite::topic_of(queue)), group: Arc::default() };
+        let range_start = TopicGroup { topic: wildcard_of(lite::topic_of(queue)), group: Arc::default() };
         for (wildcard, ready_queues) in
-            self.wildcards.range_mut(&first..).take_while(|(key, _)| key.topic == first.topic)
+            self.wildcards.range_mut(&range_start..).take_while(|(key, _)| key.topic == range_start.topic)
         {
             if group.is_none_or(|group| *wildcard.group == *group) && ready_queues.add(queue) {
                 self.woken_wildcards.insert(wildcard.clone());
@@ -227,8 +230,8 @@ impl Subscriptions {
         }
     }
 
-    /// Removes inactive clients and wildcards without clients, and makes the queues that could not be served earlier
-    /// (the deferred ones) ready again.
+    /// Removes inactive clients, and wildcards that have no clients. Also marks deferred queues, which are those that
+    /// could not be served earlier, as ready again.
     pub(super) fn housekeeping(&mut self, is_expired: impl Fn(&Subscriber) -> bool) {
         let expired = self.subscribers.iter().filter(|(_, subscriber)| is_expired(subscriber));
         for consumer in expired.map(|(consumer, _)| consumer.clone()).collect::<Vec<_>>() {

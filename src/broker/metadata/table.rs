@@ -47,9 +47,9 @@ impl<V: Clone> VersionState<V> {
         TableSnapshot { entries: entries.clone(), change_count: self.changes.count(), version: self.version }
     }
 
-    /// Merges a slave's table into that of a returning master. Returns how many entries differed, or `None` if the
-    /// slave's version is not newer. `name_of` selects an entry's name field, and `insert` returns the entry that it
-    /// replaced.
+    /// Merges a slave's table into that of a master that returns after an outage. Returns how many entries differed, or
+    /// `None` if the slave's version is not newer. `name_of` selects an entry's name field, and `insert` puts an entry
+    /// into the master's table and returns the one that it replaced.
     pub fn restore_from_slave<C: PartialEq>(
         &mut self,
         (version, entries): (DataVersion, BTreeMap<String, C>),
@@ -59,15 +59,15 @@ impl<V: Clone> VersionState<V> {
         if version <= self.version {
             return None;
         }
-        let mut restored = 0;
+        let mut changed_count = 0;
         for (name, mut entry) in entries {
             name_of(&mut entry).clone_from(&name);
             let entry = Arc::new(entry);
-            restored += usize::from(insert(name.into(), Arc::clone(&entry)) != Some(entry));
+            changed_count += usize::from(insert(name.into(), Arc::clone(&entry)) != Some(entry));
         }
         self.version = version;
         self.changes.record_change();
-        Some(restored)
+        Some(changed_count)
     }
 }
 
@@ -121,7 +121,8 @@ pub trait Table {
         version.state_version = version.state_version.min(end.0);
     }
 
-    /// Returns the commit log offset before which all changes are in the table, or 0 if no change was ever committed.
+    /// Returns the commit log offset at which the table's newest committed change ends, or 0 if no change was ever
+    /// committed.
     fn committed_position(&self) -> PhysicalOffset {
         PhysicalOffset(self.version_state().version.state_version)
     }

@@ -1,9 +1,8 @@
 //! Collection of a broker's metrics. The collector requests them from the broker's actor in chunks and caches the
 //! latest snapshot, so a stalled broker does not block a scrape.
 //!
-//! A turn is one batch of work of the actor. A pair is a topic and a consumer group. A series is one exported
-//! Prometheus time series, and only a limited number of pairs get their own. Data is "cold" if it is not in memory and
-//! must be read from disk.
+//! A *pair* is a topic and a consumer group. Only a limited number of pairs get Prometheus time series of their own;
+//! `SeriesSlots` records which ones. Data is "cold" if it is not in memory and must be read from disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,16 +78,16 @@ impl Handle {
             drop(env.tasks.spawn(TaskKind::Http, &owner, async move { handle.collect_and_publish(slots).await }));
         }
         for _ in 0..FIRST_SNAPSHOT_WAITS_MAX {
-            let is_first = latest.borrow().snapshot.is_none();
+            let is_first_snapshot = latest.borrow().snapshot.is_none();
             if self.stage_metrics().time_since_last_turn(env.clock.monotonic()) >= STALLED_AFTER {
                 break;
             }
-            let waited = tokio::time::timeout(
+            let wait_result = tokio::time::timeout(
                 COLLECT_TIMEOUT,
                 latest.wait_for(|latest| latest.collection_count > collections_before),
             )
             .await;
-            if waited.is_ok() || !is_first {
+            if wait_result.is_ok() || !is_first_snapshot {
                 break;
             }
         }
@@ -108,9 +107,9 @@ impl Handle {
     }
 
     async fn collect(&self, slots: &mut SeriesSlots) -> Option<Arc<Snapshot>> {
-        let (sender, started) = oneshot::channel();
+        let (sender, start_receiver) = oneshot::channel();
         self.send_control(Control::Snapshot(sender)).await?;
-        let SnapshotStart { snapshot, cursor, pair_count, readers } = started.await.ok()?;
+        let SnapshotStart { snapshot, cursor, pair_count, readers } = start_receiver.await.ok()?;
         let now = snapshot.taken_at;
         let (mut builder, mut next) = (SnapshotBuilder::new(snapshot, pair_count, slots), Some(cursor));
         while let Some(cursor) = next {
@@ -186,14 +185,15 @@ impl<'a> SnapshotBuilder<'a> {
     /// Returns the snapshot, and the pairs whose message ages must still be read from disk.
     pub(crate) fn finish(mut self) -> (Snapshot, Vec<GroupProgress>) {
         self.snapshot.incoming.sort_by(|one, other| (&one.topic, one.kind).cmp(&(&other.topic, other.kind)));
+        // With `true`, a sum gets series of its own while slots are free, even if its lag is zero.
         self.lite_sums.into_values().for_each(|sum| self.lags.add(sum, true));
         self.snapshot.lags = self.lags.finish();
         (self.snapshot, self.cold_pairs)
     }
 }
 
-/// Completes the time lags (`lag_millis` and `queueing_millis`) of the pairs for which the store times of the messages
-/// must be read from disk.
+/// Reads the store times of the messages of `cold_pairs` from disk, and updates `lag_millis` and `queueing_millis` in
+/// `lags` with the resulting ages.
 async fn read_message_ages(lags: &mut [GroupLag], mut cold_pairs: Vec<GroupProgress>, now: Millis, readers: &Readers) {
     while !cold_pairs.is_empty() {
         let batch = cold_pairs.split_off(cold_pairs.len().saturating_sub(COLD_READ_BATCH_MAX));
@@ -203,10 +203,10 @@ async fn read_message_ages(lags: &mut [GroupLag], mut cold_pairs: Vec<GroupProgr
         });
         // The read fails if the pool is full or the broker is stopping. The next collection then reads these ages.
         let Ok(lags_with_ages) = read.await else { return };
-        for with_ages in lags_with_ages {
-            if let Some(lag) = find_series(lags, &with_ages) {
-                lag.lag_millis = lag.lag_millis.max(with_ages.lag_millis);
-                lag.queueing_millis = lag.queueing_millis.max(with_ages.queueing_millis);
+        for lag_with_ages in lags_with_ages {
+            if let Some(lag) = find_series(lags, &lag_with_ages) {
+                lag.lag_millis = lag.lag_millis.max(lag_with_ages.lag_millis);
+                lag.queueing_millis = lag.queueing_millis.max(lag_with_ages.queueing_millis);
             }
         }
     }

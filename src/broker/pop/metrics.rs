@@ -20,7 +20,7 @@ impl PopState {
         let oldest_overdue = service.leases.expired().next().and_then(|id| service.leases.get(id));
         Some(PopMetrics {
             checkpoints: service.leases.checkpoints().len(),
-            // These consumer offsets wait for their checkpoints to become durable.
+            // A consumer offset is committed only once the checkpoints of the popped messages are durable.
             uncommitted_offsets: service.offset_commits.pending_count(),
             overdue_checkpoints: service.leases.expired().count(),
             overdue_millis: oldest_overdue

@@ -1,7 +1,8 @@
 //! The store read that serves the polls (waiting pops, notifications and peeks) of a group. It is a `Scan`, that is, it
-//! runs outside the broker's actor. Each poll reads its planned queues in order and takes the messages that earlier
-//! polls have not taken. A *lease* is the broker's state for one in-flight message, that is, one that was popped but
-//! not yet acknowledged.
+//! runs outside the broker's actor. Each poll reads the queues that its `PollPlan` lists, in order, and takes the
+//! messages that earlier polls have not taken. A *lease* is the broker's state for one in-flight message, that is, one
+//! that was popped but not yet acknowledged. A *checkpoint* is a set of leases in one queue that share an invisible
+//! time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -44,7 +45,7 @@ pub(super) struct QueueBacklog {
     pub redeliveries: Vec<(CheckpointId, Lease)>,
     /// The offsets of the messages that the group has not read yet.
     pub unread: Range<QueueOffset>,
-    /// Whether ordered pops must skip this queue.
+    /// Whether ordered pops must skip this queue, because earlier ordered messages of it are still invisible.
     pub is_blocked: bool,
     /// Set only for a retry topic of the group. It rejects retries that were discarded by an offset reset or by the
     /// deletion of a topic or group. It also rejects the retries of other groups whose retry topic has the same name.
@@ -79,6 +80,7 @@ impl QueueBacklog {
 #[derive(Debug)]
 pub(super) struct PollPlan {
     pub poll: Arc<Poll>,
+    /// Indexes into `ReadMessages::backlogs`.
     pub backlog_indexes: Vec<usize>,
     /// Whether the poll is a repeated pop, which gets the messages already delivered under its attempt id.
     pub is_duplicate: bool,
@@ -87,7 +89,7 @@ pub(super) struct PollPlan {
 #[derive(Debug)]
 pub(super) struct PoppedMessage {
     pub lease: Lease,
-    /// The checkpoint that held the message when the read began.
+    /// For a redelivery, the checkpoint that held the message when the read began. `None` for an unread message.
     pub previous_checkpoint: Option<CheckpointId>,
     pub record: Bytes,
 }
@@ -99,7 +101,7 @@ pub(super) struct QueueBatch {
     pub messages: Vec<PoppedMessage>,
     /// The offsets of the previously unread messages that the poll has taken or skipped.
     pub scanned: Range<QueueOffset>,
-    /// In-flight messages that the store no longer has, or that a reset has discarded.
+    /// In-flight messages that the store no longer has, or that the backlog's `retry_filter` rejects.
     pub lost: Vec<QueueOffset>,
 }
 
@@ -130,7 +132,7 @@ impl ReadResult {
     }
 }
 
-/// A queue that a group pops for the first time, with its range at that moment.
+/// A queue that a group pops for the first time, with its offset range at that moment.
 #[derive(Debug)]
 pub(super) struct NewQueue {
     pub queue: GroupQueue,
@@ -157,7 +159,7 @@ impl ReadMessages {
         self.new_queues.is_empty() && self.plans.is_empty()
     }
 
-    fn event(&self, initial_offsets: Vec<(GroupQueue, QueueOffset)>, batches: Result<Vec<PollBatch>, String>) -> Event {
+    fn result_event(&self, initial_offsets: Vec<(GroupQueue, QueueOffset)>, batches: Result<Vec<PollBatch>, String>) -> Event {
         Event::PopScanned(PopScanResult {
             service_id: self.service_id,
             output: ScanOutput::Messages(ReadResult {
@@ -200,7 +202,7 @@ impl Scan for ReadMessages {
             }
             batches.push(batch);
         }
-        Ok(self.event(initial_offsets, Ok(batches)))
+        Ok(self.result_event(initial_offsets, Ok(batches)))
     }
 
     fn is_filtering(&self) -> bool {
@@ -208,14 +210,14 @@ impl Scan for ReadMessages {
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        self.event(Vec::new(), Err(reason))
+        self.result_event(Vec::new(), Err(reason))
     }
 
     fn recipients(&self) -> Vec<ConnectionId> {
-        let mut all: Vec<_> = self.plans.iter().filter_map(|plan| plan.poll.recipient()).collect();
-        all.sort_unstable();
-        all.dedup();
-        all
+        let mut connections: Vec<_> = self.plans.iter().filter_map(|plan| plan.poll.recipient()).collect();
+        connections.sort_unstable();
+        connections.dedup();
+        connections
     }
 
     /// Reports congested connections (those without buffer space for responses) instead of waiting for them. The read
@@ -257,7 +259,7 @@ impl Reader<'_> {
             let (id, lease) = backlog.redeliveries.remove(0);
             let is_wanted = |record: &Bytes| {
                 backlog.retry_filter.is_none()
-                    || RecordView::parse(record, BodyCrc::Trust).is_ok_and(|stored| backlog.accepts(&stored))
+                    || RecordView::parse(record, BodyCrc::Trust).is_ok_and(|parsed_record| backlog.accepts(&parsed_record))
             };
             match read_in_flight_message(self.view, &backlog.queue, &lease, self.read_mode)?.filter(is_wanted) {
                 Some(record) => {
@@ -286,30 +288,30 @@ impl Reader<'_> {
         poll: &Poll,
         messages: &mut Vec<PoppedMessage>,
     ) -> Result<QueueOffset, ReadError> {
-        let by_tags = |code| poll.tags.matches(code);
+        let matches_tag_code = |code| poll.tags.matches(code);
         let request = ReadRequest {
             topic: &backlog.queue.topic_group.topic,
             queue: backlog.queue.id,
             from: backlog.unread.start,
             max_messages: self.messages_left,
             max_bytes: RESPONSE_BYTES_MAX - self.response_bytes,
-            filter: if poll.tags == TagFilter::All { None } else { Some(&by_tags) },
+            filter: if poll.tags == TagFilter::All { None } else { Some(&matches_tag_code) },
         };
         let read = self.view.read(&request, self.read_mode)?;
         self.bytes_read += read.bytes;
         for record in read.messages {
-            let Ok(stored) = RecordView::parse(&record, BodyCrc::Trust) else { continue };
-            if !backlog.accepts(&stored) {
+            let Ok(parsed_record) = RecordView::parse(&record, BodyCrc::Trust) else { continue };
+            if !backlog.accepts(&parsed_record) {
                 continue;
             }
-            let offset = lmq::offset_in(&stored, request.topic);
+            let offset = lmq::offset_in(&parsed_record, request.topic);
             // After an offset reset, a message may be both in flight and unread.
             let is_taken = messages.iter().any(|message| message.lease.offset == offset);
             let next_offset = offset + 1;
             if !is_taken
-                && poll.filter.as_ref().map_or(Ok(true), |filter| self.budget.evaluate_and_charge(filter, &stored))?
+                && poll.filter.as_ref().map_or(Ok(true), |filter| self.budget.evaluate_and_charge(filter, &parsed_record))?
             {
-                let lease = Lease { offset, physical_offset: stored.physical_offset, ..Lease::default() };
+                let lease = Lease { offset, physical_offset: parsed_record.physical_offset, ..Lease::default() };
                 self.add_message(PoppedMessage { lease, previous_checkpoint: None, record }, messages);
             }
             if self.budget.is_spent() {
@@ -339,9 +341,10 @@ pub(super) fn read_in_flight_message(
         Ok(scanned.entries.into_iter().find(|entry| entry.offset == offset).and_then(|entry| entry.record))
     };
     match (read(&queue.topic_group.topic, queue.id, lease.offset)?, lease.kept_offset) {
-        // An in-flight message is copied to the internal topic `POP_KEPT` before retention deletes it. Here the
-        // original is gone, and the copy is in the commit log but not yet in the consume queue. Fail the read instead
-        // of returning `None`, which would report the message as lost.
+        // An in-flight message is copied to the internal topic `POP_KEPT` before retention deletes it, and
+        // `kept_offset` is the copy's queue offset. Here the original is gone, and the copy is in the commit log but
+        // not yet in the consume queue. Fail the read instead of returning `None`, which would report the message as
+        // lost.
         (None, Some(copy_offset)) if copy_offset >= view.queue_range(topic_name::POP_KEPT, QueueId(0)).max => {
             Err(ReadError::WouldBlock)
         }

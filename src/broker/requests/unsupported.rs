@@ -15,8 +15,8 @@ use crate::store::ReadMode;
 const LISTED_NAMES_MAX: usize = 10;
 /// The file in which Java keeps static topics.
 const STATIC_TOPICS_FILE: &str = "topicQueueMapping.json";
-/// Java's timer wheel enqueues a timer message within this time after it is stored, unless Java keeps its timers in
-/// RocksDB.
+/// The longest expected time between the storing of a timer message and its entry into Java's timer wheel. If Java
+/// keeps its timers in RocksDB, they never enter the wheel.
 const JAVA_WHEEL_LAG_MAX_MILLIS: i64 = 10_000;
 
 /// Store directories that hold a RocksDB only if Java was configured for it, each with its warning. `rocksdbstore` is
@@ -85,13 +85,13 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
             .map(ToString::to_string)
             .collect()
     };
-    let mappings = disk
+    let static_topics_json = disk
         .exists(&store.config_dir().join(STATIC_TOPICS_FILE))
         .then(|| disk.read(&store.config_dir().join(STATIC_TOPICS_FILE)).ok());
     // Each entry lists the affected topics or directories, with the description of that kind of data.
     let mut findings: Vec<(Vec<String>, &str)> = vec![
         (
-            mappings.flatten().and_then(|content| static_topics(&content)).unwrap_or_default(),
+            static_topics_json.flatten().and_then(|content| static_topics(&content)).unwrap_or_default(),
             "static topics, which are served as ordinary ones: their logical queues and offsets are ignored. Drain \
              them on the Java broker, then recreate them with updateTopic",
         ),
@@ -130,14 +130,14 @@ pub(crate) fn unsupported_data_warnings(disk: &dyn Disk, topics: &Topics, turn: 
         findings.push((databases.map(|dir| format!("{dir}/")).collect(), description));
     }
     let format_warning = |(names, description): (Vec<String>, &str)| {
-        let more = if names.len() > LISTED_NAMES_MAX { ", ..." } else { "" };
-        format!("this store holds {description} ({}{more})", names[..names.len().min(LISTED_NAMES_MAX)].join(", "))
+        let ellipsis = if names.len() > LISTED_NAMES_MAX { ", ..." } else { "" };
+        format!("this store holds {description} ({}{ellipsis})", names[..names.len().min(LISTED_NAMES_MAX)].join(", "))
     };
     findings.into_iter().filter(|(names, _)| !names.is_empty()).map(format_warning).collect()
 }
 
-/// Returns the first timer message that Java's timer wheel never enqueued although the wheel kept running. Such a
-/// message indicates that Java stored its timers in RocksDB.
+/// Returns the queue offset of the first timer message that Java's timer wheel never enqueued although the wheel kept
+/// running. Such a message indicates that Java stored its timers in RocksDB.
 fn first_timer_outside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset> {
     let range =
         Some(turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0))).filter(|range| range.min < range.max)?;
@@ -145,13 +145,13 @@ fn first_timer_outside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset
     // Only a checkpoint written by Java counts. One written by mqcontainer has more data after Java's fields.
     let (java_checkpoint, _) =
         TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
-    let first = QueueOffset(java_checkpoint.master_queue_offset).max(range.min);
-    let stored_at = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), first, ReadMode::Blocking).ok()??;
-    (java_checkpoint.last_read.since(stored_at) > JAVA_WHEEL_LAG_MAX_MILLIS).then_some(first)
+    let next_to_enqueue = QueueOffset(java_checkpoint.master_queue_offset).max(range.min);
+    let stored_at = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), next_to_enqueue, ReadMode::Blocking).ok()??;
+    (java_checkpoint.last_read.since(stored_at) > JAVA_WHEEL_LAG_MAX_MILLIS).then_some(next_to_enqueue)
 }
 
-fn static_topics(mappings: &[u8]) -> Option<Vec<String>> {
-    let file: serde_json::Value = json::from_java(mappings).ok()?;
+fn static_topics(static_topics_json: &[u8]) -> Option<Vec<String>> {
+    let file: serde_json::Value = json::from_java(static_topics_json).ok()?;
     Some(file.get("topicQueueMappingInfoMap")?.as_object()?.keys().cloned().collect())
 }
 

@@ -3,8 +3,8 @@
 //!
 //! Reading only the half message queue and the op queue would not be enough: Java writes op records seconds after the
 //! commits, and never writes them if it stops in between. The replay therefore also matches committed messages to their
-//! half messages by *fingerprint*, a hash that all copies of a half message and its committed message share. A
-//! transaction is *given up* after too many check-backs.
+//! half messages by *fingerprint*. That is a hash which is the same for a half message, for each *copy* of it that a
+//! broker has appended again, and for its committed message. A transaction is *given up* after too many check-backs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,6 +52,7 @@ enum ReplayEntry {
     OpRecord(QueueOffset),
     /// A committed message, with the commit log offset of the half message that it names.
     Committed(Fingerprint, PhysicalOffset),
+    /// A message in the topic to which given-up transactions are moved.
     GivenUp(Fingerprint),
 }
 
@@ -63,14 +64,15 @@ struct ReplayedHalf {
     immunity_millis: Option<i64>,
     fingerprint: Fingerprint,
     is_copy: bool,
-    /// The queue offset of the original, which Java stores in the copy when it copies a half message that is still
-    /// within its check immunity time. An op record for the original marks the copy as finished too.
+    /// For a copy, the queue offset of the original half message. Java records it when it copies a half message that is
+    /// still within its check immunity time. An op record for the original marks the copy as finished too.
     original_offset: Option<QueueOffset>,
 }
 
 /// A commit log replay in progress.
 #[derive(Default)]
 pub(super) struct Replay {
+    /// The commit log offset at which the replay stops.
     end: PhysicalOffset,
     /// The start of the next chunk, or `None` until the consume queues cover the commit log up to `end`.
     next: Option<ReplayStart>,
@@ -104,21 +106,21 @@ impl Transactions {
     ) {
         let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= turn.view.dispatched()) else { return };
         if replay.next.is_none() {
-            let [halves, op_records] =
+            let [half_range, op_range] =
                 [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| turn.view.queue_range(topic, QUEUE));
-            let saved = load_checkpoint();
+            let saved_checkpoint = load_checkpoint();
             // Ignore a checkpoint that lies beyond the end of either queue. It was saved before the commit log lost its
             // tail. If that tail held commits or rollbacks, half messages before the checkpoint are open again.
-            let is_ahead = saved.half_offset > halves.max || saved.op_offset > op_records.max;
-            let trusted = if is_ahead { CheckpointOffsets::default() } else { saved };
+            let is_ahead = saved_checkpoint.half_offset > half_range.max || saved_checkpoint.op_offset > op_range.max;
+            let usable_checkpoint = if is_ahead { CheckpointOffsets::default() } else { saved_checkpoint };
             // Half messages already in the table arrived after the role change and need no replay.
             let inherited_end =
-                self.table.iter_after(None).next().map_or(halves.max, |half| half.offset.min(halves.max));
+                self.table.iter_after(None).next().map_or(half_range.max, |half| half.offset.min(half_range.max));
             let from = CheckpointOffsets {
-                half_offset: trusted.half_offset.max(halves.min).min(inherited_end),
-                op_offset: trusted.op_offset,
+                half_offset: usable_checkpoint.half_offset.max(half_range.min).min(inherited_end),
+                op_offset: usable_checkpoint.op_offset,
             };
-            self.checkpoints.begin(from, saved);
+            self.checkpoints.begin(from, saved_checkpoint);
             if from.half_offset == inherited_end {
                 self.replay = None;
                 return;
@@ -158,20 +160,21 @@ impl Transactions {
 
     fn apply_entry(&mut self, turn: &Turn, replay: &mut Replay, entry: ReplayEntry) {
         let table = &self.table;
-        let ended = match &entry {
+        // Find the open half message that this entry finishes. A copy finishes the half message that it replaces.
+        let finished_half = match &entry {
             ReplayEntry::Half(replayed) => {
                 table.with_fingerprint(replayed.fingerprint).next().filter(|_| replayed.is_copy)
             }
             ReplayEntry::GivenUp(fingerprint) => table.with_fingerprint(*fingerprint).next(),
-            ReplayEntry::Committed(fingerprint, at) => table
+            ReplayEntry::Committed(fingerprint, half_position) => table
                 .with_fingerprint(*fingerprint)
-                .find(|half| half.physical == *at)
+                .find(|half| half.physical == *half_position)
                 .or_else(|| table.open_copy_of(*fingerprint)),
             ReplayEntry::OpRecord(offset) => {
                 table.get(*offset).or_else(|| table.open_copy_of(replay.fingerprints_of_originals.remove(offset)?))
             }
         };
-        if let Some(offset) = ended.map(|half| half.offset) {
+        if let Some(offset) = finished_half.map(|half| half.offset) {
             self.table.remove(offset);
             replay.missing_op_records.insert(offset);
         }

@@ -27,8 +27,8 @@ pub struct Container {
     pub bind: IpAddr,
     /// `namesrvAddr`: `host:port` of each NameServer; empty means that brokers do not register.
     pub namesrv_addrs: Vec<String>,
-    /// `fetchNamesrvAddrInterval`, or `None` unless `fetchNameSrvAddrByDnsLookup` is set: how often the names in
-    /// `namesrv_addrs` are resolved to all their addresses.
+    /// `fetchNamesrvAddrInterval`: how often the names in `namesrv_addrs` are resolved to all their addresses. `None`
+    /// if `fetchNameSrvAddrByDnsLookup` is off.
     pub namesrv_lookup_interval: Option<Duration>,
     /// `serverChannelMaxIdleTimeSeconds`: a connection without traffic this long is closed.
     pub idle_timeout: Duration,
@@ -172,7 +172,7 @@ pub struct Controller {
     pub notifies: bool,
     /// `controllerHeartBeatTimeoutMills`: applies to brokers that do not report their own timeout.
     pub heartbeat_timeout: Duration,
-    /// `scanNotActiveBrokerInterval`.
+    /// `scanNotActiveBrokerInterval`: the interval between scans for brokers whose heartbeats have stopped.
     pub scan_interval: Duration,
     pub(in crate::config) values: Values,
 }
@@ -249,7 +249,7 @@ pub struct Namesrv {
     pub bind: IpAddr,
     /// `listenPort`.
     pub port: u16,
-    /// `[namesrv.networks]`.
+    /// `[namesrv.networks]`: assigns clients to networks, which decides the broker addresses that they receive.
     pub networks: ClientNetworks,
     /// `kvConfigPath`: where key-value configuration is kept.
     pub kv_config: PathBuf,
@@ -257,11 +257,11 @@ pub struct Namesrv {
     pub support_acting_master: bool,
     /// `notifyMinBrokerIdChanged`: brokers are notified when the smallest id in their group changes.
     pub notify_min_broker_id_changed: bool,
-    /// `scanNotActiveBrokerInterval`.
+    /// `scanNotActiveBrokerInterval`: the interval between scans for brokers whose heartbeats have stopped.
     pub scan_interval: Duration,
     /// `returnOrderTopicConfigToBroker`: whether registration responses include the configuration of ordered topics.
     pub return_order_topics: bool,
-    /// `orderMessageEnable`: routes carry the order configuration of a topic.
+    /// `orderMessageEnable`: routes carry the configuration of ordered topics (`orderTopicConf`).
     pub order_message: bool,
     /// `deleteTopicWithBrokerRegistration`: a topic missing from a registration is removed.
     pub delete_topic_with_registration: bool,
@@ -355,7 +355,7 @@ pub struct Proxy {
     pub lite_unacknowledged: usize,
     /// `maxDelayTimeMills`.
     pub delay_max: Duration,
-    /// `messageDelayLevel`, or `None` unless `useDelayLevel` is set.
+    /// `messageDelayLevel`, or `None` if `useDelayLevel` is off.
     pub delay_levels: Option<DelayLevels>,
     /// `maxTransactionRecoverySecond`: maximum delay that a producer may request before a transaction's first
     /// check-back, which the gRPC API calls transaction recovery.

@@ -2,8 +2,8 @@
 //! `NamesrvConfig`).
 //!
 //! Each entry has a name, a type, a default and a description. In `Key::with_derived_default`, the default is not a
-//! value but a text that says how the value is determined. `reloadable` keys can be changed at run time. `MAIN_PORT` is
-//! a port range that starts at 3, so that the fast (VIP) port, `listenPort` - 2, is valid too.
+//! value but a text that says how the value is determined. `reloadable` keys can be changed at run time. The type
+//! `MAIN_PORT` accepts only ports from 3 upwards, so that the fast (VIP) port, `listenPort` - 2, is valid too.
 
 use super::{I32_MAX, Key, Kind, MAIN_PORT, PORT, bytes, int, millis};
 use crate::config::units::TimeUnit;

@@ -37,12 +37,13 @@ fn every_key_is_unique_and_has_a_valid_default() {
         let mut names = BTreeSet::new();
         for key in section.keys() {
             assert!(names.insert(key.name), "{} twice in {}", key.name, section.title());
-            assert!(key.doc.ends_with('.'), "{}", key.name);
+            assert!(key.doc.ends_with('.'), "the description of {} must end with a period", key.name);
             if let Default::Value(text) = key.default {
                 // Panics if the default is invalid.
                 default_value(key, text);
             }
         }
+        // A refused key is an unimplemented Java key for which only one value is accepted.
         let refused = section.refused().iter().map(|refused| refused.name);
         for name in refused {
             assert!(!names.contains(name), "{name} is both implemented and refused in {}", section.title());
@@ -54,7 +55,7 @@ fn every_key_is_unique_and_has_a_valid_default() {
     }
 }
 
-/// The bounds of every key fit the type that it is read into, and the option constructors accept every valid value.
+/// Loading must not panic on any valid value, for example because a key's bounds exceed the integer type of its field.
 #[test]
 fn every_key_accepts_its_boundary_values() {
     for section in Section::ALL {

@@ -64,7 +64,8 @@ pub(super) fn store_roots<'a>(brokers: impl Iterator<Item = &'a config::Broker>)
 /// A master may not start if its store directory does not exist while a directory that no broker uses holds messages
 /// stored under the same broker name. That unused directory is then probably the broker's real store, and the
 /// configured path is wrong. To start empty anyway, the operator creates the store directory first. Other roles only
-/// log a warning, because they replicate the missing messages from their group.
+/// log a warning, because they replicate the missing messages from their group. Only directories next to a configured
+/// store root are searched.
 ///
 /// # Errors
 /// Returns [`StoreDirError::Overlooked`] if the broker may not start. Its field `full` is the unused directory
@@ -148,6 +149,6 @@ fn belongs_to(disk: &dyn Disk, dir: &Path, broker: &config::Broker) -> bool {
 
 /// Returns whether no broker, in this process or another, has the store open.
 fn is_unlocked(disk: &dyn Disk, dir: &Path) -> bool {
-    let locked = disk.lock_shared(&dir.join("lock"));
-    !locked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    let lock_result = disk.lock_shared(&dir.join("lock"));
+    !lock_result.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
 }

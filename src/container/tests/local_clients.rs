@@ -14,7 +14,7 @@ use crate::protocol::json;
 use crate::protocol::record::{BodyCrc, records};
 use crate::remoting::{CallError, Client, Connection, Limits, Request, Service, Transport};
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Records the request codes of the notifications that a broker sends to a client.
 #[derive(Default)]
@@ -72,68 +72,68 @@ async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> bool)
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, waiting).await.is_ok(), "timed out waiting until {description}");
+    assert!(tokio::time::timeout(TIMEOUT, waiting).await.is_ok(), "timed out waiting until {description}");
 }
 
 /// Returns the number of suspended long polls.
 async fn held_pulls(fixture: &Fixture) -> usize {
+    // `lifecycles` has one entry for each broker that the fixture has started.
     let State::Serving(serving) = fixture.lifecycles[0].state() else { panic!("the broker is not serving") };
     serving.handle.snapshot().await.unwrap().held_pulls
 }
 
-/// Connects a client in-process if `is_local` is true, and otherwise over a socket. An in-process client has the source
-/// address `from`. Returns the client, its connection and the notifications that it receives.
-async fn connect(fixture: &Fixture, is_local: bool, from: SocketAddr) -> (Client, Connection, Arc<Notifications>) {
+/// Connects a client in-process if `is_in_process` is true, and otherwise over a socket. An in-process client has the
+/// source address `from`. Returns the client, its connection and the notifications that it receives.
+async fn connect(fixture: &Fixture, is_in_process: bool, from: SocketAddr) -> (Client, Connection, Arc<Notifications>) {
     let (env, notifications) = (&fixture.shared.env, Arc::new(Notifications::default()));
     let separate_transport = || Transport::new(Limits::default());
-    let transport = if is_local { Arc::clone(fixture.shared.dispatch.transport()) } else { separate_transport() };
+    let transport = if is_in_process { Arc::clone(fixture.shared.dispatch.transport()) } else { separate_transport() };
     let service = Arc::clone(&notifications) as Arc<dyn Service>;
     let client = Client::new(&"test".into(), &transport, Arc::clone(&env.clock), &env.tasks, Some(service.clone()));
-    // `brokers[1]` is the only running broker. The fixture does not start `brokers[0]`, so `lifecycles[0]` belongs to
-    // `brokers[1]`.
+    // `brokers[1]` is the only running broker. The fixture configures `brokers[0]` but does not start it.
     let address = SocketAddr::from(([127, 0, 0, 1], fixture.brokers[1].ports.main));
     let connection = match client.open_local(address, from, &service) {
         Some(opened) => opened.unwrap(),
         None => client.connect(&address.to_string()).await.unwrap(),
     };
-    assert_eq!(connection.local() == from, is_local);
+    assert_eq!(connection.local() == from, is_in_process);
     (client, connection, notifications)
 }
 
 #[expect(clippy::disallowed_methods, reason = "the test spawns its own concurrent callers")]
-async fn check_state_is_released_on_close(is_local: bool) {
+async fn check_state_is_released_on_close(is_in_process: bool) {
     let dir = tempfile::tempdir().unwrap();
     let fixture = Fixture::start(dir.path(), "", &[("b", "autoCreateTopicEnable = true")], &[]).await;
-    let (client, staying, notifications) = connect(&fixture, is_local, "10.1.2.3:4567".parse().unwrap()).await;
-    let (_client, leaving, _notifications) = connect(&fixture, is_local, "10.1.2.3:4568".parse().unwrap()).await;
-    let call = async |connection: &Connection, command: Command| connection.call(command, DEADLINE).await.unwrap();
+    let (client, staying_connection, notifications) = connect(&fixture, is_in_process, "10.1.2.3:4567".parse().unwrap()).await;
+    let (_client, leaving_connection, _notifications) = connect(&fixture, is_in_process, "10.1.2.3:4568".parse().unwrap()).await;
+    let call = async |connection: &Connection, command: Command| connection.call(command, TIMEOUT).await.unwrap();
 
-    assert_eq!(call(&staying, send_request("one")).await.code, response::SUCCESS);
-    let pulled = call(&staying, pull_request("0")).await;
+    assert_eq!(call(&staying_connection, send_request("one")).await.code, response::SUCCESS);
+    let pulled = call(&staying_connection, pull_request("0")).await;
     let bytes = pulled.body.to_bytes();
     let record = records(&bytes, BodyCrc::Check).next().unwrap().unwrap();
-    assert_eq!((record.body, record.born_host), (b"one".as_slice(), staying.local()));
+    assert_eq!((record.body, record.born_host), (b"one".as_slice(), staying_connection.local()));
 
-    assert_eq!(call(&staying, heartbeat("stays")).await.code, response::SUCCESS);
-    assert_eq!(call(&leaving, heartbeat("leaves")).await.code, response::SUCCESS);
+    assert_eq!(call(&staying_connection, heartbeat("stays")).await.code, response::SUCCESS);
+    assert_eq!(call(&leaving_connection, heartbeat("leaves")).await.code, response::SUCCESS);
     wait_until("a consumer is notified of the other", async || notifications.count() > 0).await;
     let spawn_pull = |connection: &Connection| {
         let connection = connection.clone();
-        tokio::spawn(async move { connection.call(pull_request("1"), DEADLINE).await })
+        tokio::spawn(async move { connection.call(pull_request("1"), TIMEOUT).await })
     };
-    let (staying_pull, leaving_pull) = (spawn_pull(&staying), spawn_pull(&leaving));
+    let (staying_pull, leaving_pull) = (spawn_pull(&staying_connection), spawn_pull(&leaving_connection));
     wait_until("both pulls are held", async || held_pulls(&fixture).await == 2).await;
-    let notified_before = notifications.count();
-    leaving.close("test");
+    let notification_count_before = notifications.count();
+    leaving_connection.close("test");
     assert!(matches!(leaving_pull.await.unwrap(), Err(CallError::Closed(_))));
     wait_until("the closed connection's pull is dropped", async || held_pulls(&fixture).await == 1).await;
-    wait_until("the group is notified", async || notifications.count() > notified_before).await;
+    wait_until("the group is notified", async || notifications.count() > notification_count_before).await;
 
     fixture.lifecycles[0].stop().await;
     let response = staying_pull.await.unwrap().unwrap();
     assert_eq!(response.code, response::PULL_NOT_FOUND);
-    wait_until("the broker has closed the remaining connection", async || staying.is_closed()).await;
-    let after_stop = client.call(&staying.remote().to_string(), send_request("two"), DEADLINE).await;
+    wait_until("the broker has closed the remaining connection", async || staying_connection.is_closed()).await;
+    let after_stop = client.call(&staying_connection.remote().to_string(), send_request("two"), TIMEOUT).await;
     assert!(matches!(after_stop, Err(CallError::Connect { .. })), "{after_stop:?}");
     fixture.stop().await;
 }

@@ -49,7 +49,7 @@ impl Rules {
         }
     }
 
-    /// Returns whether both are the same snapshot. It does not compare their content.
+    /// Returns whether `self` and `other` are the same snapshot. It does not compare their content.
     #[must_use]
     pub fn is_same(&self, other: &Rules) -> bool {
         match (self, other) {
@@ -143,9 +143,9 @@ impl BrokerPolicy {
             || self.acl_files.get().secret(name).is_some()
     }
 
-    /// Returns the credentials with which the Proxy of this container forwards calls, after it has itself checked them
-    /// against this policy and counted them against these quotas. The credentials are random, and valid only until the
-    /// broker stops.
+    /// Returns the credentials with which the Proxy of this container forwards calls. The Proxy has already checked
+    /// those calls against this policy and counted them against the broker's quotas. The credentials are random, and
+    /// valid only until the broker stops.
     #[must_use]
     pub fn proxy_credentials(&self) -> Option<&Credentials> {
         self.proxy_credentials.as_ref()
@@ -182,10 +182,11 @@ impl BrokerPolicy {
     }
 
     /// Returns whether requests with this code are checked against ACL 2.0 policies.
-    pub(super) fn authorizes(&self, code: i32) -> bool {
+    pub(super) fn requires_authorization(&self, code: i32) -> bool {
         self.config.authorizes && !self.config.authorization_whitelist.has_code(code)
     }
 
+    /// Authenticates and authorizes a request from the client address `source`.
     pub(super) fn decide<'a>(
         &'a self,
         rules: &Rules,
@@ -199,6 +200,7 @@ impl BrokerPolicy {
         if signature.is_ok_and(|signature| self.is_from_proxy(&signature)) {
             return Ok(Caller::Proxy.into());
         }
+        // This is `None` if the request does not name one of the container's access keys.
         let container_verification = signature.ok().and_then(|signature| verify_container(&self.security, &signature));
         match (rules, container_verification) {
             (_, Some(Ok(()))) => Ok(Caller::Container.into()),
@@ -226,7 +228,7 @@ impl BrokerPolicy {
         command: &Command,
     ) -> Result<Allowed<'a>, Box<Denial>> {
         let needs_no_right =
-            || !self.authorizes(command.code) || self.required_rights(command).is_ok_and(|rights| rights.is_empty());
+            || !self.requires_authorization(command.code) || self.required_rights(command).is_ok_and(|rights| rights.is_empty());
         if self.config.authentication_whitelist.has_code(command.code) && needs_no_right() {
             return Ok(Caller::Anonymous.into());
         }
@@ -236,7 +238,7 @@ impl BrokerPolicy {
     fn authorize<'a>(&'a self, user: &User, command: &'a Command, source: IpAddr) -> Result<Allowed<'a>, Box<Denial>> {
         let caller =
             Caller::User { name: Arc::clone(&user.name), secret: user.secret.clone(), is_super: user.is_super };
-        if user.is_super || !self.authorizes(command.code) {
+        if user.is_super || !self.requires_authorization(command.code) {
             return Ok(caller.into());
         }
         let rights = self.required_rights(command)?;
@@ -262,8 +264,8 @@ impl BrokerPolicy {
         }
     }
 
-    /// Returns whether a caller that has passed `recognizes` has `right`. It does not check whether authorization is
-    /// enabled for the request (see `authorizes`).
+    /// Returns whether `caller`, which must still be authenticated under `rules`, has `right`. This does not check
+    /// whether authorization is enabled for the request (see `requires_authorization`).
     pub(super) fn permits(rules: &Rules, caller: &Caller, right: &Right<'_>, source: IpAddr) -> bool {
         match (caller, rules) {
             (Caller::Container | Caller::Proxy | Caller::ListedAddress { .. }, _) => true,
@@ -275,10 +277,10 @@ impl BrokerPolicy {
         }
     }
 
-    /// Returns whether a caller that has passed `recognizes` would be allowed to send to `topic`.
+    /// Returns whether `caller`, which must still be authenticated under `rules`, would be allowed to send to `topic`.
     pub(super) fn may_publish(&self, rules: &Rules, caller: &Caller, topic: &str, source: IpAddr) -> bool {
         let code = request::SEND_MESSAGE_V2;
-        if matches!(rules, Rules::Table(_)) && !self.authorizes(code) {
+        if matches!(rules, Rules::Table(_)) && !self.requires_authorization(code) {
             return caller.is_authenticated() || self.config.authentication_whitelist.has_code(code);
         }
         BrokerPolicy::permits(rules, caller, &Right::publish(topic), source)

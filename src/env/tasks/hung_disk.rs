@@ -3,14 +3,15 @@
 //! Commit log appends run on the runtime's worker threads, because they normally take microseconds, which is less than
 //! handing them to the I/O pool would take. A spare worker (`spare_worker.rs`), which is an extra runtime thread that
 //! normally runs no tasks, checks ten times a second whether an append has hung. If one has, the spare worker starts
-//! running tasks, and further appends use `block_in_place`. A hung disk therefore stalls the brokers on other disks for
-//! at most a fifth of a second, no matter how many threads it blocks.
+//! running tasks, and further appends use tokio's `block_in_place`, which first hands the worker's tasks to another
+//! thread. A hung disk therefore stalls the brokers on other disks for at most a fifth of a second, no matter how many
+//! threads it blocks.
 //!
 //! Two simpler designs were rejected because they cost up to a quarter more CPU: using `block_in_place` whenever half
 //! of the workers are appending, and letting the extra worker run tasks all the time (three workers on two cores).
 //!
-//! [`flush_lifo_slot`] relies on how tokio's LIFO slot works, the place where each worker keeps the task that it woke
-//! last. The tests of this file fail if an upgrade changes that.
+//! [`flush_lifo_slot`] relies on the behaviour of tokio's LIFO slot, in which each worker keeps the task that it woke
+//! last. The tests in this file fail if a tokio upgrade changes that behaviour.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -49,7 +50,8 @@ impl DiskWatchdog {
             return tokio::task::block_in_place(work);
         }
         if self.has_spare_worker.load(Ordering::Relaxed) {
-            // Tasks that used up tokio's cooperative budget wait for this thread to wake them, and `work` may hang.
+            // A task that has used up tokio's cooperative budget sleeps until this thread wakes it. Wake such tasks
+            // now, because `work` may hang.
             wake_out_of_budget_tasks();
             if always_wake_worker || is_lifo_slot_occupied() {
                 flush_lifo_slot();
@@ -67,7 +69,7 @@ impl DiskWatchdog {
     /// Waits until no operation is hung.
     pub(super) async fn wait_until_recovered(&self) {
         let mut checks = 0;
-        while self.is_any_overdue() {
+        while self.is_any_operation_hung() {
             checks += 1;
             if checks == WARN_AFTER_CHECKS {
                 tracing::warn!(
@@ -85,12 +87,12 @@ impl DiskWatchdog {
     /// `block_in_place`. To notice the next hang, the caller must then call this again soon, from a thread that runs no
     /// other task and so cannot be blocked by that hang.
     pub(super) fn refresh_hang_state(&self) -> bool {
-        let is_hung = self.is_any_overdue();
+        let is_hung = self.is_any_operation_hung();
         self.needs_block_in_place.store(is_hung, Ordering::Relaxed);
         is_hung
     }
 
-    fn is_any_overdue(&self) -> bool {
+    fn is_any_operation_hung(&self) -> bool {
         let now = monotonic_nanos();
         self.start_times().iter().any(|started_at| now.saturating_sub(*started_at) > HANG_THRESHOLD_NANOS)
     }
@@ -101,8 +103,8 @@ impl DiskWatchdog {
 }
 
 /// Moves the task in this thread's LIFO slot to the run queue. No other thread can steal from that slot, so a hung
-/// append would block that task too, and all brokers may depend on it. Spawning an empty task pushes it out of the
-/// slot, and makes the runtime wake another worker, which can then steal it.
+/// append would block that task too, and it may be one that all brokers need. A newly spawned empty task takes its
+/// place in the slot. The runtime then also wakes another worker, which can steal the displaced task.
 #[expect(clippy::disallowed_methods, reason = "the task is empty and has no owner")]
 pub(super) fn flush_lifo_slot() {
     drop(tokio::spawn(async {}));
@@ -142,7 +144,7 @@ mod tests {
         }
     }
 
-    /// Three times as many disks hang as there are active worker threads.
+    /// Six disks hang, but the runtime has only two regular workers and the spare one.
     #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
     async fn hung_disks_do_not_block_other_tasks() {
         const DISKS: usize = 6;
@@ -194,7 +196,7 @@ mod tests {
         let (tasks, owner) = (Tasks::new(), Arc::from("test"));
         start_spare_worker(&tasks).await;
         let tasks_handle = tasks.clone();
-        let busy = tasks.spawn(TaskKind::Load, &Arc::clone(&owner), async move {
+        let busy_task = tasks.spawn(TaskKind::Load, &Arc::clone(&owner), async move {
             let ((sender, receiver), append_tasks) = (mpsc::channel(), tasks_handle.clone());
             let append =
                 async move { append_tasks.run_disk_io_at_low_load(move || receiver.recv_timeout(TEST_TIMEOUT)) };
@@ -205,6 +207,6 @@ mod tests {
             sender.send("runs").unwrap();
             hung_task.await.unwrap().unwrap()
         });
-        assert_eq!(busy.await.unwrap(), Ok(Ok("runs")));
+        assert_eq!(busy_task.await.unwrap(), Ok(Ok("runs")));
     }
 }

@@ -1,11 +1,11 @@
-//! Heartbeats, and the four ways in which a broker is removed from the route table: unregistration, a closed
-//! connection, a heartbeat timeout, and replacement by another broker's registration. A group is the set of brokers
-//! that share a broker name.
+//! Heartbeats, and the removal of a broker from the route table when it unregisters, its connection closes or its
+//! heartbeats time out. (Another broker's registration can also replace it.) A group is the set of brokers that share a
+//! broker name.
 //!
 //! The Java NameServer decides in one thread that a broker is dead and removes it in another, so a broker that
-//! registers again in between loses its new registration (apache/rocketmq#11043). When a connection that several
-//! brokers share closes, Java also removes only one of them. In this table, the decision and the removal are one step,
-//! and a closed connection removes exactly the brokers whose latest registration arrived over it.
+//! registers again in between loses its new registration. When a connection that several brokers share closes, Java
+//! also removes only one of them. In this table, the decision and the removal are one step, and a closed connection
+//! removes exactly the brokers whose latest registration arrived over it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,19 +137,19 @@ impl Table {
     fn remove(&mut self, rules: &Rules, should_remove: impl Fn(&GroupName<'_>, &Member) -> bool) -> Removed {
         let mut removed = Removed::default();
         let mut empty_groups: Vec<Arc<str>> = Vec::new();
-        let mut masterless: Vec<Arc<str>> = Vec::new();
+        let mut masterless_groups: Vec<Arc<str>> = Vec::new();
         for (name, group) in &mut self.groups {
-            let lowest_before = group.lowest_id();
+            let previous_lowest_id = group.lowest_id();
             let group_name = GroupName { cluster: &group.cluster, name };
             let mut departed: Vec<(BrokerId, String)> = Vec::new();
             group.members.retain(|id, member| {
-                let leaving = should_remove(&group_name, member);
-                if leaving {
+                let is_leaving = should_remove(&group_name, member);
+                if is_leaving {
                     departed.push((*id, std::mem::take(&mut member.address)));
                 }
-                !leaving
+                !is_leaving
             });
-            let Some((first_id, first_address)) = departed.first().cloned() else { continue };
+            let Some((lowest_departed_id, lowest_departed_address)) = departed.first().cloned() else { continue };
             self.member_count -= departed.len();
             for (id, address) in departed {
                 let identity = BrokerIdentity { cluster: group.cluster.clone(), name: (**name).to_owned(), id };
@@ -158,18 +158,18 @@ impl Table {
             if group.members.is_empty() {
                 empty_groups.push(Arc::clone(name));
             } else if group.is_acting_master_enabled {
-                let should_notify = Some(first_id) == lowest_before && rules.notify_min_broker_id_changed;
+                let should_notify = Some(lowest_departed_id) == previous_lowest_id && rules.notify_min_broker_id_changed;
                 removed
                     .notifications
-                    .extend(should_notify.then(|| MinBrokerChanged::offline(name, group, first_address)).flatten());
+                    .extend(should_notify.then(|| MinBrokerChanged::offline(name, group, lowest_departed_address)).flatten());
                 if !group.has_master() {
-                    masterless.push(Arc::clone(name));
+                    masterless_groups.push(Arc::clone(name));
                 }
             }
         }
         self.revision += u64::from(!removed.brokers.is_empty());
         self.remove_groups(&empty_groups);
-        self.wipe_write_permission(&masterless);
+        self.wipe_write_permission(&masterless_groups);
         removed
     }
 
@@ -191,8 +191,8 @@ impl Table {
 
     /// Makes the queues of masterless groups read-only. This is also a precondition for a route to show a slave as
     /// acting master.
-    fn wipe_write_permission(&mut self, masterless: &[Arc<str>]) {
-        for name in masterless {
+    fn wipe_write_permission(&mut self, masterless_groups: &[Arc<str>]) {
+        for name in masterless_groups {
             for topic in self.topics.values_mut() {
                 if let Some(queues) = topic.queues.get_mut(name) {
                     queues.perm &= !perm::WRITE;

@@ -46,7 +46,8 @@ enum Step {
     Heartbeat(&'static str, &'static str),
     /// Deletes a topic from the given cluster, or from all clusters.
     Delete(&'static str, Option<&'static str>),
-    /// Wipes or adds the write permission of a broker name.
+    /// Wipes or adds the write permission of a broker name. Its result, such as `2 topics of a`, counts the affected
+    /// topics.
     Permission(&'static str, WritePermission),
     /// Registers a topic on a broker. The fields are the topic and the broker name.
     RegisterTopic(&'static str, &'static str),
@@ -317,9 +318,9 @@ fn topics_come_from_the_master_or_the_acting_master() {
 #[test]
 fn wiped_write_permission_survives_registrations() {
     let wiped = [register("a", 0, "h1", 1), Permission("a", WritePermission::Wipe)];
-    let two_topics = "2 topics of a";
-    check([&wiped[..], &[register("a", 0, "h1", 1)]].concat(), &[two_topics, "a 0=h1", "T a=4", "U a=4"]);
-    check([&wiped[..], &[register("a", 0, "h1", 1).version(0, 2)]].concat(), &[two_topics, "a 0=h1", "T a=4", "U a=4"]);
+    let permission_result = "2 topics of a";
+    check([&wiped[..], &[register("a", 0, "h1", 1)]].concat(), &[permission_result, "a 0=h1", "T a=4", "U a=4"]);
+    check([&wiped[..], &[register("a", 0, "h1", 1).version(0, 2)]].concat(), &[permission_result, "a 0=h1", "T a=4", "U a=4"]);
     let with_third_topic = register("a", 0, "h1", 1).version(0, 2).topics(&["T", "U", "V"]);
     let reconnect_then_add = [
         Close(1),
@@ -327,21 +328,21 @@ fn wiped_write_permission_survives_registrations() {
         Permission("a", WritePermission::Add),
         register("a", 0, "h1", 1).version(0, 3),
     ];
-    check([&wiped[..], &[with_third_topic]].concat(), &[two_topics, "a 0=h1", "T a=4", "U a=4", "V a=4"]);
+    check([&wiped[..], &[with_third_topic]].concat(), &[permission_result, "a 0=h1", "T a=4", "U a=4", "V a=4"]);
     check(
         [&wiped[..], &reconnect_then_add[..2]].concat(),
-        &[two_topics, "a:0 gone", "a 0=h1", "T a=4", "U a=4", "V a=4"],
+        &[permission_result, "a:0 gone", "a 0=h1", "T a=4", "U a=4", "V a=4"],
     );
     check(
         [&wiped[..], &reconnect_then_add].concat(),
-        &[two_topics, "a:0 gone", "3 topics of a", "a 0=h1", "T a=6", "U a=6", "V a=6"],
+        &[permission_result, "a:0 gone", "3 topics of a", "a 0=h1", "T a=6", "U a=6", "V a=6"],
     );
     check(
         [&wiped[..], &[Permission("a", WritePermission::Add)]].concat(),
-        &[two_topics, two_topics, "a 0=h1", "T a=6", "U a=6"],
+        &[permission_result, permission_result, "a 0=h1", "T a=6", "U a=6"],
     );
     let deleted = [&wiped[..], &[Delete("T", None), register("a", 0, "h1", 1)]].concat();
-    check(deleted, &[two_topics, "a 0=h1", "T a=4", "U a=4"]);
+    check(deleted, &[permission_result, "a 0=h1", "T a=4", "U a=4"]);
     check([Permission("nobody", WritePermission::Wipe)], &["0 topics of nobody"]);
 }
 
@@ -434,8 +435,8 @@ fn the_table_is_bounded() {
     );
     // A registered broker may repeat its registration even when the table is full, but a separate topic registration is
     // ignored.
-    let refreshes = [register("a", 0, "h1", 1), register("a", 0, "h1", 1).version(0, 2), RegisterTopic("T", "a")];
-    check(Limits { members: 1, queues: 2 }, &refreshes, &["T on a ignored", "a 0=h1", "T a=6", "U a=6"]);
+    let steps_on_full_table = [register("a", 0, "h1", 1), register("a", 0, "h1", 1).version(0, 2), RegisterTopic("T", "a")];
+    check(Limits { members: 1, queues: 2 }, &steps_on_full_table, &["T on a ignored", "a 0=h1", "T a=6", "U a=6"]);
     check(Limits::default(), &[register("", 0, "h1", 1)], &[":0 BadName { what: \"brokerName\", len: 0 }"]);
     check(Limits::default(), &[register("a", -1, "h1", 1)], &["a:-1 BadId { id: BrokerId(-1) }"]);
 }
@@ -458,7 +459,7 @@ fn the_zone_filter_keeps_brokers_in_the_zone_and_groups_without_a_master() {
         let registered = table.register(registration, ConnectionId(1), Duration::ZERO, &Rules::default());
         assert!(registered.is_ok(), "{registered:?}");
     }
-    let mut route = table.route("T", None, &Rules::default()).expect("it has brokers");
+    let mut route = table.route("T", None, &Rules::default()).expect("topic T has a route");
     filter_by_zone(&mut route, "Z1");
     let brokers: Vec<_> = route.broker_datas.iter().map(|broker| broker.broker_name.as_str()).collect();
     let queues: Vec<_> = route.queue_datas.iter().map(|queues| queues.broker_name.as_str()).collect();
@@ -473,7 +474,7 @@ fn lists_cluster_unit_and_system_topics() {
         let topic = format!("T-{name}");
         let mut registration = registration(name, 0, &format!("{name}-host"), (0, 1), None, &["Shared", &topic]);
         registration.cluster = cluster.into();
-        registration.topics.get_mut(&topic).expect("just made").topic_sys_flag = flag;
+        registration.topics.get_mut(&topic).expect("the registration lists the topic").topic_sys_flag = flag;
         let registered = table.register(registration, ConnectionId(1), Duration::ZERO, &Rules::default());
         assert!(registered.is_ok(), "{registered:?}");
     }
@@ -524,7 +525,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         1 => (name.clone(), address).prop_map(|(name, address)| Heartbeat(name, address)),
         1 => (topic.clone(), prop_oneof![Just(None), Just(Some(CLUSTER))]).prop_map(|(topic, cluster)| Delete(topic, cluster)),
         1 => (name.clone(), prop_oneof![Just(WritePermission::Wipe), Just(WritePermission::Add)])
-            .prop_map(|(name, what)| Permission(name, what)),
+            .prop_map(|(name, permission)| Permission(name, permission)),
         1 => (topic.clone(), name).prop_map(|(topic, name)| RegisterTopic(topic, name)),
         1 => topic.prop_map(Route),
     ]
@@ -554,7 +555,7 @@ proptest! {
         prop_assert_eq!(scenario.summary(), Vec::<String>::new());
     }
 
-    /// Every change of a route changes the revision.
+    /// Callers cache routes until the table's revision counter changes, so every change of a route must change it.
     #[test]
     fn a_changed_route_has_a_new_revision(steps in proptest::collection::vec(any_step(), 1..60)) {
         let mut scenario = Scenario::new(ACTING_MASTER_RULES, Limits::default());
@@ -563,7 +564,7 @@ proptest! {
             let before = (scenario.table.revision(), routes(&scenario.table));
             scenario.step(step.clone());
             let after = (scenario.table.revision(), routes(&scenario.table));
-            prop_assert!(before.1 == after.1 || before.0 != after.0, "{:?} changed a route unnoticed", step);
+            prop_assert!(before.1 == after.1 || before.0 != after.0, "{:?} changed a route but not the revision", step);
         }
     }
 }

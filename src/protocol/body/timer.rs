@@ -57,7 +57,7 @@ pub struct TimerMetrics {
     pub timing_count: BTreeMap<String, TimerCount>,
 }
 
-/// Java: `TimerMetrics.Metric`.
+/// One topic's entry in `TimerMetrics`. Java: `TimerMetrics.Metric`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TimerCount {

@@ -30,10 +30,11 @@ use crate::remoting::Client;
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The timeout of a lookup at a single broker. It is long because the client's call fails without the result. A lookup
-/// at several brokers uses `SHORT_TIMEOUT`, so that one hung broker does not make the call fail.
+/// at several brokers waits for all of them, so it uses `SHORT_TIMEOUT`: otherwise one hung broker could make the
+/// client's call time out.
 pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long an account is used while its broker does not respond, and how long an unused name stays known.
+/// How long a cached account stays in use while its broker does not respond, and how long an unused name stays known.
 const ACCOUNT_MAX_AGE: Duration = Duration::from_secs(60);
 
 /// The minimum time before a lookup is repeated if it failed or found no such user.
@@ -42,7 +43,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of known names, as in Java.
 const KNOWN_NAMES_MAX: usize = 20_000;
 
-/// The maximum number of candidates. Each stays for `RETRY_DELAY`, so this also limits their lookups per second.
+/// The maximum number of candidates. Each stays for `RETRY_DELAY`, so this also limits how many unknown names are
+/// looked up per second.
 const CANDIDATES_MAX: usize = 128;
 
 /// The maximum number of candidates that one client address may have introduced.
@@ -79,6 +81,7 @@ impl RemoteUser {
         locked(&self.accounts).get(broker)?.users(now)
     }
 
+    /// Returns each unexpired cached account as a user table.
     pub fn at_all_brokers(&self, now: Duration) -> Vec<Users> {
         locked(&self.accounts).values().filter_map(|account| account.users(now)).collect()
     }
@@ -108,6 +111,7 @@ struct UserNames {
 
 struct Candidate {
     user: Arc<RemoteUser>,
+    /// The address of the client that first used the name.
     source: IpAddr,
     added_at: Duration,
 }
@@ -135,8 +139,8 @@ impl UserNames {
         let is_in_lookup = |candidate: &Candidate| Arc::strong_count(&candidate.user) > 1;
         self.candidates.retain(|candidate| now < candidate.added_at + RETRY_DELAY || is_in_lookup(candidate));
         // The limits apply to known names too. Otherwise the response would reveal which names exist.
-        let from_source = self.candidates.iter().filter(|candidate| candidate.source == source).count();
-        if from_source >= CANDIDATES_PER_ADDRESS_MAX {
+        let count_from_source = self.candidates.iter().filter(|candidate| candidate.source == source).count();
+        if count_from_source >= CANDIDATES_PER_ADDRESS_MAX {
             return Err(Error::Full(CANDIDATES_PER_ADDRESS_MAX, "lookups of unknown users from one address"));
         }
         if self.candidates.len() >= CANDIDATES_MAX {
@@ -168,18 +172,18 @@ enum LookupError {
 /// The cache of remote users.
 pub(super) struct RemoteUsers {
     names: Mutex<UserNames>,
-    /// Signs with the Proxy's credentials.
+    /// The client for lookups. It signs them with the Proxy's credentials.
     client: Client,
     /// Whether authorization is enabled, so that a lookup also fetches the user's ACL policies.
     needs_policies: bool,
-    next_warning: Mutex<Duration>,
+    next_warning_at: Mutex<Duration>,
     clock: Arc<dyn Clock>,
 }
 
 impl RemoteUsers {
     pub fn new(client: Client, needs_policies: bool, clock: &Arc<dyn Clock>) -> RemoteUsers {
         let clock = Arc::clone(clock);
-        RemoteUsers { names: Mutex::default(), client, needs_policies, next_warning: Mutex::default(), clock }
+        RemoteUsers { names: Mutex::default(), client, needs_policies, next_warning_at: Mutex::default(), clock }
     }
 
     pub fn find(&self, name: &str) -> Option<Arc<RemoteUser>> {
@@ -200,11 +204,11 @@ impl RemoteUsers {
 
     /// Fetches those accounts of `user` that are not cached.
     pub async fn load(&self, user: &RemoteUser, masters: &[Master]) {
-        let missing = || masters.iter().filter(|master| user.needs_lookup(&master.name, self.clock.monotonic()));
-        if missing().next().is_some() {
+        let masters_to_ask = || masters.iter().filter(|master| user.needs_lookup(&master.name, self.clock.monotonic()));
+        if masters_to_ask().next().is_some() {
             let _lookup = user.lookup.lock().await;
             let timeout = if masters.len() == 1 { LOOKUP_TIMEOUT } else { SHORT_TIMEOUT };
-            join_all(missing().map(|master| self.update(user, master, timeout))).await;
+            join_all(masters_to_ask().map(|master| self.update(user, master, timeout))).await;
         }
     }
 
@@ -219,14 +223,15 @@ impl RemoteUsers {
         let mut has_changed = false;
         for user in users {
             let mut accounts = locked(&user.accounts);
-            let before = accounts.len();
+            let count_before = accounts.len();
             accounts.retain(|broker, _| masters.iter().any(|master| master.name == *broker));
-            has_changed |= accounts.len() < before;
+            has_changed |= accounts.len() < count_before;
         }
         let refreshed = join_all(masters.iter().map(|master| self.refresh_broker(users, master))).await;
         has_changed || refreshed.contains(&true)
     }
 
+    /// Fetches the accounts that are cached for one broker again. Returns whether an account has changed.
     async fn refresh_broker(&self, users: &[Arc<RemoteUser>], master: &Master) -> bool {
         let mut has_changed = false;
         let users: Vec<_> = users.iter().filter(|user| locked(&user.accounts).contains_key(&master.name)).collect();
@@ -296,9 +301,9 @@ impl RemoteUsers {
     }
 
     fn warn(&self, master: &Master, reason: &str, now: Duration) {
-        let mut next_warning = locked(&self.next_warning);
-        if *next_warning <= now {
-            *next_warning = now + WARNING_INTERVAL;
+        let mut next_warning_at = locked(&self.next_warning_at);
+        if *next_warning_at <= now {
+            *next_warning_at = now + WARNING_INTERVAL;
             tracing::warn!(
                 broker = %master.name,
                 reason,
@@ -336,7 +341,7 @@ mod tests {
         let mut names = UserNames::default();
         let _held = names.add_known(RemoteUser::new("ann"), Duration::ZERO).unwrap();
         names.add_known(RemoteUser::new("bob"), Duration::ZERO).unwrap();
-        let kept = names.retain_used(ACCOUNT_MAX_AGE);
-        assert_eq!(Vec::from_iter(kept.iter().map(|user| &*user.name)), ["ann"]);
+        let remaining_users = names.retain_used(ACCOUNT_MAX_AGE);
+        assert_eq!(Vec::from_iter(remaining_users.iter().map(|user| &*user.name)), ["ann"]);
     }
 }

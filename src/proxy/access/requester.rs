@@ -7,16 +7,16 @@ use super::decision::{Identity, RequestName};
 use super::remote_users::RemoteUser;
 use crate::auth::{Right, Secret};
 
-/// The party on whose behalf a request goes to a broker. It holds no access decision: each use is checked against the
-/// current users and policies.
+/// The party on whose behalf a request goes to a broker. It does not cache an access decision: every request to a
+/// broker is checked against the current users and policies.
 #[derive(Clone, Default)]
 pub(in crate::proxy) enum Requester {
     /// A client's request that arrived while neither the Proxy nor a broker in this process required credentials, or
     /// that has not been checked yet.
     #[default]
     Unchecked,
-    /// The Proxy's own request, such as fetching a topic's configuration, or making a message visible again that could
-    /// not be delivered.
+    /// The Proxy's own request, such as fetching a topic's configuration, or making an undelivered message visible
+    /// again.
     Proxy,
     /// A client's request.
     Client(Arc<ClientRequester>),
@@ -34,12 +34,12 @@ pub(in crate::proxy) struct ClientRequester {
 impl Requester {
     /// Returns a copy for the same sender and request, with `rights` as the required rights.
     pub fn with_rights<'a>(&self, rights: impl IntoIterator<Item = Right<'a>>) -> Requester {
-        self.derive(None, rights)
+        self.copy_with(None, rights)
     }
 
     /// Returns a copy for another request of the same sender.
     pub fn for_request<'a>(&self, request: RequestName, rights: impl IntoIterator<Item = Right<'a>>) -> Requester {
-        self.derive(Some(request), rights)
+        self.copy_with(Some(request), rights)
     }
 
     /// Returns the name and secret of the sender, if its signature was verified.
@@ -58,7 +58,7 @@ impl Requester {
 
     /// Copies a client requester with new rights and, if given, a new request name. Other requesters are returned
     /// unchanged.
-    fn derive<'a>(&self, request: Option<RequestName>, rights: impl IntoIterator<Item = Right<'a>>) -> Requester {
+    fn copy_with<'a>(&self, request: Option<RequestName>, rights: impl IntoIterator<Item = Right<'a>>) -> Requester {
         let Requester::Client(client) = self else { return self.clone() };
         Requester::Client(Arc::new(ClientRequester {
             identity: client.identity.clone(),

@@ -23,8 +23,9 @@ pub enum FrameError {
 /// Splits a byte stream into gRPC messages.
 #[derive(Default)]
 pub struct FrameDecoder {
-    /// The most recent chunk, kept without copying for as long as it need not be joined with another one.
+    /// The buffered bytes while they are one contiguous chunk, which is kept without copying.
     chunk: Bytes,
+    /// The buffered bytes if several chunks had to be copied together. At most one of the two fields is non-empty.
     joined_chunks: BytesMut,
 }
 

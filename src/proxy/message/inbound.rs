@@ -30,22 +30,21 @@ impl<'a> ValidatedMessage<'a> {
         options: &Options,
         now: Millis,
     ) -> Result<ValidatedMessage<'a>, Error> {
-        // `body_bytes` is the maximum body size.
-        let (length, limit) = (message.body.len(), options.body_bytes);
+        let (length, body_bytes_max) = (message.body.len(), options.body_bytes);
         require!(
             length > 0 || !options.refuses_empty_body,
             MessageBodyEmpty,
             "message body cannot be empty; see enableMessageBodyEmptyCheck"
         );
         require!(
-            length <= limit,
+            length <= body_bytes_max,
             MessageBodyTooLarge,
-            "message body cannot exceed the max {limit}; it has {length} bytes, above maxMessageSize"
+            "message body cannot exceed the max {body_bytes_max}; it has {length} bytes, above maxMessageSize"
         );
         let system = message.system_properties.as_ref().filter(|system| !system.message_id.trim().is_empty());
-        let missing =
+        let missing_id_error =
             || Error::refused(Code::IllegalMessageId, "message id cannot be empty; the producer must set one");
-        let system = system.ok_or_else(missing)?;
+        let system = system.ok_or_else(missing_id_error)?;
         require!(has_no_control_chars(&system.message_id), IllegalMessageId, "the message id has a control character");
         check_tag_keys_and_user_properties(message, system, options)?;
         check_system_properties(system, options, now)?;
@@ -62,15 +61,15 @@ impl<'a> ValidatedMessage<'a> {
             MessagePropertiesTooLarge,
             "the message properties total {length} bytes, but a record allows at most {limit}"
         );
-        let compressed = if system.body_encoding() == Encoding::Gzip { sys_flag::COMPRESSED } else { 0 };
-        let prepared = if kind == MessageType::Transaction { sys_flag::TRANSACTION_PREPARED } else { 0 };
+        let compressed_flag = if system.body_encoding() == Encoding::Gzip { sys_flag::COMPRESSED } else { 0 };
+        let transaction_flag = if kind == MessageType::Transaction { sys_flag::TRANSACTION_PREPARED } else { 0 };
         let order_key = [system.message_group(), system.lite_topic()].into_iter().find(|key| !key.is_empty());
         Ok(ValidatedMessage {
             id: &system.message_id,
             kind,
             order_key,
             born_timestamp,
-            sys_flag: compressed | prepared,
+            sys_flag: compressed_flag | transaction_flag,
             properties,
             body: &message.body,
         })
@@ -79,10 +78,9 @@ impl<'a> ValidatedMessage<'a> {
 
 /// Validates the name of a lite topic, a lightweight queue under a parent topic (RocketMQ's LiteTopic).
 pub(in crate::proxy) fn check_lite_topic(name: &str, options: &Options) -> Result<(), Error> {
-    // `lite_topic_bytes` is the maximum length of the name.
-    let limit = options.lite_topic_bytes;
+    let name_bytes_max = options.lite_topic_bytes;
     require!(!name.trim().is_empty(), IllegalLiteTopic, "lite topic {BLANK_ERROR}; it is {name:?}");
-    require!(name.len() <= limit, IllegalLiteTopic, "lite topic exceed the max size {limit}; see maxLiteTopicSize");
+    require!(name.len() <= name_bytes_max, IllegalLiteTopic, "lite topic exceed the max size {name_bytes_max}; see maxLiteTopicSize");
     require!(
         name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte)),
         IllegalLiteTopic,
@@ -117,12 +115,11 @@ fn check_tag_keys_and_user_properties(
     system: &SystemProperties,
     options: &Options,
 ) -> Result<(), Error> {
-    // `property_count` is the maximum number of user properties.
-    let (count, limit) = (message.user_properties.len(), options.property_count);
+    let (count, count_max) = (message.user_properties.len(), options.property_count);
     require!(
-        count <= limit,
+        count <= count_max,
         MessagePropertiesTooLarge,
-        "too many user properties, max is {limit}; there are {count}, above userPropertyMaxNum"
+        "too many user properties, max is {count_max}; there are {count}, above userPropertyMaxNum"
     );
     let tag = system.tag();
     require!(!is_only_whitespace(tag), IllegalMessageTag, "tag {BLANK_ERROR}; it is {tag:?}");
@@ -227,7 +224,7 @@ fn build_properties(
     born_timestamp: Millis,
 ) -> PropertiesBuilder {
     let is_transaction = system.message_type() == MessageType::Transaction;
-    let recovery = system.orphaned_transaction_recovery_duration.filter(|_| is_transaction);
+    let check_back_delay = system.orphaned_transaction_recovery_duration.filter(|_| is_transaction);
     let texts = [
         (key::UNIQ_KEY, system.message_id.as_str()),
         (key::TAGS, system.tag()),
@@ -245,7 +242,7 @@ fn build_properties(
         (key::BORN_TIMESTAMP, Some(born_timestamp.0)),
         (key::RECONSUME_TIME, Some(system.delivery_attempt().into())),
         (key::TIMER_DELIVER_MS, system.delivery_timestamp.map(|time| time.millis().0)),
-        (key::CHECK_IMMUNITY_TIME_IN_SECONDS, recovery.map(|time| time.seconds)),
+        (key::CHECK_IMMUNITY_TIME_IN_SECONDS, check_back_delay.map(|time| time.seconds)),
         (key::PRIORITY, system.priority.map(i64::from)),
     ];
     let mut builder = PropertiesBuilder { text: String::with_capacity(256), type_detector: TypeDetector::default() };
@@ -257,8 +254,8 @@ fn build_properties(
     }
     let system_len = builder.text.len();
     for (name, value) in &message.user_properties {
-        // Validation has rejected user properties with reserved names, but not all names above are reserved. Skip a
-        // user property that would override one of them.
+        // Skip a user property that would override a system property added above. Validation does not prevent this,
+        // because it rejects only reserved names, and some of those system properties are not reserved.
         if properties::get(&builder.text[..system_len], name).is_none() {
             builder.add(name, value);
         }

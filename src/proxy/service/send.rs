@@ -51,7 +51,7 @@ pub(in crate::proxy) async fn send(
         let mut entry = SendResultEntry::default();
         if status.code() == Code::Ok {
             match send_to_broker(caller, topic, &route, message).await {
-                Ok(stored) => entry = stored,
+                Ok(stored_entry) => entry = stored_entry,
                 Err(error) => status = failure_status(&error),
             }
         }
@@ -112,19 +112,22 @@ async fn send_to_broker(
     let (master, queue_id) = queue.ok_or_else(|| prefixed_no_queue_error(shared, topic, "writable"))?;
     let is_transaction = message.kind == MessageType::Transaction;
     if is_transaction {
-        // Record the topic in the client's session (with no consumer group, and not as a lite consumer). The Proxy then
-        // registers the producer with the topic's brokers, so that the producer receives transaction check-backs.
+        // Record the topic in the client's session. The Proxy then registers the producer with the topic's brokers, so
+        // that the producer receives transaction check-backs.
+        let (consumer_group, is_lite_consumer) = (None, false);
         caller.session()?.observe_topic(
-            None,
-            false,
+            consumer_group,
+            is_lite_consumer,
             &SubscriptionData { topic: topic.to_owned(), ..SubscriptionData::default() },
         );
     }
+    // gRPC producers have no group, so the topic serves as the producer group.
     let header = SendRequest {
         producer_group: topic,
         topic,
-        // A broker auto-creates a missing topic from the default topic, normally `TBW102`. Naming the topic itself
-        // leaves the broker no template, so a send over a stale route cannot recreate a deleted topic.
+        // A broker auto-creates a missing topic from the default topic, normally `TBW102`. With the topic as its own
+        // default, the broker finds nothing to create it from. A send over a stale route therefore cannot recreate a
+        // deleted topic.
         default_topic: topic,
         default_topic_queue_nums: metadata::NEW_TOPIC_QUEUES,
         queue_id,
@@ -139,17 +142,17 @@ async fn send_to_broker(
     let (min_timeout, max_timeout) = SEND_TIMEOUT_RANGE;
     let timeout = caller.time_left().map_or(max_timeout, |left| (left - left / 16).clamp(min_timeout, max_timeout));
     let response = shared.brokers.send(&caller.requester, master, request, timeout).await?;
-    let stored = SendResponse::decode(&response.ext).map_err(Error::malformed_response)?;
+    let response_header = SendResponse::decode(&response.ext).map_err(Error::malformed_response)?;
     let mut entry = SendResultEntry {
-        offset: stored.queue_offset.0,
-        recall_handle: stored.recall_handle.unwrap_or_default().to_owned(),
+        offset: response_header.queue_offset.0,
+        recall_handle: response_header.recall_handle.unwrap_or_default().to_owned(),
         ..SendResultEntry::default()
     };
     if is_transaction {
-        let (_, physical_offset) = message_id::decode(stored.msg_id)
+        let (_, physical_offset) = message_id::decode(response_header.msg_id)
             .ok_or_else(|| Error::malformed_response("msgId does not contain a commit log offset"))?;
         entry.transaction_id =
-            TransactionId { broker: &master.name, queue_offset: stored.queue_offset, physical_offset }.to_string();
+            TransactionId { broker: &master.name, queue_offset: response_header.queue_offset, physical_offset }.to_string();
     }
     Ok(entry)
 }
@@ -193,13 +196,13 @@ pub(in crate::proxy) async fn recall(
     let (shared, topic) = (caller.shared(), required_topic(&request.topic)?);
     let route = shared.routes.topic(topic).await?;
     check_message_type(shared, topic, &route, MessageType::Delay).await?;
-    let invalid = |error| {
+    let invalid_handle_error = |error| {
         Error::Refused(
             Code::BadRequest,
             format!("{PROXY_EXCEPTION_PREFIX}{error}; use the recall handle from the send result"),
         )
     };
-    let broker = RecallHandle::decode(&request.recall_handle).map_err(invalid)?.broker;
+    let broker = RecallHandle::decode(&request.recall_handle).map_err(invalid_handle_error)?.broker;
     let broker_queues = route.brokers.iter().find(|broker_queues| *broker_queues.master.name == broker);
     let broker_queues =
         broker_queues.ok_or_else(|| Error::Refused(Code::BadRequest, Error::NoMaster(broker).message()))?;

@@ -19,8 +19,8 @@ use crate::store::error::Error;
 use crate::store::files::layout;
 
 /// Maximum number of listed topics. Each takes about 60 bytes of a file that is rewritten in full. Beyond the limit,
-/// the oldest deletions are dropped. Recovery normally replays only the recent part of the log, so it does not reach
-/// their messages.
+/// the oldest deletions are dropped. That is normally harmless, because recovery replays only the recent part of the
+/// log and so does not reach the messages of those topics.
 const TOPICS_MAX: usize = 10_000;
 
 /// The point in the log up to which a topic's messages are deleted.
@@ -62,30 +62,30 @@ impl DeletedTopics {
         state.topics.insert(topic.to_owned(), DeletionPoint { end, newest_store_time: time });
         state.is_dirty = true;
         if state.topics.len() > TOPICS_MAX {
-            let oldest = state.topics.iter().min_by_key(|(_, deleted)| deleted.end).map(|(topic, _)| topic.clone());
+            let oldest = state.topics.iter().min_by_key(|(_, deletion)| deletion.end).map(|(topic, _)| topic.clone());
             state.topics.retain(|topic, _| Some(topic) != oldest.as_ref());
         }
     }
 
     /// Returns whether the topic's message with this position and store time was deleted with the topic.
     pub(crate) fn covers(&self, topic: &str, position: PhysicalOffset, store_time: Millis) -> bool {
-        let deleted = self.lock().topics.get(topic).copied();
-        deleted.is_some_and(|deleted| position < deleted.end && store_time <= deleted.newest_store_time)
+        let deletion = self.lock().topics.get(topic).copied();
+        deletion.is_some_and(|deletion| position < deletion.end && store_time <= deletion.newest_store_time)
     }
 
     /// Returns the topics whose deletion point is at or after `position`.
     pub(crate) fn deleted_since(&self, position: PhysicalOffset) -> Vec<String> {
         let state = self.lock();
-        let since = state.topics.iter().filter(|(_, deleted)| deleted.end >= position);
-        since.map(|(topic, _)| topic.clone()).collect()
+        let later_deletions = state.topics.iter().filter(|(_, deletion)| deletion.end >= position);
+        later_deletions.map(|(topic, _)| topic.clone()).collect()
     }
 
     /// Lowers deletion points to `end` after a truncation, so that they do not cover messages written afterwards.
     pub(crate) fn truncate(&self, end: PhysicalOffset) {
         let mut state = self.lock();
         let State { topics, is_dirty } = &mut *state;
-        for deleted in topics.values_mut().filter(|deleted| deleted.end > end) {
-            deleted.end = end;
+        for deletion in topics.values_mut().filter(|deletion| deletion.end > end) {
+            deletion.end = end;
             *is_dirty = true;
         }
     }
@@ -98,7 +98,7 @@ impl DeletedTopics {
             if !std::mem::take(&mut state.is_dirty) {
                 return Ok(());
             }
-            state.topics.retain(|_, deleted| deleted.end > log_start);
+            state.topics.retain(|_, deletion| deletion.end > log_start);
             state.to_text()
         };
         disk.replace(&self.path, content.as_bytes(), None).map_err(|error| {

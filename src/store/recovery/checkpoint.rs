@@ -33,9 +33,11 @@ const LMQS_INCOMPLETE: &[u8] = b"LMQ0";
 /// The content of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
-    /// The three times are the store times of the newest flushed message, queue entry and index key.
+    /// The store time of the newest flushed message.
     pub(crate) log_time: Millis,
+    /// The store time of the newest flushed consume queue entry.
     pub(crate) queues_time: Millis,
+    /// The store time of the newest flushed index key.
     pub(crate) index_time: Millis,
     pub(crate) master_flushed_offset: i64,
     pub(crate) confirm_offset: i64,
@@ -145,7 +147,8 @@ impl Checkpoint {
         Ok(Checkpoint::from_bytes(&disk.read(path).map_err(Error::io("read", path))?))
     }
 
-    /// Writes the file in place, as Java does. It is a single page, and a torn write loses at most the extension.
+    /// Writes the file in place, as Java does. That is safe because the file is a single page, and a torn write loses
+    /// at most the extension.
     pub(crate) fn save(self, disk: &dyn Disk, path: &Path) -> Result<(), Error> {
         let is_new = !disk.exists(path);
         let file = disk.open(path, OpenMode::Create { len: FILE_BYTES as u64 }).map_err(Error::io("open", path))?;

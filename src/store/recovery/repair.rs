@@ -89,22 +89,22 @@ impl Recovery<'_> {
     }
 
     /// Returns whether a flipped bit in the record's queue offset is the only explanation for the gap. That is the case
-    /// if the found and the expected offset differ in one bit, in a DLedger log that has lost no record and so has no
-    /// real gaps. The lowest bit is excluded, because a gap of one also arises if an earlier message's topic or queue
-    /// id is corrupt.
+    /// if the found and the expected offset differ in one bit, and the log is a DLedger log that has lost no record.
+    /// Such a log has no real gaps. The lowest bit is excluded, because a gap of one also arises if an earlier
+    /// message's topic or queue id is corrupt.
     fn is_bit_flip(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let (differing_bits, lost_messages_path) =
             (gap.found.0 ^ gap.expected, self.shared.options.store.lost_messages());
         let is_dledger_log = self.committed.is_some();
-        let is_possible = is_dledger_log && differing_bits.count_ones() == 1 && differing_bits != 1;
-        Ok(is_possible
+        let looks_like_bit_flip = is_dledger_log && differing_bits.count_ones() == 1 && differing_bits != 1;
+        Ok(looks_like_bit_flip
             && !lost_messages::has_loss_at_or_after(self.disk, &lost_messages_path, PhysicalOffset(0))?
             && !self.has_filler_record(gap, position)?)
     }
 
-    /// Returns whether a filler record, which replaces unreadable messages of unknown queues, lies between the queue's
-    /// last message and `position`. The `lostMessages` file is not enough to tell, because it has no entry for a filler
-    /// that was replicated from another member.
+    /// Returns whether a filler record lies between the queue's last message and `position`. An earlier repair writes a
+    /// filler in place of messages that are so corrupt that their queues are unknown. The `lostMessages` file is not
+    /// enough to tell, because it has no entry for a filler that was replicated from another member.
     fn has_filler_record(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let queues = &self.shared.queues;
         let last = queues.get(&gap.topic, gap.queue).map(|queue| queues.last_position(&queue)).transpose()?.flatten();
@@ -117,10 +117,12 @@ impl Recovery<'_> {
         Ok(is_found)
     }
 
-    /// Checks a record whose queue offset is out of sequence, and repairs it if it is corrupt. The queue's next record
-    /// decides. If it continues from the found offset, that offset is valid. If it has the expected offset plus one,
-    /// only this record's offset is corrupt. If it has the expected offset itself, this record's topic or queue id is
-    /// corrupt, and its message is lost.
+    /// Checks a record whose queue offset is out of sequence, and repairs it if it is corrupt. The queue offset of the
+    /// queue's next record tells the cases apart:
+    ///
+    /// - `gap.found + 1`: the found offset is valid.
+    /// - `gap.expected + 1`: only this record's offset is corrupt.
+    /// - `gap.expected`: this record's topic or queue id is corrupt, and its message is lost.
     pub(super) fn check_and_repair_offset(
         &mut self,
         record: &RecordView<'_>,
@@ -146,12 +148,13 @@ impl Recovery<'_> {
         }
         let mut bytes = record.bytes.to_vec();
         if next == Some(gap.expected) {
+            // A record that is marked as a rolled-back transaction is added to no queue.
             corruption::mark_rolled_back(&mut bytes, record);
             self.record_loss(position)?;
         } else {
             corruption::set_queue_offset(&mut bytes, gap.expected);
         }
-        self.write(position, &bytes)?;
+        self.overwrite_and_fsync(position, &bytes)?;
         let path = self.shared.log.path_of(self.shared.log.base_of(position));
         let (topic, queue, expected) = (&gap.topic, gap.queue, gap.expected);
         tracing::warn!(path = %path.display(), %position, topic, %queue, found, expected, "repaired a corrupt queue offset in the commit log");
@@ -171,7 +174,7 @@ impl Recovery<'_> {
         let mut bytes = record.bytes.to_vec();
         corruption::mark_rolled_back(&mut bytes, record);
         self.record_loss(position)?;
-        self.write(position, &bytes)?;
+        self.overwrite_and_fsync(position, &bytes)?;
         let path = self.shared.log.path_of(self.shared.log.base_of(position));
         tracing::error!(path = %path.display(), %position, topic = ?record.topic, "commit log corruption: one message has an invalid topic and is lost");
         Ok(true)
@@ -204,8 +207,8 @@ impl Recovery<'_> {
             }
             return Ok(false);
         }
-        let framed_end = self.framed_end(position)?;
-        let Some(next) = framed_end.or(next_valid).or_else(|| self.checkpoint_after(position)) else {
+        let end_from_length_fields = self.end_from_length_fields(position)?;
+        let Some(next) = end_from_length_fields.or(next_valid).or_else(|| self.checkpoint_after(position)) else {
             let durable = self.disk_state.durable_end;
             if position < durable {
                 let path = self.shared.log.path_of(self.shared.log.base_of(position));
@@ -225,6 +228,7 @@ impl Recovery<'_> {
     /// Returns whether the record at `position` has a sector of only zeros.
     fn has_zero_sector(&self, position: PhysicalOffset) -> Result<bool, Error> {
         let (log, end) = (&self.shared.log, PhysicalOffset(self.disk_state.files_end));
+        // The first `BLANK_SIZE` bytes of a record hold its length and magic number.
         let header = corruption::read(log, position, end, BLANK_SIZE)?;
         let len = RecordHeader::parse(&header).map_or(RECORD_SIZE_MIN, |header| header.total_size);
         let bytes = corruption::read(log, position, end, len)?;
@@ -235,7 +239,7 @@ impl Recovery<'_> {
     }
 
     /// Returns the end of the record at `position` if its length fields are consistent.
-    fn framed_end(&self, position: PhysicalOffset) -> Result<Option<PhysicalOffset>, Error> {
+    fn end_from_length_fields(&self, position: PhysicalOffset) -> Result<Option<PhysicalOffset>, Error> {
         let (log, end) = (&self.shared.log, PhysicalOffset(self.disk_state.files_end));
         let mut bytes = corruption::read(log, position, end, BLANK_SIZE)?;
         if let RecordParseResult::Incomplete { needed } = record::parse_at(&bytes, position, BodyCrc::Trust) {
@@ -248,10 +252,10 @@ impl Recovery<'_> {
     /// checkpoint with mqcontainer's extension guarantees a record boundary.
     fn checkpoint_after(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
         let checkpoint = &self.disk_state.checkpoint;
-        let checkpointed = checkpoint.queues_flushed_up_to;
-        let is_after =
-            checkpointed - position >= RECORD_SIZE_MIN as i64 && checkpointed <= self.shared.log.file_end(position);
-        (checkpoint.extension.is_some() && is_after).then_some(checkpointed)
+        let checkpoint_position = checkpoint.queues_flushed_up_to;
+        let is_later_in_same_file =
+            checkpoint_position - position >= RECORD_SIZE_MIN as i64 && checkpoint_position <= self.shared.log.file_end(position);
+        (checkpoint.extension.is_some() && is_later_in_same_file).then_some(checkpoint_position)
     }
 
     /// Durably replaces the corrupt bytes from `position` with one valid record, which reaches at most to
@@ -268,12 +272,12 @@ impl Recovery<'_> {
         if !repaired.is_lossless {
             self.record_loss(position)?;
         }
-        self.write(position, &repaired.bytes)?;
+        self.overwrite_and_fsync(position, &repaired.bytes)?;
         self.log_repair(position, next_valid_position, &repaired);
         Ok(())
     }
 
-    fn write(&self, position: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
+    fn overwrite_and_fsync(&self, position: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
         let log = &self.shared.log;
         let base = log.base_of(position);
         let path = log.path_of(base);

@@ -12,7 +12,7 @@ use crate::store::error::Error;
 /// Enough space for the small files that a broker writes at startup: the `abort` file (which marks a running broker),
 /// the epoch file (the history of masters), and the Raft state of a DLedger member.
 const RESERVE_BYTES: usize = 64 << 10;
-/// The reserve is created when this many times its size is available.
+/// The reserve is created only if the free space is at least this multiple of `RESERVE_BYTES`.
 const FREE_SPACE_FACTOR: u64 = 64;
 
 /// Creates the reserve file, or extends it to its full size, if there is plenty of space.

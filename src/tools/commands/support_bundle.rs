@@ -24,7 +24,7 @@ const SECRET_WORDS: [&str; 9] =
 
 /// A value that is neither a number nor a boolean is kept only if its key has one of these endings. An allow list is
 /// needed because a Java broker reports its whole configuration, including secrets under keys that its plugins define.
-const PUBLIC_SUFFIXES: [&str; 17] = [
+const NON_SECRET_SUFFIXES: [&str; 17] = [
     "name",
     "addr",
     "address",
@@ -62,13 +62,14 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         producers = out.warn_and_take_value(top::producers(admin).await?);
     }
     let mut brokers = Vec::new();
-    for facts in &facts.brokers {
-        let error = facts.error.as_ref().map(ToString::to_string);
+    for broker_facts in &facts.brokers {
+        let error = broker_facts.error.as_ref().map(ToString::to_string);
         if let Some(error) = &error {
             out.warn(format_args!("the archive is incomplete: {error}"));
         }
-        let config: BTreeMap<_, _> = facts.config.iter().map(|(key, value)| (key, redact(key, value))).collect();
-        brokers.push(json!({ "broker": facts.broker, "error": error, "statistics": facts.runtime, "config": config }));
+        let config: BTreeMap<_, _> = broker_facts.config.iter().map(|(key, value)| (key, redact(key, value))).collect();
+        let (broker, statistics) = (&broker_facts.broker, &broker_facts.runtime);
+        brokers.push(json!({ "broker": broker, "error": error, "statistics": statistics, "config": config }));
     }
     let files = [
         ("about.json", to_pretty_json(&json!({ "version": env!("CARGO_PKG_VERSION"), "created_at": now_millis }))),
@@ -79,8 +80,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         ("groups.json", to_pretty_json(&facts.groups)),
         ("producers.json", to_pretty_json(&producers)),
     ];
-    let written = archive(files, now_millis).and_then(|archive| create_private_file(&path, &archive));
-    written.map_err(|error| Error::Failed(format!("cannot create {}: {error}", path.display())))?;
+    let write_result = archive(files, now_millis).and_then(|archive| create_private_file(&path, &archive));
+    write_result.map_err(|error| Error::Failed(format!("cannot create {}: {error}", path.display())))?;
     out.note("The archive holds names, addresses and filter expressions. Review it before you share it.");
     let path = path.display().to_string();
     out.show(&json!({ "path": path }), |out| out.line(&path))
@@ -116,8 +117,8 @@ fn redact<'a>(key: &str, value: &'a str) -> &'a str {
     }
     let is_secret = key.ends_with("key") || SECRET_WORDS.iter().any(|word| key.contains(word));
     // A URL can carry credentials before an `@` or in its query.
-    let is_public_text = PUBLIC_SUFFIXES.iter().any(|suffix| key.ends_with(suffix)) && !value.contains(['@', '?']);
-    if !is_secret && (is_public_text || value.parse::<f64>().is_ok()) { value } else { HIDDEN }
+    let is_non_secret_text = NON_SECRET_SUFFIXES.iter().any(|suffix| key.ends_with(suffix)) && !value.contains(['@', '?']);
+    if !is_secret && (is_non_secret_text || value.parse::<f64>().is_ok()) { value } else { HIDDEN }
 }
 
 #[cfg(test)]

@@ -1,8 +1,6 @@
 //! End-to-end tests of imports from synthetic directories. The interop tests cover directories written by Java.
 //!
-//! The last argument of the free functions `import` and `import_from` is the option `--cut-damaged`, which discards
-//! everything from the first corrupt entry on. The recurring 48 is the size of a DLedger entry header. Entries with
-//! magic number 1 hold messages, and those with 2 or 3 are internal to DLedger.
+//! DLedger entries with magic number 1 hold messages, and those with 2 or 3 are internal to DLedger.
 
 #![allow(clippy::disallowed_methods, reason = "tests create and inspect files directly")]
 
@@ -24,6 +22,16 @@ use crate::store::layout::offset_name;
 use crate::store::record::{self, RecordParseResult};
 
 const FILE_BYTES: usize = 4096;
+const ENTRY_HEADER_BYTES: usize = 48;
+/// An offset within an entry that lies in its message's body, which starts at byte 88 of the record.
+const MESSAGE_BODY_BYTE: usize = ENTRY_HEADER_BYTES + 90;
+
+/// The option `--cut-damaged`, which discards everything from the first corrupt entry on.
+const CUT_DAMAGED: bool = true;
+const FAIL_IF_DAMAGED: bool = false;
+
+const GRACEFUL_SHUTDOWN: bool = true;
+const CRASH: bool = false;
 
 /// Returns a host environment with real files and fixed values for everything else.
 fn host_env() -> HostEnv {
@@ -75,13 +83,13 @@ impl Member {
     /// fit, a blank marker of 8 bytes first ends the current file.
     fn append_entry(&mut self, magic: i32, size: usize, body: impl FnOnce(usize) -> Vec<u8>) {
         let remaining = FILE_BYTES - self.position() % FILE_BYTES;
-        if 48 + size + 8 > remaining {
+        if ENTRY_HEADER_BYTES + size + 8 > remaining {
             self.data.extend([(-1i32).to_be_bytes(), i32::try_from(remaining).unwrap().to_be_bytes()].concat());
             self.data.resize(self.data.len() - 8 + remaining, 0);
         }
         let position = self.position();
         self.entry_offsets.push(position);
-        self.data.extend(encode_entry(magic, self.id, position as i64, &body(position + 48)));
+        self.data.extend(encode_entry(magic, self.id, position as i64, &body(position + ENTRY_HEADER_BYTES)));
         self.id.index += 1;
     }
 
@@ -129,17 +137,17 @@ impl Member {
 
     fn write_files(self) -> Member {
         let dir = self.root.join("dledger-n0/data");
-        write(&dir, self.start, &self.data);
+        write_log_files(&dir, self.start, &self.data);
         self
     }
 
     fn import(&self, to: &Path) -> Result<String, ImportError> {
-        import(&[self], to, false)
+        import(&[self], to, FAIL_IF_DAMAGED)
     }
 }
 
 /// Writes `data` as log files, beginning at offset `start`.
-fn write(dir: &Path, start: usize, data: &[u8]) {
+fn write_log_files(dir: &Path, start: usize, data: &[u8]) {
     fs::create_dir_all(dir).unwrap();
     for (number, chunk) in data.chunks(FILE_BYTES).enumerate() {
         let mut chunk = chunk.to_vec();
@@ -204,7 +212,7 @@ fn imports_several_files_with_blanks_and_internal_entries() {
     let to = directory.path().join("to");
     let bodies = [40, 2400, 40, 3280, 1, 3800, 0, 1200, 1200];
     let member = Member::new(directory.path(), "a").messages(&bodies[..4]).internal_entry(2).internal_entry(3);
-    let member = member.messages(&bodies[4..]).checkpoint(10, 10, false).write_files();
+    let member = member.messages(&bodies[4..]).checkpoint(10, 10, CRASH).write_files();
     let summary = member.import(&to).unwrap();
     assert!(summary.contains("2 internal DLedger entries"), "{summary}");
     let expected: Vec<(i64, usize)> = (0..).zip(bodies).collect();
@@ -216,7 +224,7 @@ fn imports_a_log_whose_oldest_files_were_deleted() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
     let member = Member::new(directory.path(), "a").starting_at(3 * FILE_BYTES, 90, 17).messages(&[2000, 2000, 2000]);
-    member.checkpoint(92, 92, true).write_files().import(&to).unwrap();
+    member.checkpoint(92, 92, GRACEFUL_SHUTDOWN).write_files().import(&to).unwrap();
     assert_store_contains(&to, 3 * FILE_BYTES, &[(17, 2000), (18, 2000), (19, 2000)]);
 }
 
@@ -234,7 +242,7 @@ fn imports_data_files_from_other_directories() {
     fs::remove_dir_all(&data).unwrap();
     assert!(matches!(member.import(&to), Err(ImportError::NoLog { .. })));
     let from = format!("{},data={},data={}", member.root.display(), disks[0].display(), disks[1].display());
-    import_from(vec![from], &to, false).unwrap();
+    import_from(vec![from], &to, FAIL_IF_DAMAGED).unwrap();
     assert_store_contains(&to, 0, &[(0, 3000), (1, 3000), (2, 3000)]);
 }
 
@@ -259,12 +267,12 @@ fn imports_a_commit_log_that_precedes_the_dledger_log() {
     assert_eq!(commit_log.len(), 2 * FILE_BYTES);
     let mut corrupted = commit_log.clone();
     corrupted[95] ^= 1;
-    write(&member.root.join("commitlog"), 0, &corrupted);
+    write_log_files(&member.root.join("commitlog"), 0, &corrupted);
     assert!(matches!(member.import(&to), Err(ImportError::CommitLogCorrupt { at: PhysicalOffset(0), .. })));
     fs::remove_dir_all(member.root.join("commitlog")).unwrap();
-    write(&member.root.join("commitlog"), 0, &commit_log[..FILE_BYTES]);
+    write_log_files(&member.root.join("commitlog"), 0, &commit_log[..FILE_BYTES]);
     assert!(matches!(member.import(&to), Err(ImportError::Gap { .. })));
-    write(&member.root.join("commitlog"), 0, &commit_log);
+    write_log_files(&member.root.join("commitlog"), 0, &commit_log);
     member.import(&to).unwrap();
     assert_store_contains(&to, 0, &[(0, 1600), (1, 1600), (2, 1600), (3, 20), (4, 3200)]);
 }
@@ -273,16 +281,16 @@ fn imports_a_commit_log_that_precedes_the_dledger_log() {
 fn a_partly_written_last_entry_is_skipped() {
     // Each case gives a function that damages the last entry, and its argument: the bytes to remove or the offset to
     // corrupt.
-    let torn = [
+    let cases = [
         ("truncated", Member::truncate as fn(Member, usize) -> Member, 30),
-        ("corrupted", |member: Member, argument| member.corrupt(2, argument, b"?"), 48 + 90),
+        ("corrupted", |member: Member, argument| member.corrupt(2, argument, b"?"), MESSAGE_BODY_BYTE),
         ("header only", Member::truncate, 3890),
     ];
-    for (name, tear, argument) in torn {
+    for (name, damage, argument) in cases {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
-        let member = Member::new(directory.path(), "a").messages(&[100, 100, 3800]).checkpoint(1, 1, false);
-        let summary = tear(member, argument).write_files().import(&to).unwrap();
+        let member = Member::new(directory.path(), "a").messages(&[100, 100, 3800]).checkpoint(1, 1, CRASH);
+        let summary = damage(member, argument).write_files().import(&to).unwrap();
         assert!(summary.contains("is not a complete entry and was skipped"), "{name}: {summary}");
         assert_store_contains(&to, 0, &[(0, 100), (1, 100)]);
     }
@@ -293,11 +301,11 @@ fn corruption_before_later_entries_fails_unless_truncation_is_requested() {
     // Corrupt the newest file, then an earlier file. The last case simulates a page that never reached the disk. Each
     // case gives the entry, the offset within it, the bytes to write there, and whether they form a hole of zeros.
     for (entry, at, bytes, is_hole) in
-        [(9, 48 + 90, &b"?"[..], false), (5, 48 + 90, b"?", false), (1, 0, &[0; 40], true)]
+        [(9, MESSAGE_BODY_BYTE, &b"?"[..], false), (5, MESSAGE_BODY_BYTE, b"?", false), (1, 0, &[0; 40], true)]
     {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
-        let member = Member::new(directory.path(), "a").messages(&[850; 11]).checkpoint(10, 10, false);
+        let member = Member::new(directory.path(), "a").messages(&[850; 11]).checkpoint(10, 10, CRASH);
         let (corrupt_offset, next_offset) =
             (member.entry_offsets[entry] as i64, member.entry_offsets[entry + 1] as i64);
         let member = member.corrupt(entry, at, bytes).write_files();
@@ -314,7 +322,7 @@ fn corruption_before_later_entries_fails_unless_truncation_is_requested() {
             !to.exists() && fs::read_dir(directory.path()).unwrap().count() == 1,
             "a failed import leaves no files"
         );
-        let summary = import(&[&member], &to, true).unwrap();
+        let summary = import(&[&member], &to, CUT_DAMAGED).unwrap();
         assert!(summary.contains("everything from position"), "{summary}");
         let expected: Vec<(i64, usize)> = (0..entry as i64).map(|number| (number, 850)).collect();
         assert_store_contains(&to, 0, &expected);
@@ -336,26 +344,27 @@ fn stale_entries_of_an_old_leader_are_ignored_after_a_graceful_shutdown() {
         }
         imported
     };
-    assert!(import(true).is_ok());
-    assert!(matches!(import(false), Err(ImportError::Corrupt { corruption: EntryCorruption::Order { .. }, .. })));
+    assert!(import(GRACEFUL_SHUTDOWN).is_ok());
+    assert!(matches!(import(CRASH), Err(ImportError::Corrupt { corruption: EntryCorruption::Order { .. }, .. })));
 }
 
 #[test]
 fn the_member_with_the_newest_log_is_imported() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let behind = Member::new(directory.path(), "a").messages(&[1, 2]).checkpoint(1, 1, true).write_files();
-    let newest = Member::new(directory.path(), "b").messages(&[1, 2, 3]).checkpoint(1, 2, true).write_files();
-    let summary = import(&[&behind, &newest], &to, false).unwrap();
+    let behind = Member::new(directory.path(), "a").messages(&[1, 2]).checkpoint(1, 1, GRACEFUL_SHUTDOWN).write_files();
+    let newest = Member::new(directory.path(), "b").messages(&[1, 2, 3]).checkpoint(1, 2, GRACEFUL_SHUTDOWN).write_files();
+    let summary = import(&[&behind, &newest], &to, FAIL_IF_DAMAGED).unwrap();
     assert!(summary.contains("1 entries are newer"), "{summary}");
     assert_store_contains(&to, 0, &[(0, 1), (1, 2), (2, 3)]);
-    // Of two members whose logs end at the same entry, the one with more votes is taken to be the leader and wins.
-    let leader = Member::new(directory.path(), "d").messages(&[1, 2, 4]).checkpoint(1, 2, true).write_files();
+    // Of two members whose logs end at the same entry, the import prefers the presumed leader: the one that has more
+    // votes in the members' `currterm` files.
+    let leader = Member::new(directory.path(), "d").messages(&[1, 2, 4]).checkpoint(1, 2, GRACEFUL_SHUTDOWN).write_files();
     fs::write(leader.root.join("dledger-n0/currterm"), "currTerm=2\nvoteLeader=n0\n").unwrap();
-    import(&[&newest, &leader], &directory.path().join("to2"), false).unwrap();
+    import(&[&newest, &leader], &directory.path().join("to2"), FAIL_IF_DAMAGED).unwrap();
     assert_store_contains(&directory.path().join("to2"), 0, &[(0, 1), (1, 2), (2, 4)]);
     // A log that ends before its own committed index is rejected.
-    let truncated = Member::new(directory.path(), "c").messages(&[1]).checkpoint(2, 2, false).write_files();
+    let truncated = Member::new(directory.path(), "c").messages(&[1]).checkpoint(2, 2, CRASH).write_files();
     let result = truncated.import(&directory.path().join("to3"));
     assert!(matches!(result, Err(ImportError::CommittedEntriesMissing { last: 0, committed: 2, .. })), "{result:?}");
 }
@@ -364,12 +373,12 @@ fn the_member_with_the_newest_log_is_imported() {
 fn invalid_input_is_rejected_and_leaves_no_files() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let member = Member::new(directory.path(), "a").messages(&[1]).checkpoint(0, 0, true).write_files();
+    let member = Member::new(directory.path(), "a").messages(&[1]).checkpoint(0, 0, GRACEFUL_SHUTDOWN).write_files();
     let assert_rejected = |error: Result<String, ImportError>, part: &str| {
         let text = error.unwrap_err().to_string();
         assert!(text.contains(part), "{text}");
     };
-    assert_rejected(import(&[&member, &member], &to, false), "named twice");
+    assert_rejected(import(&[&member, &member], &to, FAIL_IF_DAMAGED), "named twice");
     assert_rejected(member.import(&member.root.join("new")), "must not be nested");
     fs::write(member.root.join("lock"), "lock").unwrap();
     let broker_lock = SystemDisk.lock(&member.root.join("lock")).unwrap();
@@ -377,11 +386,11 @@ fn invalid_input_is_rejected_and_leaves_no_files() {
     drop(broker_lock);
     let empty = Member::new(directory.path(), "empty");
     assert_rejected(empty.import(&to), "contains no DLedger log");
-    write(&empty.root.join("commitlog"), 0, &record(0, &Message::default()));
+    write_log_files(&empty.root.join("commitlog"), 0, &record(0, &Message::default()));
     assert_rejected(empty.import(&to), "opens as it is");
-    write(&empty.root.join("dledger-n1/data"), 0, &record(0, &Message::default()));
+    write_log_files(&empty.root.join("dledger-n1/data"), 0, &record(0, &Message::default()));
     assert_rejected(empty.import(&to), "is not that of a DLedger entry");
-    write(&empty.root.join("dledger-n2/data"), 0, &[]);
+    write_log_files(&empty.root.join("dledger-n2/data"), 0, &[]);
     assert_rejected(empty.import(&to), "several members (dledger-n1, dledger-n2)");
     fs::remove_file(member.root.join("config/topics.json")).unwrap();
     assert_rejected(member.import(&to), "rocksDBConfigToJson");

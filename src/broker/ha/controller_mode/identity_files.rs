@@ -1,5 +1,5 @@
-//! The state files of a replica (a broker in Controller mode): its id, in the same two files as in Java
-//! (`BrokerMetadata`, `TempBrokerMetadata`), and the marker for suspected log loss.
+//! The state files of a replica (a broker in Controller mode): two hold its broker id, as in Java (`BrokerMetadata`,
+//! `TempBrokerMetadata`), and a third marks that its commit log may have lost acknowledged messages.
 
 use std::path::{Path, PathBuf};
 
@@ -65,9 +65,9 @@ impl Identity {
     }
 }
 
-/// Returns the saved identity, if any, and whether log loss is suspected. `may_have_lost_log` says that this startup
-/// found that messages may be lost. If so, and the replica already has an identity file, the marker file is created, so
-/// that the suspicion survives a restart. Blocks on disk I/O.
+/// Returns the saved identity, if any, and whether log loss is suspected. The caller sets `may_have_lost_log` if the
+/// current startup found signs of lost messages. If the replica already has an identity file, the marker file is then
+/// created, so that the suspicion survives a restart. Blocks on disk I/O.
 ///
 /// # Errors
 /// Fails if a file cannot be read or written, or belongs to another broker.
@@ -103,12 +103,12 @@ mod tests {
 
     #[test]
     fn java_file_format_round_trips_and_foreign_or_invalid_files_are_rejected() {
-        let own = BrokerIdentity { cluster: "c".into(), name: "a".into(), id: BrokerId(0) };
+        let broker = BrokerIdentity { cluster: "c".into(), name: "a".into(), id: BrokerId(0) };
         for text in ["c#a#2", "c#a#2#10.0.0.1:10911;1798160000000"] {
-            assert_eq!(Identity::from_file_content(text, &own).unwrap().to_file_content(&own), text);
+            assert_eq!(Identity::from_file_content(text, &broker).unwrap().to_file_content(&broker), text);
         }
         for text in ["", "c#a", "c#a#0", "c#a#x", "c#b#1", "d#a#1"] {
-            assert!(Identity::from_file_content(text, &own).is_err(), "{text}");
+            assert!(Identity::from_file_content(text, &broker).is_err(), "{text}");
         }
     }
 }

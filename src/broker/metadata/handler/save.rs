@@ -21,23 +21,24 @@ impl Core {
         self.responses.metadata_writes.retry_at = None;
         self.persist_tables(actions);
         let interval_millis = millis(self.turn.config.consumer_offset_flush_interval);
-        let due = self.consumption.offsets.is_dirty()
+        let needs_write = self.consumption.offsets.is_dirty()
             && is_due(now, self.responses.metadata_writes.offsets_write_started_at, interval_millis);
         let file = ConfigFile::offsets(&self.turn.config.store);
-        if self.responses.metadata_writes.try_start_write(file, due) {
+        if self.responses.metadata_writes.try_start_write(file, needs_write) {
             self.responses.metadata_writes.offsets_write_started_at = now;
             let content = self.consumption.offsets.begin_persist();
             actions.push(Action::Persist { file, content });
         }
         // Before retention deletes a commit log file, the delayed messages that still wait in it are appended again as
-        // copies. The saved delay offsets tell a restarted broker which messages it has already copied. The broker also
-        // searches the log for copies, but finds only the most recent ones (`scheduled/delay/copies.rs`). To avoid
-        // duplicates after a crash, the offsets are therefore saved without delay while copying is in progress.
-        let is_reappending = self.turn.view.expiring_before().is_some();
-        let interval_millis = if is_reappending { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
-        let due = self.schedule.delays.is_dirty()
+        // copies. A restarted broker must not copy them a second time. It learns which ones it has copied from the
+        // saved delay offsets, and from a search of the log that finds only the most recent copies
+        // (`scheduled/delay/copies.rs`). The offsets must therefore stay current, so the flush interval is ignored
+        // while copying is in progress.
+        let is_copying_messages = self.turn.view.expiring_before().is_some();
+        let interval_millis = if is_copying_messages { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
+        let needs_write = self.schedule.delays.is_dirty()
             && is_due(now, self.responses.metadata_writes.delays_write_started_at, interval_millis);
-        if self.responses.metadata_writes.try_start_write(ConfigFile::DelayOffsets, due) {
+        if self.responses.metadata_writes.try_start_write(ConfigFile::DelayOffsets, needs_write) {
             self.responses.metadata_writes.delays_write_started_at = now;
             let content = Computation::ready(self.schedule.delays.begin_persist(self.turn.time.wall));
             actions.push(Action::Persist { file: ConfigFile::DelayOffsets, content });
@@ -76,15 +77,15 @@ impl Core {
         self.responses.metadata_writes.on_persisted(self.turn.time.steady, file, result, actions);
     }
 
-    /// Returns whether topic or group changes are waiting to reach the disk. Returns false while writes fail, so that
-    /// callers do not wait for them.
+    /// Returns whether topic or group changes are waiting to reach the disk. Returns false while a failed write waits
+    /// for its retry, so that callers do not wait for a failing disk.
     pub(crate) fn is_persisting_tables(&self) -> bool {
-        let files = &self.responses.metadata_writes;
+        let writes = &self.responses.metadata_writes;
         let is_dirty = self.metadata.topics.is_dirty() || self.metadata.groups.is_dirty();
-        files.retry_at.is_none()
+        writes.retry_at.is_none()
             && (is_dirty
-                || files.has_unfinished_write(ConfigFile::Topics)
-                || files.has_unfinished_write(ConfigFile::Groups))
+                || writes.has_unfinished_write(ConfigFile::Topics)
+                || writes.has_unfinished_write(ConfigFile::Groups))
     }
 
     /// Returns the final content of the metadata files, to be written at shutdown. All earlier writes have finished by

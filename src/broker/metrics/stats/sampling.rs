@@ -1,8 +1,9 @@
 //! Periodic sampling of the counters of all topics and topic-group pairs, from which their rates are computed.
 //!
-//! A round of sampling proceeds in slices, between which the broker serves requests. A key is a topic or a pair. Each
-//! of its counters keeps samples for three windows: the last minute, hour and day. The day window is sampled once an
-//! hour, and that round also discards the samples of idle keys.
+//! A round of sampling proceeds in slices, between which the broker serves requests. A *key* is a topic or a
+//! topic-group pair. Each of a key's counters keeps samples for three windows: the last minute, hour and day. The day
+//! window is sampled once an hour. That round also discards the samples of *idle* keys, whose counters have not changed
+//! for `IDLE_EXPIRY_MILLIS`.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
@@ -18,7 +19,9 @@ const SLICE_KEYS_MAX: usize = 2_048;
 /// The progress of one round of sampling.
 #[derive(Debug)]
 pub(super) struct SamplingRound {
+    /// The windows that this round samples.
     due: DueWindows,
+    /// The last topic sampled so far. The next slice starts after it, and likewise after `last_pair`.
     last_topic: Option<Arc<str>>,
     last_pair: Option<TopicGroup>,
 }
@@ -29,7 +32,7 @@ impl SamplingRound {
     }
 
     /// Samples the counters of one key. If the key is found to be idle, resets its counters instead and returns `true`.
-    fn sample(&self, now: Moment, counters: &mut [&mut WindowedCounter]) -> bool {
+    fn sample_or_reset_idle(&self, now: Moment, counters: &mut [&mut WindowedCounter]) -> bool {
         let has_expired = |counter: &&mut WindowedCounter| {
             !counter.is_used() || now.since(counter.last_updated()) >= IDLE_EXPIRY_MILLIS
         };
@@ -49,24 +52,24 @@ impl Stats {
     /// pair is gone. Otherwise it loses only its windowed counters and keeps its cumulative totals.
     pub(super) fn continue_sampling(&mut self, now: Moment, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
         let Some(mut round) = self.sampling.take() else { return };
-        let after = (round.last_topic.clone().map_or(Unbounded, Excluded), Unbounded);
-        let topics: Vec<_> = self.topic_names.range::<Arc<str>, _>(after).take(SLICE_KEYS_MAX).cloned().collect();
+        let unsampled_range = (round.last_topic.clone().map_or(Unbounded, Excluded), Unbounded);
+        let topics: Vec<_> = self.topic_names.range::<Arc<str>, _>(unsampled_range).take(SLICE_KEYS_MAX).cloned().collect();
         for topic in &topics {
             let Some(stats) = self.topics.get_mut(topic) else { continue };
-            if round.sample(now, &mut [&mut stats.put_nums, &mut stats.put_size]) && !exists(topic, None) {
+            if round.sample_or_reset_idle(now, &mut [&mut stats.put_nums, &mut stats.put_size]) && !exists(topic, None) {
                 self.remove_topic_key(topic);
             }
         }
-        let after = (round.last_pair.clone().map_or(Unbounded, Excluded), Unbounded);
-        let (mut pair_count, mut gone) = (0, Vec::new());
-        for (pair, stats) in self.groups.range_mut::<TopicGroup, _>(after).take(SLICE_KEYS_MAX) {
-            if round.sample(now, &mut stats.counters_mut()) && !exists(&pair.topic, Some(pair)) {
-                gone.push(pair.clone());
+        let unsampled_range = (round.last_pair.clone().map_or(Unbounded, Excluded), Unbounded);
+        let (mut pair_count, mut deleted_pairs) = (0, Vec::new());
+        for (pair, stats) in self.groups.range_mut::<TopicGroup, _>(unsampled_range).take(SLICE_KEYS_MAX) {
+            if round.sample_or_reset_idle(now, &mut stats.counters_mut()) && !exists(&pair.topic, Some(pair)) {
+                deleted_pairs.push(pair.clone());
             }
             pair_count += 1;
             round.last_pair = Some(pair.clone());
         }
-        gone.iter().for_each(|pair| self.remove_pair_key(pair));
+        deleted_pairs.iter().for_each(|pair| self.remove_pair_key(pair));
         if topics.len() == SLICE_KEYS_MAX || pair_count == SLICE_KEYS_MAX {
             round.last_topic = topics.last().cloned().or(round.last_topic);
             self.sampling = Some(round);

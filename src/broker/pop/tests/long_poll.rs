@@ -1,9 +1,10 @@
 //! Tests of POP long polling, notifications and peeks.
 //!
-//! `broker` takes configuration lines and the bodies to send to topic `t`. `poll` starts a long poll that times out
-//! after twice `INVISIBLE_MILLIS`, and `poll_result` returns the bodies that it received, or `None` while it waits.
-//! Each apostrophe after a body, as in `a'`, marks one earlier delivery of that message. The field `exp` is the filter
-//! expression. Response codes: 19 is PULL_NOT_FOUND, 23 SUBSCRIPTION_PARSE_FAILED and 209 POLLING_FULL.
+//! `broker(config, bodies)` starts a broker and sends the bodies to topic `t`. `poll` starts a long poll that times out
+//! after twice `INVISIBLE_MILLIS`, and `poll_result` returns the bodies that the poll received (an empty string if it
+//! ended without any), or `None` while it waits. Each apostrophe after a body, as in `a'`, marks one earlier delivery
+//! of that message. The field `exp` is the filter expression. Response codes: 19 is PULL_NOT_FOUND, 23
+//! SUBSCRIPTION_PARSE_FAILED and 209 POLLING_FULL.
 
 use super::*;
 use crate::broker::engine::event::Event;
@@ -13,6 +14,7 @@ use crate::remoting::ConnectionId;
 fn a_message_wakes_one_matching_poll() {
     let test_broker = &mut broker("", &[]);
     let polls = [("queueId", "1"), ("exp", "B"), ("exp", "A"), ("exp", "A")].map(|field| poll(test_broker, &[field]));
+    // The count excludes the first poll, which waits for a specific queue.
     assert_eq!(call(test_broker, request::POLLING_INFO, &[]).ext.get("pollingNum"), Some("3"));
     test_broker.produce("t", 0, "c", "TAGS\u{1}C");
     test_broker.produce("t", 0, "a", "TAGS\u{1}A");
@@ -28,21 +30,21 @@ fn a_message_wakes_one_matching_poll() {
 #[test]
 fn a_poll_with_a_sql_filter_receives_only_matching_messages() {
     let test_broker = &mut broker("enablePropertyFilter = true", &["none"; 100]);
-    let waiting = poll(test_broker, &[("expType", "SQL92"), ("exp", "price > 5")]);
+    let waiting_poll = poll(test_broker, &[("expType", "SQL92"), ("exp", "price > 5")]);
     test_broker.produce("t", 0, "cheap", "price\u{1}5");
-    assert_eq!((poll_result(test_broker, waiting), consumer_offset(test_broker)), (None, Some(101)));
+    assert_eq!((poll_result(test_broker, waiting_poll), consumer_offset(test_broker)), (None, Some(101)));
     test_broker.produce("t", 0, "dear", "price\u{1}6");
-    assert_eq!(poll_result(test_broker, waiting).as_deref(), Some("dear"));
+    assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("dear"));
     assert_eq!(call(test_broker, request::POP_MESSAGE, &[("expType", "SQL92"), ("exp", "price >")]).code, 23);
 }
 
 #[test]
 fn notifications_and_peeks_do_not_consume_messages() {
     let test_broker = &mut broker("", &["untagged"]);
-    let waiting = test_broker.send(build_request(request::NOTIFICATION, &[("pollTime", "1000"), ("exp", "A")]));
-    assert!(test_broker.take_response(waiting).is_none());
+    let waiting_poll = test_broker.send(build_request(request::NOTIFICATION, &[("pollTime", "1000"), ("exp", "A")]));
+    assert!(test_broker.take_response(waiting_poll).is_none());
     test_broker.produce("t", 0, "a", "TAGS\u{1}A");
-    assert_eq!(test_broker.take_response(waiting).unwrap().ext.get("hasMsg"), Some("true"));
+    assert_eq!(test_broker.take_response(waiting_poll).unwrap().ext.get("hasMsg"), Some("true"));
     assert_eq!(bodies_with_retry_marks(&messages(&call(test_broker, request::PEEK_MESSAGE, &[]))), "untagged a");
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "untagged a");
     assert_eq!(call(test_broker, request::NOTIFICATION, &[]).ext.get("hasMsg"), Some("false"));
@@ -53,9 +55,9 @@ fn notifications_and_peeks_do_not_consume_messages() {
 fn polls_are_limited_and_end_with_their_connection() {
     let test_broker = &mut broker("popPollingSize = 1", &[]);
     let [first, second] = [(); 2].map(|()| poll(test_broker, &[]));
-    let refused = test_broker.take_response(second).unwrap();
-    assert_eq!(refused.code, 209);
-    assert!(refused.remark.unwrap().ends_with("1 for one group and queue (popPollingSize)"));
+    let rejection = test_broker.take_response(second).unwrap();
+    assert_eq!(rejection.code, 209);
+    assert!(rejection.remark.unwrap().ends_with("1 for one group and queue (popPollingSize)"));
     test_broker.handle_event(Event::ConnectionClosed(ConnectionId(1)));
     test_broker.produce("t", 0, "a", "");
     assert_eq!(
@@ -69,15 +71,16 @@ fn a_group_over_its_in_flight_limit_gets_more_after_an_ack() {
     let test_broker =
         &mut broker("enablePopMessageThreshold = true\npopInflightMessageThreshold = 1", &["a", "b", "c"]);
     let popped = pop(test_broker, &[("maxMsgNums", "2")]);
-    let waiting = poll(test_broker, &[]);
-    assert_eq!(poll_result(test_broker, waiting), None);
+    let waiting_poll = poll(test_broker, &[]);
+    assert_eq!(poll_result(test_broker, waiting_poll), None);
     ack(test_broker, &popped[0]);
-    assert_eq!(poll_result(test_broker, waiting).as_deref(), Some("c"));
+    assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("c"));
 }
 
 #[test]
 fn response_remark_reports_a_client_clock_that_is_behind() {
     let test_broker = &mut broker("", &[]);
+    // By the broker's clock, these requests arrive 5 s after their deadline, `bornTime` + `pollTime`.
     let born_time = test_broker.now.wall.plus(-20_000).to_string();
     let slow_clock_fields = [("bornTime", &*born_time), ("pollTime", "15000")];
     let reports_clock_skew =

@@ -1,4 +1,5 @@
-//! Queue assignment for clients. It needs the topic's queues on all brokers, so it fetches the route from a NameServer.
+//! QUERY_ASSIGNMENT, by which a consumer asks the broker which queues to consume. The assignment covers the topic's
+//! queues on all brokers, so the broker fetches the topic's route from a NameServer.
 
 use std::time::Duration;
 
@@ -17,13 +18,12 @@ use crate::remoting::Client;
 const ROUTE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ActorHost {
-    /// Fetches the topic's current route and responds to request `to` with the queues assigned to the client. The
-    /// request's slot is the handle through which its response is sent.
-    pub(super) fn query_assignment(&mut self, to: RequestId, assignment: ClientAssignment) {
-        let Some(slot) = self.reply_slots.remove(&to) else { return };
+    /// Fetches the topic's current route and responds with the queues assigned to the consumer.
+    pub(super) fn query_assignment(&mut self, request_id: RequestId, assignment: ClientAssignment) {
+        let Some(reply_slot) = self.reply_slots.remove(&request_id) else { return };
         let (client, servers) = (self.resources.namesrv_and_controller_client.clone(), (self.resources.name_servers)());
         let task = async move {
-            slot.respond(assignment.to_response(fetch_route(&client, &servers, &assignment.topic).await.as_ref()))
+            reply_slot.respond(assignment.to_response(fetch_route(&client, &servers, &assignment.topic).await.as_ref()))
         };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }

@@ -2,8 +2,8 @@
 //!
 //! Such sends are rejected, because their producers may already have timed out and retried on another broker. Java
 //! rejects any send that has waited for `waitTimeMillsInSendQueue`, whatever the cause. Here only time spent in write
-//! stalls counts, so that a busy CPU alone rejects nothing. A send that arrives when the current write has already
-//! lasted `osPageCacheBusyTimeOutMills` is rejected at once (`metrics/stages.rs`, `runtime/handle.rs`).
+//! stalls counts, so that a busy CPU alone rejects nothing. A separate check rejects a send on arrival if the current
+//! write has already lasted `osPageCacheBusyTimeOutMills` (`metrics/stages.rs`, `runtime/handle.rs`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -56,11 +56,11 @@ impl WriteStalls {
     /// Returns the total time spent in stalls since `received_at`. Forgets the stalls if all of them ended before that
     /// time.
     pub(super) fn prune_and_sum_since(&mut self, received_at: Duration) -> Duration {
-        if self.stalls.back().is_none_or(|(_, ended)| *ended <= received_at) {
+        if self.stalls.back().is_none_or(|(_, ended_at)| *ended_at <= received_at) {
             // Requests are handled in arrival order, so these stalls cannot affect any later request.
             self.stalls.clear();
         }
-        self.stalls.iter().map(|(started_at, ended)| ended.saturating_sub(received_at.max(*started_at))).sum()
+        self.stalls.iter().map(|(started_at, ended_at)| ended_at.saturating_sub(received_at.max(*started_at))).sum()
     }
 }
 
@@ -78,15 +78,15 @@ impl ActorHost {
         if self.write_stalls.stalls.is_empty() || !is_send(request.command.code) {
             return None;
         }
-        let waited = self.write_stalls.prune_and_sum_since(request.reply.admitted_at()?);
-        if waited.is_zero() || waited < send_wait_limit {
+        let stalled_time = self.write_stalls.prune_and_sum_since(request.reply.admitted_at()?);
+        if stalled_time.is_zero() || stalled_time < send_wait_limit {
             return None;
         }
-        let waiting = self.resources.mailbox.len();
+        let mailbox_len = self.resources.mailbox.len();
         let reason = format!(
             "[TIMEOUT_CLEAN_QUEUE]broker busy, start flow control for a while, period in queue: {}ms, size of \
-             queue: {waiting}; the limit is {}ms (waitTimeMillsInSendQueue)",
-            waited.as_millis(),
+             queue: {mailbox_len}; the limit is {}ms (waitTimeMillsInSendQueue)",
+            stalled_time.as_millis(),
             send_wait_limit.as_millis()
         );
         Some(Error::FastFailure { reason }.to_response())
@@ -105,6 +105,7 @@ mod tests {
             stalls.note_request_size(bytes);
             stalls.record_write(millis(started_at), millis(elapsed), millis(200));
         }
+        // A 4 MB request is allowed 400 ms, so the three writes count as stalls of 0, 100 and 30 ms.
         assert_eq!(stalls.prune_and_sum_since(Duration::ZERO), millis(100 + 30));
     }
 

@@ -1,6 +1,6 @@
 //! Termination of the broker's actor, by graceful shutdown or after a fatal failure.
 //!
-//! A turn is the handling of one batch of inputs, and a job is disk work on the I/O pool.
+//! Requests arrive in the `mailbox`, and the results of jobs and tasks arrive in the `inbound` channel.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -72,6 +72,7 @@ impl Actor {
             match event {
                 crate::store::Event::Failed(error) => errors.push(error.to_string()),
                 crate::store::Event::Flushed(flushed) => {
+                    // Send the responses that were waiting for this last fsync. Other actions are dropped.
                     let mut actions = Vec::new();
                     self.machine.core.handle(now, Event::Flushed(flushed), &mut actions);
                     let replies = actions.into_iter().filter(|action| matches!(action, Action::Reply { .. }));

@@ -56,20 +56,22 @@ impl Core {
                 return;
             }
         };
-        let mut next = entries.first().map_or(from, |entry| entry.offset);
-        if next > from {
+        let mut next_offset = entries.first().map_or(from, |entry| entry.offset);
+        if next_offset > from {
             record_missing(&mut self.schedule, &self.ha, &self.turn, level, from);
         }
-        let mut delivering = Vec::new();
+        let mut offsets_in_delivery = Vec::new();
         let mut next_read_at = None;
         for entry in entries {
+            // Skip a message that was copied forward, because its timer delivers it.
             if entry.is_copied_forward == Some(true) && self.turn.config.timers.enabled && !self.turn.is_slave() {
-                next = entry.offset + 1;
+                next_offset = entry.offset + 1;
                 continue;
             }
             let due = self.schedule.delays.due(self.turn.time, level, entry.offset, entry.due);
             let replacement_timer =
                 entry.record.as_ref().and_then(|record| to_replacement_timer(&self.metadata, &self.turn, record, due));
+            // Stop at a message that is not due yet, unless it can be copied forward or dropped as cancelled now.
             if let (
                 Due::At(due),
                 None | Some(Err(UndeliveredReason::TopicDeletionPending | UndeliveredReason::Unreadable)),
@@ -92,7 +94,7 @@ impl Core {
                 next_read_at = Some(self.turn.time.plus(RETRY_MILLIS));
                 break;
             }
-            next = entry.offset + 1;
+            next_offset = entry.offset + 1;
             if matches!(to_deliver, Some(Err(UndeliveredReason::Cancelled))) {
                 continue;
             }
@@ -100,13 +102,14 @@ impl Core {
             // level.
             let Some(Ok(message)) = to_deliver else {
                 tracing::warn!(broker = %self.turn.identity, level, offset = %entry.offset, "delayed message is gone");
+                // A DLedger leader with a corrupt message gives up its leadership when it can.
                 if let Some(member) = self.ha.log.raft_member.as_mut().filter(|_| entry.is_corrupt) {
                     member.mark_message_missing();
                 }
                 record_missing(&mut self.schedule, &self.ha, &self.turn, level, entry.offset);
                 continue;
             };
-            delivering.push(entry.offset);
+            offsets_in_delivery.push(entry.offset);
             actions.push(delivery_action(
                 &self.metadata,
                 &self.turn,
@@ -115,7 +118,7 @@ impl Core {
                 replacement_timer.and_then(Result::ok).unwrap_or(message),
             ));
         }
-        self.schedule.delays.on_read_done(level, next, &delivering, next_read_at);
+        self.schedule.delays.on_read_done(level, next_offset, &offsets_in_delivery, next_read_at);
     }
 }
 
@@ -145,15 +148,16 @@ fn record_missing(schedule: &mut Schedule, ha: &HaState, turn: &Turn, level: usi
     }
 }
 
-/// Builds the timer that replaces a delayed message if retention is about to delete its file before it can be
-/// delivered. The copy is a timer because appending it to the level's queue again would restart the delay. Returns
-/// `None` if the message need not or cannot be replaced.
+/// Builds the timer that replaces a delayed message whose commit log file retention is about to delete. The copy is a
+/// timer because appending it to the level's queue again would restart the delay. Returns `None` if the message need
+/// not or cannot be replaced.
 fn to_replacement_timer(
     catalogue: &Catalogue,
     turn: &Turn,
     record: &Bytes,
     due: Due,
 ) -> Option<Result<NewMessage, UndeliveredReason>> {
+    // Retention wants to delete the commit log below the offset `expiring_before`.
     let (now, expiring_before) =
         (turn.time, turn.view.expiring_before().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
     let time = match due {
@@ -268,9 +272,9 @@ pub(crate) fn count_delivery(
 /// The reason why a delayed or timer message is not delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum UndeliveredReason {
-    /// Its topic is being deleted, and the deletion is not final yet.
+    /// The message's topic is being deleted, and the deletion is not final yet.
     TopicDeletionPending,
-    /// Its topic was deleted after it was sent, or it is a retry that was discarded.
+    /// The topic was deleted after the message was sent, or the message is a retry that was discarded.
     Cancelled,
     /// The record is corrupt or has no destination topic or queue.
     Unreadable,

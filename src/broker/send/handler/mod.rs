@@ -64,7 +64,8 @@ pub struct PendingSend {
     response_draft: SendResponseDraft,
     /// The durability that must be reached before the response is sent.
     durability: Durability,
-    /// The revision (change count) of the topic table that must be durable too, or `None` for all changes so far.
+    /// The response also waits until the topic table is durable up to this revision (change count), so that a crash
+    /// cannot lose a newly created topic. `None` means that it waits for all changes so far.
     topic_revision: Option<u64>,
 }
 
@@ -102,6 +103,7 @@ impl Core {
     ) -> Result<(Append, PendingSend), Error> {
         let client_properties = header.properties.unwrap_or_default();
         let directives = Directives::parse(client_properties);
+        // Properties that only a broker sets show that the client is resending a message that was stored before.
         let was_stored_before = directives.has_broker_properties;
         let cleaned_properties = was_stored_before
             .then(|| super::resend::without_stale_properties(&self.turn, header, client_properties))
@@ -110,6 +112,7 @@ impl Core {
             .as_deref()
             .map_or((client_properties, directives), |text| (text, Directives::parse(text)));
         let is_half = crate::broker::transactions::handler::begins_transaction(header, &directives)?;
+        // The response reports this queue, even if the message is stored in a dead letter or internal topic.
         let mut reported_queue =
             if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
         let mut properties = with_capacity_for_broker_properties(&self.turn, client_properties);
@@ -130,7 +133,7 @@ impl Core {
         let unique_key = complete_properties(&mut self.unique_ids, &self.turn, now, &directives, &mut properties);
         let mut kind = if is_half { MessageKind::Transaction } else { message_kind(&directives, delay_level) };
         if client_properties.contains(key::PRIORITY)
-            && let Some(priority_queue_id) = priority_queue(kind, &topic, config, &mut properties)
+            && let Some(priority_queue_id) = queue_for_priority(kind, &topic, config, &mut properties)
         {
             (reported_queue, queue, kind) = (priority_queue_id, priority_queue_id, MessageKind::Priority);
         }
@@ -151,7 +154,8 @@ impl Core {
         };
         let timer_slot = if is_timer { enqueue::transform_timer_message(&self.turn, &mut message)? } else { None };
         // A message that a consumer sends back, or that an acting master forwards, was already accepted by a broker
-        // once. It must not be rejected for the size of its properties now, so remove dispensable ones until it fits.
+        // once. It must not be rejected for the size of its properties now, so remove dispensable properties until the
+        // rest fit.
         if was_stored_before || topic_name::is_retry(header.topic) {
             property_limit::shrink_to_limit(&mut message);
         }
@@ -368,7 +372,8 @@ fn find_or_create_topic(
     if let Some(name) = catalogue.topics.create_from_default(now, &new_topic, turn.config.topics.auto_create) {
         tracing::info!(broker = %turn.identity, topic = %name, "topic created by a send");
     } else if is_retry {
-        catalogue.topics.get_or_create(now, header.topic, 1, false, sys_flag);
+        let (queue_count, is_ordered) = (1, false);
+        catalogue.topics.get_or_create(now, header.topic, queue_count, is_ordered, sys_flag);
     }
     let (name, config) = catalogue.topic(header.topic)?;
     Ok((Arc::clone(name), Arc::clone(config)))
@@ -378,8 +383,8 @@ fn find_or_create_topic(
 /// cost an extra allocation when the string is converted to `Bytes`.
 fn with_capacity_for_broker_properties(turn: &Turn, client_properties: &str) -> String {
     let added_bytes = turn.broker_properties().len();
-    let separator = usize::from(!client_properties.is_empty() && !client_properties.ends_with('\u{2}'));
-    let mut properties = String::with_capacity(client_properties.len() + separator + added_bytes);
+    let separator_bytes = usize::from(!client_properties.is_empty() && !client_properties.ends_with('\u{2}'));
+    let mut properties = String::with_capacity(client_properties.len() + separator_bytes + added_bytes);
     properties.push_str(client_properties);
     properties
 }
@@ -401,11 +406,11 @@ fn complete_properties(
     }
     properties.push_str(turn.broker_properties());
     match directives.unique_key {
-        Some(unique) => unique.into(),
+        Some(unique_key) => unique_key.into(),
         None => {
-            let unique = unique_ids.next(now);
-            properties::append(properties, key::UNIQ_KEY, &unique);
-            unique.as_str().into()
+            let unique_key = unique_ids.next(now);
+            properties::append(properties, key::UNIQ_KEY, &unique_key);
+            unique_key.as_str().into()
         }
     }
 }
@@ -426,6 +431,7 @@ fn redirect_to_dead_letter_queue(
     let reconsume_times_max =
         crate::broker::requests::reconsume_times_max(command, header.max_reconsume_times, &settings);
     let reconsume_times = header.reconsume_times.unwrap_or(0);
+    // Only ordered consumers lock queues.
     if reconsume_times <= reconsume_times_max && !clients.locks.has_active_lock(turn.time.steady, &group) {
         return Ok(None);
     }
@@ -459,23 +465,23 @@ pub(super) fn count_and_report_store_failure(stats: &mut Stats, to: RequestId, e
 }
 
 /// Returns the `sysFlag` to store. The client's transaction bits are cleared, because they would hide a
-/// non-transactional message from consumers. Java stores them, and such a message is never delivered.
+/// non-transactional message from consumers. Java stores those bits, and such a message is never delivered.
 pub(super) fn stored_sys_flag(client_flag: i32, config: &TopicConfig) -> i32 {
     let multi_tag = config.topic_filter_type == crate::protocol::body::topic::TopicFilterType::MultiTag;
     let client_flag = sys_flag::with_transaction(client_flag, sys_flag::TRANSACTION_NONE);
     client_flag | if multi_tag { sys_flag::MULTI_TAGS } else { 0 }
 }
 
-/// Returns the queue for a message's priority, regardless of the topic's type. The queue id equals the priority, and
-/// the last queue also takes all higher priorities. A message that is not of the normal kind loses its priority
-/// property.
-fn priority_queue(kind: MessageKind, topic: &str, config: &TopicConfig, properties: &mut String) -> Option<QueueId> {
+/// Returns the queue for a message's priority, even if the topic's message type is not PRIORITY. The queue id equals
+/// the priority, and the last queue also takes all higher priorities. A message that is not of the normal kind loses
+/// its priority property.
+fn queue_for_priority(kind: MessageKind, topic: &str, config: &TopicConfig, properties: &mut String) -> Option<QueueId> {
     let priority: i32 = properties::get(properties, key::PRIORITY)?.parse().ok().filter(|priority| *priority >= 0)?;
     if kind != MessageKind::Normal {
         properties::remove(properties, key::PRIORITY);
         return None;
     }
-    // A dead letter is stored in another topic than it was sent to, so its priority does not select the queue.
+    // A dead letter is not stored in the topic that it was sent to, so its priority does not select the queue.
     (topic == config.topic_name).then(|| QueueId(priority.min(config.write_queue_nums - 1).max(0)))
 }
 

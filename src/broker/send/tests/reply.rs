@@ -2,7 +2,8 @@
 //!
 //! Response codes: 0 SUCCESS, 1 SYSTEM_ERROR, 10 FLUSH_DISK_TIMEOUT, 14 SERVICE_NOT_AVAILABLE. Request 326 is
 //! PUSH_REPLY_MESSAGE_TO_CLIENT. Header field `f` is the `sysFlag`, in which 12 means a rolled back transaction.
-//! `heartbeat(n, ..)` registers `client-n`.
+//! `heartbeat(n, ..)` registers `client-n` on connection `n`, and `send_from(n, ..)` sends a request over that
+//! connection.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
@@ -18,7 +19,7 @@ use crate::remoting::ConnectionId;
 const TOPIC: &str = "c_REPLY_TOPIC";
 
 /// Builds a reply message addressed to `client-2`.
-fn reply() -> Command {
+fn reply_request() -> Command {
     let properties = "REPLY_TO_CLIENT\u{1}client-2\u{2}CORRELATION_ID\u{1}7\u{2}";
     command(SEND_REPLY_MESSAGE_V2, &send_fields(TOPIC, "0", properties), "yes")
 }
@@ -41,7 +42,7 @@ fn the_requester_receives_the_reply() {
     for connection in [1, 2, 3] {
         broker.heartbeat(connection, "g", &["t"]);
     }
-    let id = broker.send_from(1, reply());
+    let id = broker.send_from(1, reply_request());
     let (to, command, reply) = take_pushed_reply(&mut broker);
     assert_eq!((to, command.code, command.body.to_bytes().as_ref()), (ConnectionId(2), 326, &b"yes"[..]));
     let header = PushReplyRequest::decode(&command.ext).unwrap();
@@ -82,7 +83,7 @@ fn a_failed_push_is_reported_to_the_replier() {
     let without_requester = command(SEND_REPLY_MESSAGE, &send_fields(TOPIC, "0", ""), "yes");
     for (command, remark) in [
         (without_requester, "reply message properties[REPLY_TO_CLIENT] is null"),
-        (reply(), "push reply message fail, channel of <client-2> not found."),
+        (reply_request(), "push reply message fail, channel of <client-2> not found."),
     ] {
         let id = broker.send(command);
         assert_eq!(response_parts(&broker.take_response(id).unwrap()), (1, remark.to_owned(), String::new()));
@@ -90,15 +91,15 @@ fn a_failed_push_is_reported_to_the_replier() {
     broker.heartbeat(2, "g", &["t"]);
     let rejection = Command { code: 1, remark: Some("process reply message fail".to_owned()), ..Command::default() };
     for (response, why) in [(Ok(rejection), "process reply message fail"), (Err("no answer".to_owned()), "no answer")] {
-        let id = broker.send(reply());
+        let id = broker.send(reply_request());
         let (_, _, reply) = take_pushed_reply(&mut broker);
         broker.handle_event(Event::ReplyPushed { reply, response });
         let remark = format!("push reply message to client-2 fail: {why}");
         assert_eq!(response_parts(&broker.take_response(id).unwrap()), (1, remark, String::new()));
     }
-    assert_eq!(stored_count(&broker), 4);
+    assert_eq!(stored_count(&broker), 4, "a reply is stored even if its push fails");
     broker.handle_event(Event::ConnectionClosed(ConnectionId(2)));
-    let id = broker.send(reply());
+    let id = broker.send(reply_request());
     assert_eq!(broker.take_response(id).unwrap().code, 1);
 }
 
@@ -106,7 +107,7 @@ fn a_failed_push_is_reported_to_the_replier() {
 fn replies_are_not_stored_when_storing_is_disabled() {
     let mut broker = TestBroker::with_config("storeReplyMessageEnable = false");
     broker.heartbeat(2, "g", &["t"]);
-    let id = broker.send(reply());
+    let id = broker.send(reply_request());
     let (_, _, reply) = take_pushed_reply(&mut broker);
     broker.handle_event(Event::ReplyPushed { reply, response: Ok(Command::default()) });
     let response = broker.take_response(id).unwrap();
@@ -118,10 +119,10 @@ fn a_flush_timeout_does_not_hide_a_failed_push() {
     let mut broker = TestBroker::with_config("flushDiskType = \"SYNC_FLUSH\"");
     broker.heartbeat(2, "g", &["t"]);
     broker.store_jobs_enabled = false;
-    let pushed_request = broker.send(reply());
+    let pushed_request = broker.send(reply_request());
     let (_, _, first) = take_pushed_reply(&mut broker);
     broker.handle_event(Event::ReplyPushed { reply: first, response: Ok(Command::default()) });
-    let failed_request = broker.send(reply());
+    let failed_request = broker.send(reply_request());
     let (_, _, second) = take_pushed_reply(&mut broker);
     broker.handle_event(Event::ReplyPushed { reply: second, response: Err("no answer".to_owned()) });
     assert_eq!((broker.take_response(pushed_request), broker.take_response(failed_request).unwrap().code), (None, 1));
@@ -132,6 +133,6 @@ fn a_flush_timeout_does_not_hide_a_failed_push() {
 #[test]
 fn a_slave_rejects_replies() {
     let mut broker = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1");
-    let id = broker.send(reply());
+    let id = broker.send(reply_request());
     assert_eq!(broker.take_response(id).unwrap().code, 14);
 }

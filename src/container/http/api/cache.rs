@@ -29,8 +29,8 @@ pub(super) struct CollectionCost {
 }
 
 impl CollectionCost {
-    /// Returns how long the result is reused. The time grows with the work, so that polling takes about the same small
-    /// share of a core in a container of any size.
+    /// Returns how long the result is reused. The time grows with the cost of collecting, so that polling takes about
+    /// the same small share of a CPU core in a container of any size.
     fn reuse_time(self) -> Duration {
         let multiply = |unit: Duration, count: usize| unit.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
         (multiply(REUSE_PER_BROKER, self.brokers) + multiply(REUSE_PER_ENTRY, self.entries)).clamp(REUSE_MIN, REUSE_MAX)
@@ -55,7 +55,8 @@ impl<T> Cache<T> {
         Cache { latest: Mutex::new(None) }
     }
 
-    /// Returns the cached value, and first awaits `collect` if it has expired. Concurrent callers share one collection.
+    /// Returns the cached value. If there is none or it has expired, awaits `collect` and caches the result. Concurrent
+    /// callers share one collection.
     pub(super) async fn get(&self, env: &Env, collect: impl Future<Output = (T, CollectionCost)>) -> Arc<Collected<T>> {
         let mut latest = self.latest.lock().await;
         if let Some(fresh) = latest.as_ref().filter(|latest| env.clock.monotonic() < latest.expires_at) {

@@ -8,7 +8,7 @@ use super::{Check, Finding, Report};
 use crate::admin::{Error, Group};
 use crate::tools::commands::format;
 
-/// A limit on open files below this allows too few connections for a busy broker.
+/// A problem is reported if the open file limit is below this value, which a busy broker needs for its connections.
 const FILE_LIMIT_MIN: u64 = 16_384;
 /// A problem is reported if at least this percentage of the file descriptors or inodes is in use.
 const USED_PERCENT_MAX: u64 = 80;
@@ -139,7 +139,7 @@ fn check_disk(BrokerFacts { broker, runtime, config, .. }: &BrokerFacts, report:
 
 /// Returns a lower and an upper bound, in milliseconds, for the broker's clock at the time of its response. A Java
 /// broker reports only its start time and its uptime in whole seconds, as `[ 1 days, 2 hours, 3 minutes, 4 seconds ]`.
-fn broker_time(BrokerFacts { runtime, .. }: &BrokerFacts) -> Option<(i64, i64)> {
+fn broker_clock_bounds(BrokerFacts { runtime, .. }: &BrokerFacts) -> Option<(i64, i64)> {
     if let Some(now) = runtime.get("currentTimestamp") {
         return Some((now, now));
     }
@@ -151,16 +151,16 @@ fn broker_time(BrokerFacts { runtime, .. }: &BrokerFacts) -> Option<(i64, i64)> 
 }
 
 fn check_clock(facts: &BrokerFacts, report: &mut Report) {
-    // `before` and `after` are this machine's times at the start and end of the query.
-    let (broker, (before, after)) = (&facts.broker, facts.queried_between);
-    let Some((earliest, latest)) = broker_time(facts) else {
+    // The start and end of the query are measured on this machine's clock.
+    let (broker, (query_start, query_end)) = (&facts.broker, facts.queried_between);
+    let Some((earliest, latest)) = broker_clock_bounds(facts) else {
         return report.add_not_checked(
             Check::Clock,
             format!("{broker} does not report its time"),
             "Compare the clocks by hand.",
         );
     };
-    for (skew, direction) in [(earliest.saturating_sub(after), "ahead of"), (before.saturating_sub(latest), "behind")] {
+    for (skew, direction) in [(earliest.saturating_sub(query_end), "ahead of"), (query_start.saturating_sub(latest), "behind")] {
         if skew >= CLOCK_SKEW_MILLIS_MAX {
             let problem = format!("the clock of {broker} is {} {direction} this machine's", format::duration(skew));
             report.add_finding(
@@ -252,15 +252,15 @@ mod tests {
 
     #[test]
     fn scarce_descriptors_inodes_and_space_are_found() {
-        let machine = |open_files, file_limit, free_inodes| {
+        let machine_problems = |open_files, file_limit, free_inodes| {
             let files = FdUsage { count: open_files, limit: file_limit };
             let machine_resources = Some((files, Some(Inodes { total: 100, available: free_inodes })));
             problems(check_machine, &BrokerFacts { machine_resources, ..broker(&[]) })
         };
-        assert_eq!(machine(79_999, 100_000, 21), "");
-        assert!(machine(10, 1_024, 21).contains("only 1024 files"));
-        assert!(machine(80_000, 100_000, 21).contains("uses 80000"));
-        assert!(machine(10, 100_000, 20).contains("20 of 100 inodes"));
+        assert_eq!(machine_problems(79_999, 100_000, 21), "");
+        assert!(machine_problems(10, 1_024, 21).contains("only 1024 files"));
+        assert!(machine_problems(80_000, 100_000, 21).contains("uses 80000"));
+        assert!(machine_problems(10, 100_000, 20).contains("20 of 100 inodes"));
         assert_eq!(problems(check_disk, &broker(&[("commitLogDiskRatio", "0.74")])), "");
         assert!(problems(check_disk, &broker(&[("consumeQueueDiskRatio", "0.76")])).contains("76% full"));
     }

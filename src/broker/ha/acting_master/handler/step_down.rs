@@ -1,6 +1,6 @@
-//! Step-down of an acting master. The slave stops its work before its returning master takes over its progress, so that
-//! no work is done by both. The work is the delivery of delayed and timer messages, transaction checks, and POP. A
-//! component is "settled" when none of its work is still running.
+//! Step-down of an acting master. A slave that acts as master delivers delayed and timer messages, checks transactions
+//! and serves POP. It must stop this work before the returning master copies the slave's progress, so that no work is
+//! done by both. A component is "settled" when none of its work is still running.
 //!
 //! 1. The master sends STEP_DOWN, a request that only mqcontainer has.
 //! 2. The slave starts no new work, and responds "busy" until its running work has ended. It then responds with its
@@ -20,7 +20,7 @@ use crate::protocol::command::Command;
 /// A slave resumes its work if its master neither repeats the step-down request nor registers within this time.
 const STEP_DOWN_TIMEOUT_MILLIS: i64 = 10_000;
 
-/// How long a returning master waits for the slave's running work. Work that takes longer may be done twice. This
+/// How long a returning master waits for the slave's running work. Work that takes longer may be done twice. The value
 /// exceeds the 3 s timeout for forwarding a message to another master.
 const DRAIN_TIMEOUT_MILLIS: i64 = 5_000;
 
@@ -34,11 +34,11 @@ impl Core {
             return Ok(ok());
         }
         let (now, stepped_down) = (self.turn.time.steady, &mut self.ha.group.stepped_down);
-        let since = stepped_down.map_or(now, |earlier| earlier.since);
-        *stepped_down = Some(SteppedDown { since, until: now.plus(STEP_DOWN_TIMEOUT_MILLIS) });
+        let first_request_at = stepped_down.map_or(now, |earlier| earlier.since);
+        *stepped_down = Some(SteppedDown { since: first_request_at, until: now.plus(STEP_DOWN_TIMEOUT_MILLIS) });
         self.pause_while_stepped_down(actions);
         let is_settled = self.schedule.is_settled() && self.transactions.is_settled();
-        if self.ha.group.is_acting() && !is_settled && now.since(since) < DRAIN_TIMEOUT_MILLIS {
+        if self.ha.group.is_acting() && !is_settled && now.since(first_request_at) < DRAIN_TIMEOUT_MILLIS {
             return Err(Error::Busy { reason: "this slave is still forwarding messages to other masters".to_owned() });
         }
         Ok(Command { body: self.pop.hand_over(&self.turn).into(), ..ok() })
