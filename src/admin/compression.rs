@@ -112,12 +112,12 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn bodies_round_trip_and_corrupt_ones_obey_the_size_limit(body: Vec<u8>, at: prop::sample::Index, byte: u8) {
+        fn bodies_round_trip_and_corrupt_ones_obey_the_size_limit(body: Vec<u8>, index: prop::sample::Index, byte: u8) {
             for format in FORMATS {
                 prop_assert_eq!(Compression::from_sys_flag(format.sys_flag()).unwrap(), Some(format));
                 let mut compressed = format.compress(&body).unwrap();
                 prop_assert_eq!(&format.decompress(&compressed, 1024).unwrap(), &body);
-                *at.get_mut(&mut compressed) = byte;
+                *index.get_mut(&mut compressed) = byte;
                 prop_assert!(format.decompress(&compressed, 1024).map_or(true, |body| body.len() <= 1024));
             }
         }

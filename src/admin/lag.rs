@@ -1,4 +1,5 @@
-//! The progress of consumer groups: their lag in messages and in time, and the consumer that holds each queue.
+//! The progress of consumer groups: their lag in messages and in time, and the consumer to which each queue is
+//! assigned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +86,7 @@ struct GroupOnBroker<'a> {
     broker: &'a Broker,
     config: SubscriptionGroupConfig,
     /// The connected consumers and their subscriptions, or `None` if there are none.
-    online: Option<ConsumerConnection>,
+    connected_consumers: Option<ConsumerConnection>,
     get_rate: f64,
     queues: Vec<QueueLag>,
 }
@@ -116,12 +117,12 @@ fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
         group.get_rate += part.get_rate;
         group.max_retries = group.max_retries.max(part.config.retry_max_times);
         group.queues.extend(part.queues);
-        let Some(online) = part.online else { continue };
-        group.is_broadcasting |= online.message_model == MessageModel::Broadcasting;
-        group.subscriptions.extend(online.subscription_table.into_iter().map(|(topic, data)| (topic, data.sub_string)));
+        let Some(connected) = part.connected_consumers else { continue };
+        group.is_broadcasting |= connected.message_model == MessageModel::Broadcasting;
+        group.subscriptions.extend(connected.subscription_table.into_iter().map(|(topic, data)| (topic, data.sub_string)));
         group
             .consumers
-            .extend(online.connection_set.into_iter().map(|connection| ClientConnection::new(&group.name, connection)));
+            .extend(connected.connection_set.into_iter().map(|connection| ClientConnection::new(&group.name, connection)));
     }
     group.consumers.sort();
     group.consumers.dedup_by(|a, b| a.client_id == b.client_id);
@@ -132,19 +133,19 @@ fn merge(name: String, parts: Vec<GroupOnBroker<'_>>) -> Group {
 }
 
 impl AdminClient {
-    /// Returns all groups, sorted by name. Built-in groups are included only on request.
+    /// Returns all groups, sorted by name. Built-in groups are included only with `include_system`.
     ///
     /// # Errors
     /// No NameServer responds, no broker is registered, or the query fails on every broker.
     pub async fn groups(&self, include_system: bool) -> Result<Partial<Vec<Group>>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
-        let on_broker = |broker| async move {
+        let query_broker = |broker| async move {
             let mut configs = self.group_configs(broker).await?;
             configs.retain(|name, _| include_system || !groups::is_system(name));
             try_concurrently(configs.into_values().map(|config| self.fetch_group_on_broker(broker, config)).collect())
                 .await
         };
-        let results = concurrently(brokers.iter().map(on_broker).collect()).await;
+        let results = concurrently(brokers.iter().map(query_broker).collect()).await;
         let mut groups: BTreeMap<String, Vec<GroupOnBroker<'_>>> = BTreeMap::new();
         for part in successes_or_error(results, &mut errors)?.into_iter().flatten() {
             groups.entry(part.config.group_name.clone()).or_default().push(part);
@@ -158,11 +159,11 @@ impl AdminClient {
     /// No NameServer responds, or no reachable broker has the group.
     pub async fn group(&self, name: &str) -> Result<Partial<Group>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
-        let on_broker = |broker| async move {
+        let query_broker = |broker| async move {
             let Some(config) = self.group_config(broker, name).await? else { return Ok(None) };
             self.fetch_group_on_broker(broker, config).await.map(Some)
         };
-        let results = concurrently(brokers.iter().map(on_broker).collect()).await;
+        let results = concurrently(brokers.iter().map(query_broker).collect()).await;
         let parts: Vec<GroupOnBroker<'_>> = successes(results, &mut errors).into_iter().flatten().collect();
         if parts.is_empty() {
             return Err(errors.pop().unwrap_or_else(|| Error::not_found("group", name)));
@@ -199,7 +200,7 @@ impl AdminClient {
     async fn queue_holders(&self, group: &str, parts: &[GroupOnBroker<'_>]) -> BTreeMap<MessageQueue, String> {
         let mut consumers = BTreeMap::new();
         for part in parts {
-            let connections = part.online.iter().flat_map(|online| &online.connection_set);
+            let connections = part.connected_consumers.iter().flat_map(|connected| &connected.connection_set);
             consumers.extend(connections.map(|connection| (connection.client_id.as_str(), part.broker)));
         }
         let infos = concurrently(consumers.iter().map(|(id, broker)| self.running_info(broker, group, id)).collect());
@@ -216,13 +217,13 @@ impl AdminClient {
         config: SubscriptionGroupConfig,
     ) -> Result<GroupOnBroker<'a>, Error> {
         let group = config.group_name.as_str();
-        let (online, mut topics) =
+        let (connected_consumers, mut topics) =
             tokio::try_join!(self.consumers(broker, group), self.consumed_topics(broker, group))?;
-        match &online {
+        match &connected_consumers {
             // Report no queues for broadcasting consumers. The broker may have offsets for them, stored by an offset
             // reset, but these consumers never advance those offsets.
-            Some(online) if online.message_model == MessageModel::Broadcasting => topics.clear(),
-            Some(online) => topics.extend(online.subscription_table.keys().cloned()),
+            Some(connected) if connected.message_model == MessageModel::Broadcasting => topics.clear(),
+            Some(connected) => topics.extend(connected.subscription_table.keys().cloned()),
             None => {}
         }
         let stats = self.consume_stats(broker, group, &topics).await?;
@@ -235,7 +236,7 @@ impl AdminClient {
             let lags = self.topic_lag(broker, group, topic, &offsets).await;
             queues.extend(none_if(response::TOPIC_NOT_EXIST, lags)?.unwrap_or_default());
         }
-        Ok(GroupOnBroker { broker, config, online, get_rate: stats.consume_tps, queues })
+        Ok(GroupOnBroker { broker, config, connected_consumers, get_rate: stats.consume_tps, queues })
     }
 
     /// Returns the topics in which a group has consumer offsets.
@@ -244,7 +245,8 @@ impl AdminClient {
         Ok(self.call_json::<TopicList>(broker, query).await?.topic_list)
     }
 
-    /// Returns a group's offsets as one broker reports them: in `topic`, or else in the topics that the group consumes.
+    /// Returns a group's offsets as one broker reports them: in `topic` if it is given, otherwise in all topics that
+    /// the group consumes.
     ///
     /// # Errors
     /// The request fails.
@@ -323,8 +325,9 @@ impl AdminClient {
                 let age = |stored_at| self.now().since(Millis(stored_at)).max(0);
                 lag.lag_millis = match spans.get(queue) {
                     // `delay_time` is the age of the message at the consumer offset. A Java broker reports a
-                    // meaningless value if that offset is missing or has expired. So unless the offset is past the
-                    // oldest stored message, use the age of that oldest message instead.
+                    // meaningless value if that offset is missing or has expired. It is therefore used only if the
+                    // consumer offset is above the min offset. Otherwise, the next message to consume is the oldest
+                    // stored one.
                     Some(span) if lag.consumer_offset > min_offset => Some(span.delay_time.max(0)),
                     Some(span) => (span.min_time_stamp > 0).then(|| age(span.min_time_stamp)),
                     None => self.store_time(broker, queue, lag.consumer_offset.max(min_offset)).await.map(age),

@@ -54,6 +54,7 @@ impl AdminClient {
         let mut errors = Vec::new();
         let found: Option<Vec<Vec<Message>>> = successes(results.await, &mut errors).into_iter().collect();
         let mut messages: Vec<Message> = found?.into_iter().flatten().collect();
+        // The id may be an `offsetMsgId`, which is not indexed.
         if is_id && messages.is_empty() {
             messages.extend(self.read_by_offset_id(topic, key).await);
         }
@@ -95,12 +96,12 @@ impl AdminClient {
         let Some((address, offset)) = message_id::decode(id) else { return Vec::new() };
         // A broker may be registered under a host name, so only the port is compared.
         let port = format!(":{}", address.port());
-        let mut groups = self.replica_groups().await.unwrap_or_default();
-        groups.retain(|group| group.members().any(|broker| broker.address.ends_with(&port)));
+        let mut replica_groups = self.replica_groups().await.unwrap_or_default();
+        replica_groups.retain(|group| group.members().any(|broker| broker.address.ends_with(&port)));
         let header = ViewMessageRequest { offset, topic: Some(topic) };
-        let view = &command(request::VIEW_MESSAGE_BY_ID, |ext| header.encode(ext));
-        let reads = groups.into_iter().map(|group| async move {
-            Message::decode_all(&group.primary, &self.call(&group.primary, view.clone()).await?.body.to_bytes())
+        let view_request = &command(request::VIEW_MESSAGE_BY_ID, |ext| header.encode(ext));
+        let reads = replica_groups.into_iter().map(|group| async move {
+            Message::decode_all(&group.primary, &self.call(&group.primary, view_request.clone()).await?.body.to_bytes())
         });
         concurrently(reads.collect()).await.into_iter().flatten().flatten().collect()
     }

@@ -1,9 +1,9 @@
 //! Challenge-response authentication: two containers (broker processes) prove to each other that they have the same
 //! credentials, without sending them.
 //!
-//! A proof is the HMAC-SHA1 of the side, both nonces, the channel binding and the access key, so it cannot be replayed
-//! on another connection. The dialer (the side that opened the connection) sends its proof first, so that an
-//! unauthenticated peer that connects receives nothing from which to guess the secret.
+//! A proof is the HMAC-SHA1 of the sender's `Side`, both nonces, the channel binding and the access key, so it cannot
+//! be replayed on another connection. The dialer (the side that opened the connection) sends its proof first, so that
+//! an unauthenticated peer that connects receives nothing from which to guess the secret.
 
 use hmac::Mac;
 use subtle::ConstantTimeEq;
@@ -38,8 +38,8 @@ pub struct Transcript {
     /// The acceptor's nonce.
     pub acceptor_nonce: Nonce,
     /// A value that both ends derive from their connection, so that a proof cannot be relayed to another connection.
-    /// Controllers use a constant instead. That does not prevent relaying, but makes their proofs invalid on
-    /// replication and DLedger links.
+    /// Controllers use a constant instead. The constant does not prevent relaying between Controller connections, but
+    /// makes their proofs invalid on replication and DLedger links.
     pub channel_binding: [u8; 32],
 }
 

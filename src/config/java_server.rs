@@ -1,5 +1,6 @@
-//! Loading of the configuration for one of Java's start commands, such as `mqbroker`. Unlike with [`Config::load`], the
-//! command decides which component a file configures, the file is optional, and command line options override its keys.
+//! Loading of the configuration for one of Java's start commands, such as `mqbroker`. It differs from [`Config::load`]
+//! in three ways: the command decides which component a file configures, the file is optional, and command line options
+//! override the file's keys.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -69,7 +70,7 @@ impl Config {
     pub(crate) fn load_java(options: &JavaOptions, host_env: &HostEnv) -> Result<(Config, Warnings), Errors> {
         let mut diagnostics = Diagnostics::default();
         let file_start = start_of_file(options.file.as_deref());
-        let config = document(options, host_env, &mut diagnostics.errors).and_then(|mut document| {
+        let config = read_document(options, host_env, &mut diagnostics.errors).and_then(|mut document| {
             document.http = take_http_table(&mut document, host_env);
             document.java_options = Some(options.clone());
             let document = controller::split_from_namesrv(tls::gather_java_keys(document, &file_start, host_env));
@@ -82,10 +83,11 @@ impl Config {
     }
 }
 
-fn document(options: &JavaOptions, host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
+/// Reads the command's files and applies the overrides. The result holds the unvalidated keys of each component.
+fn read_document(options: &JavaOptions, host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
     let is_json = options.server == JavaServer::Proxy;
     let mut table = read_table(options.file.as_deref(), is_json, host_env, errors)?;
-    apply(&options.overrides, &mut table);
+    apply_overrides(&options.overrides, &mut table);
     Some(match options.server {
         JavaServer::NameServer => document_for_section(Section::Namesrv, table),
         JavaServer::Controller => document_for_section(Section::Controller, table),
@@ -123,7 +125,7 @@ fn broker_document(mut table: RawTable, default_name: &str, options: &JavaOption
     if table.entries.iter().all(|entry| entry.key != "brokerName") {
         table.entries.push(java_entry("brokerName", default_name, table.location.clone()));
     }
-    apply(&options.broker_overrides, &mut table);
+    apply_overrides(&options.broker_overrides, &mut table);
     document_for_section(Section::Broker, table)
 }
 
@@ -146,7 +148,7 @@ fn read_table(file: Option<&Path>, is_json: bool, host_env: &HostEnv, errors: &m
     Some(read_properties(&location.file, &text))
 }
 
-fn apply(overrides: &[Override], table: &mut RawTable) {
+fn apply_overrides(overrides: &[Override], table: &mut RawTable) {
     for Override { key, value, source } in overrides {
         table.entries.retain(|entry| entry.key != *key);
         table.entries.push(java_entry(key, value, non_file_location(source)));
@@ -157,8 +159,8 @@ fn apply(overrides: &[Override], table: &mut RawTable) {
 /// `document`. If neither is set, the process opens no HTTP port, so that several commands can run on one host.
 fn take_http_table(document: &mut Document, host_env: &HostEnv) -> Option<RawTable> {
     let Document { standalone_broker, proxy, container, namesrv, controller, .. } = document;
-    let bind = [&*container, &*proxy, &*namesrv, &*controller].into_iter().flatten();
-    let bind = bind.filter_map(|table| proxy::text_value(table, "bindAddress")).next().map(str::to_owned);
+    let tables_with_bind = [&*container, &*proxy, &*namesrv, &*controller].into_iter().flatten();
+    let bind = tables_with_bind.filter_map(|table| proxy::text_value(table, "bindAddress")).next().map(str::to_owned);
     let tables = [standalone_broker, proxy, container, namesrv, controller].into_iter().flatten();
     let from_files: Vec<RawEntry> = tables.filter_map(|table| take_exporter_address(table, bind.as_deref())).collect();
     let from_environment = (host_env.var)(HTTP_VARIABLE).filter(|address| !address.is_empty());
@@ -167,7 +169,8 @@ fn take_http_table(document: &mut Document, host_env: &HostEnv) -> Option<RawTab
     Some(RawTable { location: listen.location.clone(), entries: vec![listen] })
 }
 
-/// If `table` turns on the Prometheus exporter, removes its keys and returns its address as the key `listen`.
+/// If `table` turns on the Prometheus exporter, removes the exporter's keys and returns its address as an entry for the
+/// key `listen`. `bind` is the host to use if `metricsPromExporterHost` is not set.
 fn take_exporter_address(table: &mut RawTable, bind: Option<&str>) -> Option<RawEntry> {
     let exporter = table.entries.iter().rfind(|entry| entry.key == "metricsExporterType")?;
     if !matches!(&exporter.value, RawValue::Text(kind) if kind.eq_ignore_ascii_case("PROM")) {

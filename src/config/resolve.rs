@@ -40,8 +40,8 @@ pub fn resolve<'a>(
     for key in direct_keys {
         let entry = explicit_entries.get(key.name).copied();
         match resolve_entry(key, entry, &substitutions, location, section) {
-            Ok((entry, clamped)) => {
-                if let (true, Some(location)) = (clamped, &entry.location) {
+            Ok((entry, was_clamped)) => {
+                if let (true, Some(location)) = (was_clamped, &entry.location) {
                     const WARNING: &str = "the value is out of range and is clamped to the nearest bound, as in Java";
                     diagnostics.warnings.push(location, key.name, WARNING);
                 }
@@ -85,7 +85,7 @@ fn select_implemented_entries<'a>(
                 diagnostics.warnings.push(&entry.location, name, reason);
             }
         } else if let Some(refused) = section.refused().iter().find(|key| key.name == name) {
-            // The key configures an unsupported feature, so any value other than Java's default is an error.
+            // A "refused" key configures an unsupported feature, so any value other than Java's default is an error.
             if !equals_keyword(&entry.value, refused.allowed) {
                 diagnostics.errors.push(Error::Unsupported {
                     place: entry.location.clone(),
@@ -171,17 +171,18 @@ fn resolve_entry(
         other => other,
     };
     let allows_clamping = key.clamped;
-    let clamped = key.kind.clamped(raw).filter(|_| allows_clamping);
-    let value = clamped.clone().or_else(|| key.kind.read(raw)).ok_or_else(|| Error::BadValue {
+    let clamped_value = key.kind.clamped(raw).filter(|_| allows_clamping);
+    let value = clamped_value.clone().or_else(|| key.kind.read(raw)).ok_or_else(|| Error::BadValue {
         place: Some(entry.location.clone()),
         key: entry.key.clone(),
         value: if is_secret { secrets::HIDDEN.to_owned() } else { entry.value.to_string() },
         expected: key.kind.describe(),
     })?;
-    Ok((Entry { value, location: Some(entry.location.clone()) }, clamped.is_some()))
+    Ok((Entry { value, location: Some(entry.location.clone()) }, clamped_value.is_some()))
 }
 
-/// Parses a default from the key table like any other value. Panics if it is invalid; a test parses all defaults.
+/// Parses a default from the table of known keys (`keys/`) like any other value. Panics if it is invalid; a test parses
+/// all defaults.
 pub fn default_value(key: &Key, text: &str) -> Value {
     let value = key.kind.read(&RawValue::Text(text.to_owned()));
     value.unwrap_or_else(|| panic!("the default of {} is not of its kind", key.name))
@@ -208,13 +209,13 @@ impl Substitutions {
             if let ("brokerId", Some(member_number)) = (*name, member_number) {
                 return (*name, member_number.to_string());
             }
-            let written = explicit_entries.get(name).map(|entry| match &entry.value {
+            let explicit_value = explicit_entries.get(name).map(|entry| match &entry.value {
                 RawValue::Text(text) => text.clone(),
                 other => other.to_string(),
             });
             let default = section.key(name).map(|key| key.default);
-            let value = match (written, default) {
-                (Some(written), _) => written,
+            let value = match (explicit_value, default) {
+                (Some(explicit_value), _) => explicit_value,
                 (None, Some(Default::Value(text))) => text.to_owned(),
                 _ => String::new(),
             };

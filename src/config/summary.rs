@@ -53,7 +53,7 @@ pub fn summary(config: &Config) -> String {
     }
     out.push('\n');
     let header = ["BROKER", "CLUSTER", "ROLE", "ADDRESS", "FAST", "HA", "FLUSH", "STORE"].map(str::to_owned);
-    let rows: Vec<[String; 8]> = std::iter::once(header).chain(config.brokers.iter().map(row)).collect();
+    let rows: Vec<[String; 8]> = std::iter::once(header).chain(config.brokers.iter().map(broker_row)).collect();
     write_columns(&mut out, &rows);
     out
 }
@@ -63,7 +63,7 @@ fn write_labeled_line(out: &mut String, name: &str, value: &str) {
     debug_assert!(result.is_ok(), "writing into a String does not fail");
 }
 
-fn row(broker: &Broker) -> [String; 8] {
+fn broker_row(broker: &Broker) -> [String; 8] {
     let flush_disk_type = match broker.store.flush.disk {
         FlushDiskType::Async => "async",
         FlushDiskType::Sync => "sync",

@@ -17,7 +17,7 @@
 //!
 //! 1. The runtime and the I/O pool (`process`), sized once from the configuration.
 //! 2. The embedded NameServer and Controller with their ports, so that brokers can reach them.
-//! 3. The HTTP endpoint's port. It is served as soon as step 5 has begun, so that recovery can be monitored.
+//! 3. The HTTP endpoint's port. Requests are served once step 5 has begun, so that store recovery can be monitored.
 //! 4. The container's admin ports and the Proxy's ports.
 //! 5. All brokers concurrently. Each binds its ports, opens its store, starts to handle requests and registers.
 //!
@@ -112,7 +112,7 @@ pub struct Container {
     http: Option<Server>,
     proxy: Option<Proxy>,
     /// The main admin port and the fast one (`listenPort` - 2, RocketMQ's VIP channel). `None` if the process was
-    /// started with a broker's or a NameServer's configuration file.
+    /// started with a broker's or a NameServer's configuration file instead of a container's.
     ports: Option<[OpenPort; 2]>,
     /// The audit log and the guards that enforce access control on the ports.
     access: Access,
@@ -123,7 +123,7 @@ pub struct Container {
 struct NameServer {
     handle: namesrv::Handle,
     port: OpenPort,
-    /// The ports in `networks.ports`.
+    /// The additional ports for clients of other networks (`networks.ports`).
     network_ports: Vec<OpenPort>,
 }
 
@@ -176,7 +176,7 @@ impl Container {
         if let Some(proxy) = self.proxy {
             proxy.stop().await;
         }
-        let mut unsaved = self.supervisor.stop_all().await;
+        let mut save_failures = self.supervisor.stop_all().await;
         if let Some((Controller { handle, .. }, port)) = self.controller {
             if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, handle.stop()).await.is_err() {
                 tracing::warn!(
@@ -190,7 +190,7 @@ impl Container {
                 port.close().await;
             }
             if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, handle.stop()).await.is_err() {
-                unsaved.push(format!("{NAMESRV_OWNER}: the disk of kvConfigPath is not responding"));
+                save_failures.push(format!("{NAMESRV_OWNER}: the disk of kvConfigPath is not responding"));
             }
         }
         self.dledger_transport.stop().await;
@@ -200,7 +200,7 @@ impl Container {
         if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, self.tasks.ended()).await.is_err() {
             tracing::warn!("some tasks did not stop in time and were abandoned");
         }
-        unsaved
+        save_failures
     }
 }
 

@@ -9,8 +9,8 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
-/// Gives the existing file at `path` new content, and keeps its links, owner and mode. The change is atomic where the
-/// file can be replaced; otherwise the file is overwritten.
+/// Gives the existing file at `path` new content, and keeps its links, owner and mode. The change is atomic where a new
+/// file can be renamed over the old one; otherwise the file is overwritten in place.
 pub(super) fn rewrite(path: &Path, content: &[u8]) -> io::Result<()> {
     let target = fs::canonicalize(path)?;
     let metadata = fs::metadata(&target)?;
@@ -33,8 +33,8 @@ pub(super) fn rewrite(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 fn replace(target: &Path, temporary: &Path, original: &Metadata, content: &[u8]) -> io::Result<()> {
-    // The file may hold secrets, so the copy is private until it has the original's owner and mode.
     let _remove_result = fs::remove_file(temporary);
+    // The file may hold secrets, so the copy is private until it has the original's owner and mode.
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary)?;
     file.write_all(content)?;
     fchown(&file, Some(original.uid()), Some(original.gid()))?;
@@ -44,8 +44,8 @@ fn replace(target: &Path, temporary: &Path, original: &Metadata, content: &[u8])
     File::open(target.parent().ok_or(ErrorKind::InvalidInput)?)?.sync_all()
 }
 
-/// Writes the file in place. If that fails, the old content is restored. That works even on a full disk, because the
-/// old content's blocks are still allocated.
+/// Writes the file in place. If that fails, the old content is restored. Restoring works even on a full disk, because
+/// the old content's blocks are still allocated.
 fn overwrite(target: &Path, content: &[u8]) -> io::Result<()> {
     let original = fs::read(target)?;
     let file = OpenOptions::new().write(true).open(target)?;

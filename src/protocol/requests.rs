@@ -50,10 +50,11 @@ impl Lane {
     }
 }
 
-/// The capability that a broker needs in order to serve a request. The table below shows whether a broker has it while
-/// it is pre-online, a slave, or in a DLedger group. In short, `GiveBack` is for send-backs, `Lock` for queue locks and
-/// POP, `Tables` for changes to topics and groups, `Rewind` for offset resets, `Position` for consumer offset queries,
-/// `Ends` for min and max offset queries, and `Source` for metadata replication.
+/// The capability that a broker needs in order to serve a request. The table below shows whether a broker has each
+/// capability while it is pre-online, a slave, or in a DLedger group. `GiveBack` is needed for send-backs, `Lock` for
+/// queue locks and POP, `Tables` for changes to topics and groups, and `Rewind` for offset resets. `Position` is needed
+/// for consumer offset queries, `Ends` for queries of the queue bounds (min and max offset), and `Source` for serving
+/// metadata to other replicas.
 ///
 /// ```text
 ///            pre-online        slave                        member of a DLedger group
@@ -107,13 +108,13 @@ pub use self::Requirement as Needs;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Permission {
-    /// The code has no rule, so it is refused.
+    /// The request code has no access rule, so the request is refused.
     Refused,
     /// A route or cluster query, which clients make before they contact a broker.
     Route,
     /// Every authenticated user may make the request. Its handler limits what the user gets.
     Any,
-    /// Pub on the topic, or Sub on the group for its retry topic.
+    /// Pub on the topic. Sending to a group's retry topic needs Sub on that group instead.
     Pub,
     /// Sub.
     Sub,
@@ -210,6 +211,7 @@ table! {
     /// Java: `BrokerController.registerProcessor`, `AdminBrokerProcessor`.
     broker {
         // The columns are request code, `Permission`, `Lane` and `Requirement`.
+
         // Producers and consumers
         SEND_MESSAGE                             | Pub           | Send    | Write;
         SEND_MESSAGE_V2                          | Pub           | Send    | Write;

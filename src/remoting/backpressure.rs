@@ -2,8 +2,8 @@
 //!
 //! The size of a pull response is known only after its messages have been read, and a consumer pulls all its queues at
 //! once. A store read therefore waits here until the peer has received most of its earlier responses. While a request
-//! waits, no memory is used for its response. The budget is the process-wide limit on response bytes that are not
-//! written yet.
+//! waits, no memory is used for its response. "The budget" in this file is the process-wide limit on response bytes
+//! that are not yet written to a socket.
 
 use std::collections::VecDeque;
 
@@ -32,9 +32,10 @@ pub(super) struct ReadThrottle {
 /// The limits on the response bytes held for a peer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadLimits<'b> {
-    /// No further reads start for a peer that holds this many bytes.
+    /// No further reads start while this many bytes are held for the peer: queued, reserved or charged.
     pub(super) per_peer_bytes: usize,
-    /// The budget of all peers. A peer starts no read while it holds more bytes than are still free in this budget.
+    /// The budget of all peers. No read starts for a peer while more bytes are held for it than are still free in this
+    /// budget.
     pub(super) shared: &'b Budget,
 }
 
@@ -61,9 +62,9 @@ impl Default for ReadThrottle {
 }
 
 impl ReadThrottle {
-    /// Returns whether a read may begin for a peer that has `queued` bytes waiting to be written.
-    pub(super) fn permission(&self, queued: usize, limits: ReadLimits<'_>) -> ReadPermission {
-        let (held, available) = (queued + self.reserved + self.charged_bytes, limits.shared.available());
+    /// Returns whether a read may begin for a peer that has `queued_bytes` waiting to be written.
+    pub(super) fn permission(&self, queued_bytes: usize, limits: ReadLimits<'_>) -> ReadPermission {
+        let (held, available) = (queued_bytes + self.reserved + self.charged_bytes, limits.shared.available());
         if held >= limits.per_peer_bytes {
             ReadPermission::WaitForPeer
         } else if available == 0 || held > available {
@@ -74,8 +75,8 @@ impl ReadThrottle {
     }
 
     /// Begins a read if it need not wait. Returns whether it did.
-    pub(super) fn try_begin(&mut self, queued: usize, limits: ReadLimits<'_>) -> bool {
-        let is_granted = self.waiters.is_empty() && self.permission(queued, limits) == ReadPermission::Granted;
+    pub(super) fn try_begin(&mut self, queued_bytes: usize, limits: ReadLimits<'_>) -> bool {
+        let is_granted = self.waiters.is_empty() && self.permission(queued_bytes, limits) == ReadPermission::Granted;
         if is_granted {
             self.reserve(limits);
         }
@@ -83,8 +84,8 @@ impl ReadThrottle {
     }
 
     /// Begins a read and returns `None`, or queues it and returns a receiver that fires when it may begin.
-    pub(super) fn begin(&mut self, queued: usize, limits: ReadLimits<'_>) -> Option<oneshot::Receiver<()>> {
-        if self.try_begin(queued, limits) {
+    pub(super) fn begin(&mut self, queued_bytes: usize, limits: ReadLimits<'_>) -> Option<oneshot::Receiver<()>> {
+        if self.try_begin(queued_bytes, limits) {
             return None;
         }
         let (grant, receiver) = oneshot::channel();
@@ -93,9 +94,9 @@ impl ReadThrottle {
     }
 
     /// Begins the waiting reads that may now proceed and returns their senders, which the caller must notify.
-    pub(super) fn grant_waiting(&mut self, queued: usize, limits: ReadLimits<'_>) -> Vec<oneshot::Sender<()>> {
+    pub(super) fn grant_waiting(&mut self, queued_bytes: usize, limits: ReadLimits<'_>) -> Vec<oneshot::Sender<()>> {
         let mut granted = Vec::new();
-        while !self.waiters.is_empty() && self.permission(queued, limits) == ReadPermission::Granted {
+        while !self.waiters.is_empty() && self.permission(queued_bytes, limits) == ReadPermission::Granted {
             self.reserve(limits);
             granted.extend(self.waiters.pop_front());
         }
@@ -108,9 +109,9 @@ impl ReadThrottle {
         limits.shared.acquire(self.response_bytes_estimate);
     }
 
-    /// Ends a read and releases its reservation, taken to be the average of all reads in progress. `bytes_read` is the
-    /// size of the response, if any. It only updates the estimate for the next read; this method does not charge it to
-    /// the budget.
+    /// Ends a read and releases its reservation. Reservations are not tracked per read, so the amount released is the
+    /// average over all reads in progress. `bytes_read` is the size of the response, if any. It only updates the
+    /// estimate for the next read; this method does not charge it to the budget.
     pub(super) fn end(&mut self, bytes_read: Option<usize>, shared: &Budget) {
         let reserved = self.reserved / self.in_flight;
         self.in_flight -= 1;
@@ -155,11 +156,11 @@ mod tests {
 
     /// Simulates a peer that requests 40 responses at once and receives them one by one. Returns the peak of queued
     /// bytes.
-    fn peak_queued_bytes(response_bytes: usize, limit: usize) -> usize {
-        let budget = Budget::new(limit);
+    fn peak_queued_bytes(response_bytes: usize, budget_bytes: usize) -> usize {
+        let budget = Budget::new(budget_bytes);
         let limits = ReadLimits { per_peer_bytes: MIB, shared: &budget };
-        let (mut throttle, mut queued, mut peak) = (ReadThrottle::default(), 0, 0);
-        let mut grants: Vec<_> = (0..40).map(|_| throttle.begin(queued, limits)).collect();
+        let (mut throttle, mut queued_bytes, mut peak) = (ReadThrottle::default(), 0, 0);
+        let mut grants: Vec<_> = (0..40).map(|_| throttle.begin(queued_bytes, limits)).collect();
         for _ in 0..40 {
             // All granted reads complete, and then the peer receives one response.
             grants.retain_mut(|grant| {
@@ -167,15 +168,15 @@ mod tests {
                 if is_granted {
                     throttle.end(Some(response_bytes), &budget);
                     budget.acquire(response_bytes);
-                    queued += response_bytes;
+                    queued_bytes += response_bytes;
                 }
                 !is_granted
             });
-            peak = peak.max(queued);
-            assert!(queued > 0, "deadlock: no read is granted and no response is queued");
-            queued -= response_bytes;
+            peak = peak.max(queued_bytes);
+            assert!(queued_bytes > 0, "deadlock: no read is granted and no response is queued");
+            queued_bytes -= response_bytes;
             budget.release(response_bytes);
-            throttle.grant_waiting(queued, limits).into_iter().for_each(|grant| grant.send(()).unwrap());
+            throttle.grant_waiting(queued_bytes, limits).into_iter().for_each(|grant| grant.send(()).unwrap());
         }
         assert_eq!(budget.used(), 0);
         peak
@@ -186,6 +187,7 @@ mod tests {
         assert_eq!(peak_queued_bytes(64 << 10, 64 * MIB), MIB);
         // The first sixteen reads start before the response size is known.
         assert_eq!(peak_queued_bytes(4 * MIB, 64 * MIB), 16 * 4 * MIB);
+        // With a small budget, reads stop once the peer's responses take more than half of it.
         assert_eq!(peak_queued_bytes(64 << 10, 256 << 10), 3 * (64 << 10));
     }
 }

@@ -1,4 +1,5 @@
-//! The bytes that a queued command counts against the memory budgets, and the frame length check.
+//! The size of a command: the bytes that it counts against the memory budgets while it is queued, and whether it fits
+//! into one frame.
 
 use crate::protocol::codes::response;
 use crate::protocol::command::{Command, FLAG_RESPONSE};

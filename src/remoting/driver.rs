@@ -10,8 +10,8 @@
 //! draining connection reads no more requests and finishes its responses before a shutdown. A budget is a process-wide
 //! memory limit; there is one each for partially received frames, requests in flight and unwritten output.
 //!
-//! One poll function is used instead of separate reader and writer tasks. A connection then costs one task and one
-//! wakeup per batch, and pausing reads while the peer does not read is a simple condition.
+//! One poll function is used instead of separate reader and writer tasks. A connection then costs one task, and one
+//! wakeup per batch. It is also easy to stop reading requests while the peer does not read its responses.
 
 use std::io;
 use std::sync::Arc;
@@ -65,12 +65,14 @@ pub(super) struct Driver {
 /// The result of an attempt to read and dispatch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReadState {
+    /// Bytes were read or frames were dispatched, so the task continues without parking.
     Progress,
     /// No data is available; the socket wakes the task when there is.
     Empty,
-    /// Too many requests in flight; the outbox wakes the task.
+    /// The connection has too many requests in flight; the outbox wakes the task when there is capacity again.
     InflightLimit,
-    /// Reading is paused until the socket becomes writable or the budget has capacity.
+    /// Reading is paused until the socket becomes writable or a budget has capacity, or because the connection is
+    /// draining.
     Paused,
 }
 
@@ -114,8 +116,8 @@ impl Driver {
         loop {
             let mut work = self.connection.take_work(std::mem::take(&mut self.written_bytes), &mut self.socket);
             for grant in work.granted_reads.drain(..) {
-                // Each grant lets a throttled store read begin. Sending it fails only if the waiting task has ended
-                // because the process is stopping.
+                // Each grant starts a store read that `backpressure.rs` has held back. Sending it fails only if the
+                // waiting task has ended because the process is stopping.
                 let _send_result = grant.send(());
             }
             if let Some(reason) = work.closing.or(work.drained.then_some(CloseReason::Stopped)) {
@@ -152,15 +154,15 @@ impl Driver {
         }
         self.reservation.poll(context);
         owned_socket(&mut self.socket)?.outbound.append(commands, self.connection.counters());
-        let blocked = self.write(context)?;
+        let is_socket_full = self.write(context)?;
         let pause_bytes = self.connection.transport().limits().outbox_pause_bytes;
         let read_state =
-            if draining || (blocked && queued_bytes > pause_bytes) { ReadState::Paused } else { self.read(context)? };
+            if draining || (is_socket_full && queued_bytes > pause_bytes) { ReadState::Paused } else { self.read(context)? };
         if read_state == ReadState::Progress {
             return Ok(true);
         }
         let park = ParkRequest {
-            wake_on_commands: !blocked,
+            wake_on_commands: !is_socket_full,
             wake_on_capacity: read_state == ReadState::InflightLimit,
             draining,
             written: std::mem::take(&mut self.written_bytes),
@@ -225,9 +227,9 @@ impl Driver {
 
     /// Passes complete frames to the service while there is capacity. Returns `Empty` when no complete frame is left.
     fn dispatch_frames(&mut self, context: &mut Context<'_>) -> Result<ReadState, CloseReason> {
-        let mut dispatched = 0;
+        let mut dispatched_count = 0;
         let read_state = loop {
-            if dispatched == DISPATCH_BATCH_MAX {
+            if dispatched_count == DISPATCH_BATCH_MAX {
                 break ReadState::Progress;
             }
             if !self.connection.has_request_capacity() {
@@ -243,13 +245,13 @@ impl Driver {
             }
             match self.inbound.next() {
                 Ok(Decoded::Frame { command, length }) => {
-                    dispatched += 1;
+                    dispatched_count += 1;
                     self.count_frame();
                     deliver(&self.connection, &*self.service, command, length);
                     self.reservation.release();
                 }
                 Ok(Decoded::Unreadable(frame)) => {
-                    dispatched += 1;
+                    dispatched_count += 1;
                     self.count_frame();
                     self.reject_unreadable(*frame);
                     self.reservation.release();
@@ -270,12 +272,12 @@ impl Driver {
                 Err(error) => return Err(self.on_decode_error(&error)),
             }
         };
-        self.inbound.compact_and_account(dispatched > 0, self.connection.inbound_budgets());
+        self.inbound.compact_and_account(dispatched_count > 0, self.connection.inbound_budgets());
         self.connection
             .activity()
             .has_partial_frame
             .store(read_state == ReadState::Empty && !self.inbound.is_empty(), Ordering::Relaxed);
-        Ok(if dispatched > 0 && read_state != ReadState::Empty { ReadState::Progress } else { read_state })
+        Ok(if dispatched_count > 0 && read_state != ReadState::Empty { ReadState::Progress } else { read_state })
     }
 
     /// Pauses reading until memory is available. Clears `has_partial_frame`, so that the wait is not blamed on the peer
@@ -304,7 +306,7 @@ impl Driver {
             );
         }
         let Some(envelope) = envelope else { return };
-        let failure = |what| Command {
+        let error_response = |what| Command {
             code: response::SYSTEM_ERROR,
             opaque: envelope.opaque,
             flag: FLAG_RESPONSE,
@@ -312,9 +314,9 @@ impl Driver {
             ..Command::default()
         };
         if envelope.is_response() {
-            deliver(connection, &*self.service, failure("response"), 0);
+            deliver(connection, &*self.service, error_response("response"), 0);
         } else {
-            ReplySlot::new(connection.clone(), &envelope, 0).respond(failure("request"));
+            ReplySlot::new(connection.clone(), &envelope, 0).respond(error_response("request"));
         }
     }
 
@@ -353,7 +355,7 @@ impl Driver {
                 remote = %self.connection.remote(),
                 local = %self.connection.local(),
                 %error,
-                hint = hint(error),
+                hint = decode_error_hint(error),
                 "closing connection, the bytes are not RocketMQ remoting"
             );
         }
@@ -366,7 +368,7 @@ fn owned_socket(socket: &mut Option<Box<BufferedSocket>>) -> Result<&mut Buffere
     socket.as_deref_mut().ok_or(CloseReason::Panicked)
 }
 
-fn hint(error: &DecodeError) -> &'static str {
+fn decode_error_hint(error: &DecodeError) -> &'static str {
     match error {
         DecodeError::Frame(FrameError::Tls) => "the client uses TLS, which this port does not offer",
         DecodeError::Frame(FrameError::OtherProtocol { .. }) => {

@@ -27,11 +27,11 @@ pub struct Transport {
     server_reserve: Arc<ConnectionLimit>,
     /// The number of lanes that share the request budget; see `set_lane_count`.
     lane_count: AtomicUsize,
-    /// Bytes reserved for large requests that are still being received.
+    /// Bytes that admission control has reserved for large requests that are still being received.
     pub(super) reserved_request_bytes: AtomicUsize,
     /// Bytes of requests in flight.
     pub(super) request_budget: Budget,
-    /// Bytes of big frames that have not arrived completely.
+    /// Bytes of the receive buffers of big frames (64 KiB or more) that have not arrived completely.
     pub(super) partial_frame_budget: Budget,
     /// Bytes of all other receive buffers, which hold small frames or the start of a big one.
     pub(super) small_buffer_budget: Budget,
@@ -127,9 +127,9 @@ impl Transport {
     /// Sets the number of lanes that share [`Limits::request_bytes`]. A lane is one class of requests at one server
     /// (such as a broker or the NameServer), and has its own admission limit.
     ///
-    /// A quarter of the bytes is divided equally among the lanes as their guaranteed minimum. A lane's limit is the
-    /// larger of that minimum and the unused part of the other three quarters. That unused part shrinks as the lane
-    /// fills, so a single busy lane reaches its limit at about half of the three quarters, and stalled lanes never take
+    /// A quarter of the bytes is divided equally among the lanes as their guaranteed minimum. The rest is a shared
+    /// pool. A lane's limit is the free space in that pool, but at least its minimum. The free space shrinks as the
+    /// lane fills, so a single busy lane reaches its limit at about half of the pool, and stalled lanes never take
     /// everything.
     pub fn set_lane_count(&self, lane_count: usize) {
         self.lane_count.store(lane_count.max(1), Ordering::SeqCst);
@@ -185,8 +185,8 @@ impl Transport {
         is_trusted
     }
 
-    /// Wakes all connections that wait for budget. These budgets do not wake their waiters at every release, so this is
-    /// called periodically to keep any from waiting forever.
+    /// Wakes all connections that wait for the partial frame budget or the outbound budget. These two do not wake their
+    /// waiters at every release, so this is called periodically to keep a connection from waiting forever.
     pub(super) fn wake_waiters(&self) {
         self.partial_frame_budget.wake_waiters();
         self.outbound_budget.wake_waiters();

@@ -73,11 +73,11 @@ fn heartbeat_with_topics(topics: usize) -> Command {
 #[test]
 fn a_large_heartbeat_is_decoded_outside_the_turn() {
     let mut broker = TestBroker::new();
-    let reads = broker.reads;
-    let (id, decoded) = broker.send_in_single_turn(heartbeat_with_topics(5_000));
+    let reads_before = broker.reads;
+    let (id, decode_results) = broker.send_in_single_turn(heartbeat_with_topics(5_000));
     assert!(broker.take_response(id).is_none());
-    assert_eq!(broker.reads, reads, "decoding must not run as a store read, which a hung disk could delay");
-    decoded.into_iter().for_each(|event| broker.handle_event(event));
+    assert_eq!(broker.reads, reads_before, "decoding must not run as a store read, which a hung disk could delay");
+    decode_results.into_iter().for_each(|event| broker.handle_event(event));
     assert_eq!(broker.take_response(id).unwrap().code, 0);
     assert_eq!(broker.machine.core.clients.consumers.get("g").unwrap().subscriptions.len(), 5_000);
     assert_eq!(take_notified_connections(&mut broker), [1]);
@@ -88,10 +88,10 @@ fn a_large_heartbeat_is_decoded_outside_the_turn() {
 fn a_large_heartbeat_has_no_effect_if_its_connection_closes_during_decoding() {
     let mut broker = TestBroker::new();
     let id = RequestId(u64::MAX);
-    let decoded =
+    let decode_results =
         broker.single_turn(vec![Event::Request { id, client: client(1), command: heartbeat_with_topics(5_000) }]);
     broker.handle_event(Event::ConnectionClosed(ConnectionId(1)));
-    decoded.into_iter().for_each(|event| broker.handle_event(event));
+    decode_results.into_iter().for_each(|event| broker.handle_event(event));
     assert!(broker.take_response(id).is_some());
     assert!(broker.machine.core.clients.consumers.get("g").is_none());
 }
@@ -101,7 +101,7 @@ fn later_requests_of_a_connection_do_not_overtake_a_large_heartbeat() {
     let unregister = || command(UNREGISTER_CLIENT, &[("clientID", "a"), ("consumerGroup", "g")], "");
     // Each case has the later requests, whether the connection then closes, and the group's final number of
     // subscriptions (`None` if the group is gone).
-    for (later, closes, expected) in [
+    for (later_requests, connection_closes, expected) in [
         (vec![unregister()], false, None),
         (vec![heartbeat_with_topics(1)], false, Some(1)),
         (vec![unregister(), heartbeat_with_topics(2)], false, Some(2)),
@@ -109,14 +109,14 @@ fn later_requests_of_a_connection_do_not_overtake_a_large_heartbeat() {
         (vec![unregister(), heartbeat_with_topics(1)], true, None),
     ] {
         let mut broker = TestBroker::new();
-        let ids: Vec<_> = (1_000..).map(RequestId).take(1 + later.len()).collect();
+        let ids: Vec<_> = (1_000..).map(RequestId).take(1 + later_requests.len()).collect();
         let mut requests = std::iter::once(heartbeat_with_topics(5_000))
-            .chain(later)
+            .chain(later_requests)
             .zip(&ids)
             .map(|(command, id)| Event::Request { id: *id, client: client(1), command });
-        let decoded = broker.single_turn(vec![requests.next().unwrap()]);
-        let close = closes.then_some(Event::ConnectionClosed(ConnectionId(1)));
-        requests.chain(close).chain(decoded).for_each(|event| broker.handle_event(event));
+        let decode_results = broker.single_turn(vec![requests.next().unwrap()]);
+        let close = connection_closes.then_some(Event::ConnectionClosed(ConnectionId(1)));
+        requests.chain(close).chain(decode_results).for_each(|event| broker.handle_event(event));
         assert!(ids.iter().all(|id| broker.take_response(*id).unwrap().code == 0));
         let clients = &broker.machine.core.clients;
         assert_eq!(clients.consumers.get("g").map(|group| group.subscriptions.len()), expected);
@@ -142,17 +142,18 @@ fn clients_without_heartbeats_are_disconnected() {
     broker.heartbeat(2, "g", &["t"]);
     broker.recorded_actions.clear();
     broker.advance_millis(20_000);
-    let closed = broker
+    let is_disconnected = broker
         .recorded_actions
         .iter()
         .any(|action| matches!(action, Action::Disconnect { connection: ConnectionId(1), .. }));
-    assert!(closed);
+    assert!(is_disconnected);
     assert_eq!(take_notified_connections(&mut broker), [2]);
 }
 
 #[test]
 fn a_queue_lock_is_held_by_one_client_at_a_time() {
     let mut broker = TestBroker::new();
+    // Sends a lock or unlock request from `client`, and compares the response body with `expected`.
     let mut check = |client: &str, code: i32, expected: &str| {
         let body = format!(
             r#"{{"clientId":"{client}","consumerGroup":"g","mqSet":[{{"brokerName":"b","queueId":0,"topic":"t"}}]}}"#

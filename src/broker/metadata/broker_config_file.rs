@@ -41,11 +41,11 @@ impl Remarks {
 #[derive(Debug, Default)]
 pub struct ConfigFileWrites {
     /// The changes that are not yet in the file. Only the newest change of each key is kept.
-    unsaved: Vec<Change>,
+    unsaved_changes: Vec<Change>,
     /// The changes that the current write is saving.
-    writing: Option<Vec<Change>>,
+    changes_being_written: Option<Vec<Change>>,
     /// Requests that wait for the current write.
-    waiting: Vec<(RequestId, Remarks)>,
+    waiting_for_current_write: Vec<(RequestId, Remarks)>,
     /// Requests that wait for the next write.
     waiting_for_next_write: Vec<(RequestId, Remarks)>,
 }
@@ -61,10 +61,10 @@ impl ConfigFileWrites {
         effects: &mut dyn Effects<MetadataEffect>,
     ) {
         for change in changes.into_iter().filter(|change| change.file.is_some()) {
-            self.unsaved.retain(|pending| pending.key != change.key);
-            self.unsaved.push(change);
+            self.unsaved_changes.retain(|pending| pending.key != change.key);
+            self.unsaved_changes.push(change);
         }
-        if self.unsaved.is_empty() {
+        if self.unsaved_changes.is_empty() {
             effects.push(MetadataEffect::Reply { to: request_id, response: remarks.into_response(&Ok(())) });
         } else {
             self.waiting_for_next_write.push((request_id, remarks));
@@ -74,9 +74,9 @@ impl ConfigFileWrites {
 
     /// Responds to the requests that waited for the finished write, and starts the next write if one is needed.
     pub fn on_written(&mut self, result: Result<(), String>, effects: &mut dyn Effects<MetadataEffect>) {
-        let written = self.writing.take().unwrap_or_default();
+        let written = self.changes_being_written.take().unwrap_or_default();
         if result.is_ok() {
-            self.unsaved.retain(|change| !written.contains(change));
+            self.unsaved_changes.retain(|change| !written.contains(change));
         }
         self.respond_to_waiting(&result, effects);
         if !self.waiting_for_next_write.is_empty() {
@@ -85,27 +85,27 @@ impl ConfigFileWrites {
     }
 
     fn start_write(&mut self, effects: &mut dyn Effects<MetadataEffect>) {
-        if self.writing.is_some() {
+        if self.changes_being_written.is_some() {
             return;
         }
-        self.waiting = std::mem::take(&mut self.waiting_for_next_write);
+        self.waiting_for_current_write = std::mem::take(&mut self.waiting_for_next_write);
         let Some(path) = self.path() else {
             // The previous write already saved every change.
             self.respond_to_waiting(&Ok(()), effects);
             return;
         };
-        self.writing = Some(self.unsaved.clone());
-        effects.push(MetadataEffect::RewriteConfig { path, changes: self.unsaved.clone() });
+        self.changes_being_written = Some(self.unsaved_changes.clone());
+        effects.push(MetadataEffect::RewriteConfig { path, changes: self.unsaved_changes.clone() });
     }
 
     fn respond_to_waiting(&mut self, write_result: &Result<(), String>, effects: &mut dyn Effects<MetadataEffect>) {
-        for (to, remarks) in self.waiting.drain(..) {
+        for (to, remarks) in self.waiting_for_current_write.drain(..) {
             effects.push(MetadataEffect::Reply { to, response: remarks.into_response(write_result) });
         }
     }
 
     fn path(&self) -> Option<PathBuf> {
-        self.unsaved.iter().find_map(|change| change.file.clone())
+        self.unsaved_changes.iter().find_map(|change| change.file.clone())
     }
 }
 

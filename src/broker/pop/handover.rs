@@ -33,7 +33,7 @@ const HANDOVER_ACKS_MAX: usize = 10_000;
 pub(super) struct HandoverRecord {
     record: ReviveRecord,
     /// For a checkpoint, its group's committed offset at the slave, once the slave has reported it.
-    committed: Option<QueueOffset>,
+    committed_at_slave: Option<QueueOffset>,
 }
 
 impl PopState {
@@ -54,31 +54,31 @@ impl PopState {
     /// # Errors
     /// If `records` is not a sequence of valid revive records.
     pub fn receive_handover(&mut self, address: &str, records: &[u8], turn: &Turn) -> Result<(), String> {
-        let read = record::records(records, BodyCrc::Check).map(|stored| {
+        let parsed_records = record::records(records, BodyCrc::Check).map(|stored| {
             let stored = stored.map_err(|error| error.to_string())?;
             let record =
                 ReviveRecord::read(&stored, &turn.identity.name, turn.time).map_err(|error| error.to_string())?;
-            Ok(HandoverRecord { record, committed: None })
+            Ok(HandoverRecord { record, committed_at_slave: None })
         });
-        self.handovers.insert(address.to_owned(), read.collect::<Result<_, String>>()?);
+        self.handovers.insert(address.to_owned(), parsed_records.collect::<Result<_, String>>()?);
         Ok(())
     }
 
     /// Notes, for each checkpoint received from the slave at `address`, the group's committed offset at that slave. The
     /// slave reports its `offsets` after the handover.
     pub fn record_slave_offsets(&mut self, address: &str, offsets: &ConsumerOffsets) {
-        for HandoverRecord { record, committed } in self.handovers.get_mut(address).into_iter().flatten() {
+        for HandoverRecord { record, committed_at_slave } in self.handovers.get_mut(address).into_iter().flatten() {
             if let ReviveRecord::Checkpoint { checkpoint, .. } = record {
-                *committed = offsets.committed(&checkpoint.key.queue.topic_group, checkpoint.key.queue.id);
+                *committed_at_slave = offsets.committed(&checkpoint.key.queue.topic_group, checkpoint.key.queue.id);
             }
         }
     }
 }
 
 impl PopService {
-    /// On an acting master, remembers an ack for the handover if the message was popped from the real master. Such a
-    /// message is recognized by its lease's `revive_position`, because only the real master can write a checkpoint to
-    /// the revive topic.
+    /// On an acting master, remembers an ack for the handover if the message was popped from the real master. Only such
+    /// a message has a lease with a `revive_position`, because only the real master can write a checkpoint to the
+    /// revive topic.
     pub fn record_ack_for_master(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if !self.can_write
             && self.acks_for_master.len() < HANDOVER_ACKS_MAX
@@ -103,10 +103,10 @@ impl PopService {
         Some(bytes.freeze())
     }
 
-    /// Applies a record that the slave could not write.
+    /// On the returning master, applies a record that the slave has handed over.
     pub fn apply_handover_record(
         &mut self,
-        HandoverRecord { record, committed }: HandoverRecord,
+        HandoverRecord { record, committed_at_slave }: HandoverRecord,
         cx: &mut Context<'_>,
     ) {
         match record {
@@ -114,7 +114,7 @@ impl PopService {
                 // If the group's offset is lower here than at the slave, the group was reset or deleted without the
                 // slave's knowledge, and the checkpoint is ignored.
                 let GroupQueue { topic_group, id } = &checkpoint.key.queue;
-                if committed.is_some() && cx.offsets.committed(topic_group, *id) >= committed {
+                if committed_at_slave.is_some() && cx.offsets.committed(topic_group, *id) >= committed_at_slave {
                     self.apply_handover_checkpoint(*checkpoint, next, cx);
                 }
             }
@@ -129,6 +129,8 @@ impl PopService {
         }
     }
 
+    /// Adds a slave's checkpoint to this master's state. `next` is the slave's next offset to pop in the checkpoint's
+    /// queue.
     fn apply_handover_checkpoint(&mut self, mut checkpoint: Checkpoint, next: QueueOffset, cx: &mut Context<'_>) {
         let CheckpointKey { queue, pop_time, .. } = checkpoint.key.clone();
         // Ignore the checkpoint if the slave has popped messages that this master does not have.
@@ -138,14 +140,14 @@ impl PopService {
         self.init_cursor_from_committed(&queue, cx);
         let cursor = self.leases.cursor_mut(&queue);
         cursor.next = cursor.next.max(next);
+        // Skip the messages for which this master already has a lease from the same pop or a later one.
         checkpoint.leases.retain(|lease| self.pop_time_of(&queue, lease.offset) < Some(pop_time));
         if !checkpoint.leases.is_empty() {
             checkpoint.key.revive_queue = DEFAULT_REVIVE_QUEUE;
             self.add_checkpoint(Checkpoint { acks_due_by: None, ..checkpoint });
         }
-        // Delay the offset commit until the next periodic commit round (`inflight/offset_commit.rs`), because a
-        // checkpoint that is yet to be applied may hold in-flight messages at lower offsets, which the commit must not
-        // pass.
+        // Delay the offset commit until the next periodic commit round (`inflight/offset_commit.rs`). Later checkpoints
+        // of this handover may hold in-flight messages at lower offsets, and the committed offset must not pass those.
         self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
         self.on_cursor_moved(&queue, cx);
     }

@@ -15,7 +15,7 @@ pub(crate) fn broker_with_topic(config_lines: &str) -> TestBroker {
     broker
 }
 
-/// Creates or updates a topic, with some header fields changed.
+/// Creates or updates a topic, with `changes` overriding the default header fields of the request.
 pub(crate) fn update_topic(broker: &mut TestBroker, topic: &str, changes: &[(&str, &str)]) {
     let fields = [&topic_fields(topic), changes].concat();
     assert_eq!(broker.call(request::UPDATE_AND_CREATE_TOPIC, &fields, "").code, 0);
@@ -52,10 +52,11 @@ pub(crate) fn advance_seconds(broker: &mut TestBroker, seconds: i64) {
     (0..2 * seconds).for_each(|_| broker.advance_millis(500));
 }
 
-/// Makes retention delete the first commit log file. Messages in it that still await delivery are first appended to the
-/// log again. Advances the simulated time by 90 s.
+/// Makes retention delete the first commit log file. The broker first copies the file's pending records, such as
+/// undelivered delayed messages, to the end of the log. Advances the simulated time by 90 s.
 #[expect(clippy::disallowed_methods, reason = "the test makes a file old")]
 pub(crate) fn expire_first_file(broker: &mut TestBroker) {
+    // Write past the end of the first file, because retention never deletes the newest one.
     while broker.machine.store.written().0 < 1_100_000 {
         broker.produce("filler", 0, &"x".repeat(2_000), "");
     }

@@ -33,7 +33,8 @@ use crate::store::{Appended, NewMessage};
 const HALVES_PER_STEP_MAX: usize = 64;
 /// The pause between two steps of a round. A Java producer drops check requests when 2,000 are waiting.
 const STEP_MILLIS: i64 = 10;
-/// The pause between two rescue rounds, which applies if a round did not copy all expiring half messages.
+/// The minimum interval between the starts of two rescue rounds. Another round is needed if the previous one did not
+/// copy all expiring half messages.
 const RESCUE_INTERVAL_MILLIS: i64 = 1_000;
 
 #[derive(Default)]
@@ -45,7 +46,8 @@ pub(super) struct Checker {
     running: Option<CheckRound>,
     /// The number of reads and escapes in progress.
     in_flight: usize,
-    /// Copies of half messages whose check request is sent once they are dispatched.
+    /// The checks to send, each with its half message (normally a new copy) and that message's location in the store. A
+    /// check is sent once its message is dispatched.
     pending_checks: VecDeque<(NewMessage, Appended)>,
     /// The number of rounds that sent checks without making a copy. `next_check` picks a producer by a half message's
     /// check count, which such rounds do not increase. It therefore adds this number, so that each round still asks the
@@ -87,7 +89,7 @@ impl Checker {
     pub(super) fn checks_deadline(&self, turn: &Turn) -> Option<Moment> {
         self.pending_checks
             .front()
-            .filter(|(_, stored)| stored.end <= turn.view.dispatched())
+            .filter(|(_, location)| location.end <= turn.view.dispatched())
             .map(|_| turn.time.steady.plus(STEP_MILLIS))
     }
 
@@ -123,25 +125,25 @@ impl Transactions {
         });
         // An acting master reports its progress to the real master as a single offset, below which all half messages
         // count as forwarded. It must therefore forward them one at a time and skip none.
-        let is_acting = self.role == TransactionRole::ActingMaster;
-        if !is_acting && !round.is_rescue && turn.view.bytes_available_for_pending_work() == 0 {
+        let is_acting_master = self.role == TransactionRole::ActingMaster;
+        if !is_acting_master && !round.is_rescue && turn.view.bytes_available_for_pending_work() == 0 {
             // The disk is too full to store the producers' decisions.
             return self.checker.finish_round(turn);
         }
         let is_due = |half: &&OpenHalf| round.is_rescue || half.due <= now;
-        let due = self
+        let due_halves = self
             .table
             .iter_after(round.last_visited)
-            .take_while(|half| half.physical < round.end && (!is_acting || is_due(half)))
+            .take_while(|half| half.physical < round.end && (!is_acting_master || is_due(half)))
             .filter(is_due);
-        // A broker finds the open transactions by replaying part of its commit log when it takes over. An inherited
-        // half message may look open only because its commit record is outside the replayed range, so its outcome is
-        // looked up in the key index in two cases. If it is a copy, a Java broker may have made the copy after the
-        // commit, and the commit lies before the range. On an acting master, the commit may also lie after the range.
-        let lookups: Vec<_> = due
-            .take(if is_acting { 1 } else { HALVES_PER_STEP_MAX })
+        // A broker that takes over finds the open transactions by replaying part of its commit log. An inherited half
+        // message therefore looks open if its commit record is outside the replayed range. The commit may lie before
+        // the range if the half message is a copy, because a Java broker may copy it after the commit. On an acting
+        // master, the commit may also lie after the range. In both cases, the outcome is looked up in the key index.
+        let lookups: Vec<_> = due_halves
+            .take(if is_acting_master { 1 } else { HALVES_PER_STEP_MAX })
             .map(|half| {
-                let needs_outcome = half.is_inherited && (half.is_copy || is_acting);
+                let needs_outcome = half.is_inherited && (half.is_copy || is_acting_master);
                 (half.offset, HalfLookup { physical: half.physical, needs_outcome })
             })
             .collect();
@@ -159,8 +161,9 @@ impl Transactions {
         self.checker.next_rescue = self.checker.next_round;
     }
 
-    /// Returns whether no half message is being read or forwarded to another master, and the transaction checkpoint
-    /// covers all those that were forwarded.
+    /// Returns whether the checker has no unfinished work: no half message is being read or forwarded to another
+    /// master, and the transaction checkpoint (the offset at which a replay begins) has passed all forwarded ones. The
+    /// checkpoint is not considered during a replay.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.checker.in_flight == 0 && (self.replay.is_some() || self.checkpoints.next_deadline().is_none())
@@ -201,33 +204,33 @@ impl Transactions {
         }
         let is_rescue = self.checker.running.is_some_and(|round| round.is_rescue);
         let mut free_bytes = turn.view.bytes_available_for_sends();
-        for (offset, stored) in halves {
-            let bytes = stored.as_ref().map_or(0, |stored| record::size_of(&stored.message.as_record()));
+        for (offset, stored_half) in halves {
+            let bytes = stored_half.as_ref().map_or(0, |stored_half| record::size_of(&stored_half.message.as_record()));
             free_bytes = free_bytes.saturating_sub(bytes as u64);
-            if stored.is_none() && self.table.get(offset).is_some() {
+            if stored_half.is_none() && self.table.get(offset).is_some() {
                 tracing::error!(broker = %turn.identity, %offset, "the half message of an open transaction is gone");
             }
-            let stored = stored.filter(|stored| stored.outcome != TransactionOutcome::Committed);
-            let queue = stored.as_ref().zip(self.table.get(offset)).map(|(stored, half)| {
+            let stored_half = stored_half.filter(|stored_half| stored_half.outcome != TransactionOutcome::Committed);
+            let destination = stored_half.as_ref().zip(self.table.get(offset)).map(|(stored_half, half)| {
                 resolve_destination(
                     &half.topic,
-                    TransactionProperties::parse(&stored.message.properties).queue(),
+                    TransactionProperties::parse(&stored_half.message.properties).queue(),
                     half.physical,
                 )
             });
-            let stored = match queue {
-                Some(Ok(Some(_))) => stored,
+            let stored_half = match destination {
+                Some(Ok(Some(_))) => stored_half,
                 Some(Ok(None)) | None => None,
                 // Skip the half message, because its topic is being deleted. A copy would come after the deletion's
                 // position in the commit log, and so would survive the deletion.
                 Some(Err(_)) if self.role == TransactionRole::Master => continue,
                 Some(Err(_)) => return self.checker.finish_round(turn),
             };
-            match (self.role, stored) {
-                (TransactionRole::ActingMaster, Some(stored)) => self.escape_half(turn, stored, effects),
+            match (self.role, stored_half) {
+                (TransactionRole::ActingMaster, Some(stored_half)) => self.escape_half(turn, stored_half, effects),
                 (TransactionRole::ActingMaster, None) => self.remove_open_half(offset),
-                (_, Some(stored)) if !is_rescue && free_bytes == 0 => self.check_without_copy(turn, stored),
-                (_, stored) => self.copy_forward_or_give_up(turn, offset, stored, effects),
+                (_, Some(stored_half)) if !is_rescue && free_bytes == 0 => self.check_without_copy(turn, stored_half),
+                (_, stored_half) => self.copy_forward_or_give_up(turn, offset, stored_half, effects),
             }
         }
     }
@@ -236,25 +239,25 @@ impl Transactions {
     fn check_without_copy(&mut self, turn: &Turn, StoredHalf { offset, message, .. }: StoredHalf) {
         if let Some(half) = self.table.get(offset).filter(|_| !is_immune(turn, &message)) {
             let (physical, store_time) = (half.physical, turn.time.wall);
-            let position = Appended { queue_offset: offset, physical: [physical].into(), end: physical, store_time };
-            self.checker.queue_check(message, &position);
+            let location = Appended { queue_offset: offset, physical: [physical].into(), end: physical, store_time };
+            self.checker.queue_check(message, &location);
             self.checker.has_checked_without_copy = true;
         }
     }
 
     /// Copies a half message to the end of the commit log, or gives up on its transaction after too many checks.
-    /// `stored` is `None` if the half message is gone or already committed, or its topic was deleted. Then only the op
-    /// record that ends the transaction is written.
+    /// `stored_half` is `None` if the half message is gone or already committed, or its topic was deleted. In that
+    /// case, only the op record that ends the transaction is written.
     fn copy_forward_or_give_up(
         &mut self,
         turn: &Turn,
         offset: QueueOffset,
-        stored: Option<StoredHalf>,
+        stored_half: Option<StoredHalf>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
         // The transaction may have ended during the read.
         let closed_half @ Some(_) = self.table.remove(offset) else { return };
-        let Some(StoredHalf { message, fingerprint, .. }) = stored else {
+        let Some(StoredHalf { message, fingerprint, .. }) = stored_half else {
             return self.write(turn, None, TransactionWrite::internal(closed_half, WriteKind::OpRecordOnly), effects);
         };
         let checks: i32 = records::property(&message, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
@@ -288,10 +291,10 @@ impl Transactions {
     /// Returns the next check to send: the producer group, a number that selects one of its members, and the request.
     pub fn next_check(&mut self, turn: &Turn) -> Option<(String, usize, Command)> {
         loop {
-            let (copy, stored) =
-                self.checker.pending_checks.pop_front_if(|(_, stored)| stored.end <= turn.view.dispatched())?;
-            if self.table.get(stored.queue_offset).is_some()
-                && let Some(command) = records::check_request(turn, &copy, &stored)
+            let (copy, location) =
+                self.checker.pending_checks.pop_front_if(|(_, location)| location.end <= turn.view.dispatched())?;
+            if self.table.get(location.queue_offset).is_some()
+                && let Some(command) = records::check_request(turn, &copy, &location)
             {
                 // Each check of a transaction goes to the next producer of the group, because perhaps only one producer
                 // knows the outcome.
@@ -306,16 +309,17 @@ impl Transactions {
     }
 
     /// Forwards a half message to another master, which stores it as a new transaction and checks it.
-    fn escape_half(&mut self, turn: &Turn, stored: StoredHalf, effects: &mut dyn Effects<TransactionEffect>) {
-        if self.table.get(stored.offset).is_none() {
+    fn escape_half(&mut self, turn: &Turn, stored_half: StoredHalf, effects: &mut dyn Effects<TransactionEffect>) {
+        if self.table.get(stored_half.offset).is_none() {
             return;
         }
-        let message = Box::new(PendingMessage::from_half(turn, stored.message).message);
+        let message = Box::new(PendingMessage::from_half(turn, stored_half.message).message);
         self.checker.in_flight += 1;
-        effects.push(TransactionEffect::Escape { message, generation: self.generation, offset: stored.offset });
+        effects.push(TransactionEffect::Escape { message, generation: self.generation, offset: stored_half.offset });
     }
 
-    /// Handles the result of forwarding a half message. After a failure it stays open for the next round.
+    /// Handles the result of forwarding a half message. After a failure, the transaction stays open for the next round.
+    /// A result from before the last role change has an outdated `generation` and is ignored.
     pub fn on_escaped(&mut self, turn: &Turn, (generation, offset): (u64, QueueOffset), result: Result<(), String>) {
         if generation != self.generation {
             return;

@@ -1,7 +1,9 @@
 //! Scenario tests of the registration plan: each feeds in events and checks the resulting calls.
 //!
 //! Brokers have names such as `a`, and NameServers have names such as `n` and `m`. An event with two names takes the
-//! NameServer first and the broker second. A call is written as its kind, broker and NameServer: `Register a at n`.
+//! NameServer first and the broker second. A call is written as its kind, broker and NameServer: `Register a at n`. A
+//! `Query` call asks whether the NameServer has the broker's data version, and a `Members` call asks for the brokers of
+//! its group.
 
 use std::time::Duration;
 
@@ -22,12 +24,14 @@ enum Event {
     /// Updates a broker that has `enableSlaveActingMaster`, with a heartbeat every 2 s and a member query every 3 s.
     /// The flag marks it as pre-online (still catching up, and not to be registered).
     UpdateActingMaster(&'static str, bool),
+    /// Requests an immediate member query, as after a notification that the broker's group has changed.
     QueryMembers(&'static str),
     Remove(&'static str),
     /// Gives up the pending unregistration of a removed broker.
     AbandonUnregister(&'static str),
+    /// Replaces the list of NameServers.
     NameServers(&'static [&'static str]),
-    /// A registration, query or unregistration has ended.
+    /// A registration, data version query or unregistration has ended.
     Completed(&'static str, &'static str, Outcome),
     /// A heartbeat was sent.
     HeartbeatSent(&'static str, &'static str),
@@ -42,7 +46,7 @@ use Event::{
 };
 
 /// Returns the event of a registration or unregistration that succeeded.
-fn done(server: &'static str, broker: &'static str) -> Event {
+fn succeeded(server: &'static str, broker: &'static str) -> Event {
     Completed(server, broker, Outcome::Done)
 }
 
@@ -98,8 +102,8 @@ impl Scenario {
             let name = &call.payload.registration.identity.name;
             (call.server.as_str(), name.as_str()) == (server, broker) && kinds.contains(&call.kind)
         };
-        let at = self.in_flight.iter().position(is_match).expect("only a call in flight can complete");
-        let kind = self.in_flight.remove(at).kind;
+        let index = self.in_flight.iter().position(is_match).expect("only a call in flight can complete");
+        let kind = self.in_flight.remove(index).kind;
         self.plan.complete(server, &identity(broker), kind, outcome, self.now());
     }
 
@@ -139,7 +143,7 @@ impl Scenario {
         }
         let calls = self.plan.take_due_calls(self.now());
         let next = self.plan.next_due();
-        assert!(next.is_none_or(|due| due > self.now().monotonic), "something due was not sent");
+        assert!(next.is_none_or(|due| due > self.now().monotonic), "the plan must send every call that is due");
         let sent = calls.iter().map(describe_call).collect();
         self.in_flight.extend(calls);
         sent
@@ -175,7 +179,7 @@ fn check(events: impl IntoIterator<Item = Event>, expected: &[&[&str]], register
 #[test]
 fn a_slow_name_server_does_not_delay_registration_with_the_others() {
     check(
-        [NameServers(&["n1", "n2"]), Update("a"), done("n2", "a"), Wait(31), done("n2", "a"), done("n1", "a")],
+        [NameServers(&["n1", "n2"]), Update("a"), succeeded("n2", "a"), Wait(31), succeeded("n2", "a"), succeeded("n1", "a")],
         &[&[], &["Register a at n1", "Register a at n2"], &[], &["Register a at n2"], &[], &[]],
         &["a at n1", "a at n2"],
     );
@@ -184,7 +188,7 @@ fn a_slow_name_server_does_not_delay_registration_with_the_others() {
 #[test]
 fn updates_during_a_call_are_coalesced_into_the_next() {
     check(
-        [NameServers(&["n"]), Update("a"), Update("a"), Update("a"), done("n", "a"), done("n", "a")],
+        [NameServers(&["n"]), Update("a"), Update("a"), Update("a"), succeeded("n", "a"), succeeded("n", "a")],
         &[&[], &["Register a at n"], &[], &[], &["Register a at n"], &[]],
         &["a at n"],
     );
@@ -204,7 +208,7 @@ fn failing_name_server_is_retried_with_backoff() {
             Wait(1),
             Completed("n", "a", Outcome::Failed("code 1".into())),
             Wait(4),
-            done("n", "a"),
+            succeeded("n", "a"),
         ],
         &[
             &[],
@@ -226,7 +230,7 @@ fn failing_name_server_is_retried_with_backoff() {
 #[test]
 fn lost_connection_triggers_immediate_registration() {
     check(
-        [NameServers(&["n", "m"]), Update("a"), done("n", "a"), done("m", "a"), ConnectionLost("n")],
+        [NameServers(&["n", "m"]), Update("a"), succeeded("n", "a"), succeeded("m", "a"), ConnectionLost("n")],
         &[&[], &["Register a at m", "Register a at n"], &[], &[], &["Register a at n"]],
         &["a at m"],
     );
@@ -234,14 +238,14 @@ fn lost_connection_triggers_immediate_registration() {
 
 #[test]
 fn without_force_register_a_broker_registers_only_when_its_data_version_differs() {
-    let start = || [NameServers(&["n"]), UpdateUnforced("a"), done("n", "a"), Wait(30)];
+    let start = || [NameServers(&["n"]), UpdateUnforced("a"), succeeded("n", "a"), Wait(30)];
     check(
         start().into_iter().chain([Completed("n", "a", Outcome::TopicsDiffer(false)), Wait(30)]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &[], &["Query a at n"]],
         &["a at n"],
     );
     check(
-        start().into_iter().chain([Completed("n", "a", Outcome::TopicsDiffer(true)), done("n", "a")]),
+        start().into_iter().chain([Completed("n", "a", Outcome::TopicsDiffer(true)), succeeded("n", "a")]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &["Register a at n"], &[]],
         &["a at n"],
     );
@@ -259,7 +263,7 @@ fn heartbeats_go_only_to_name_servers_that_know_the_broker() {
         [
             NameServers(&["n", "m"]),
             UpdateActingMaster("a", false),
-            done("n", "a"),
+            succeeded("n", "a"),
             Wait(2),
             HeartbeatSent("n", "a"),
             // Heartbeats continue when a registration hangs and fails, but stop when the connection is lost.
@@ -304,11 +308,11 @@ fn pre_online_broker_only_queries_members() {
             // A topic change of a pre-online broker is not registered.
             UpdateActingMaster("a", true),
             UpdateActingMaster("a", false),
-            done("n", "a"),
+            succeeded("n", "a"),
             Remove("a"),
             // After a restart the broker is first unregistered and then queries the members again.
             UpdateActingMaster("a", true),
-            done("n", "a"),
+            succeeded("n", "a"),
         ],
         &[
             &[],
@@ -331,8 +335,8 @@ fn pre_online_broker_only_queries_members() {
             UpdateActingMaster("a", false),
             Remove("a"),
             UpdateActingMaster("a", true),
-            done("n", "a"),
-            done("n", "a"),
+            succeeded("n", "a"),
+            succeeded("n", "a"),
         ],
         &[&[], &["Register a at n", "Members a at n"], &[], &[], &["Unregister a at n"], &["Members a at n"]],
         &[],
@@ -378,7 +382,8 @@ fn member_is_removed_when_every_reachable_name_server_has_dropped_it() {
     check(vec![MembersResponse("n", "a", Some(&[])), MembersResponse("m", "a", None)], Some(&[]));
     check(both_respond(), Some(&[0, 1, 2]));
     check(after_both(vec![MembersResponse("n", "a", Some(&[1]))]), Some(&[1, 2]));
-    // A failing NameServer's earlier response is discarded, but the last result stays when all fail.
+    // A failing NameServer's earlier response is discarded, but the last known members are kept if all NameServers
+    // fail.
     check(after_both(vec![MembersResponse("n", "a", None)]), Some(&[1, 2]));
     check(after_both(vec![MembersResponse("n", "a", None), MembersResponse("m", "a", None)]), Some(&[1, 2]));
     check(
@@ -400,11 +405,11 @@ fn a_removed_broker_is_unregistered_from_each_name_server_that_may_know_it() {
         [
             NameServers(&["n", "m", "o"]),
             Update("a"),
-            done("n", "a"),
+            succeeded("n", "a"),
             failed("o", "a"),
             Remove("a"),
-            done("m", "a"),
-            done("n", "a"),
+            succeeded("m", "a"),
+            succeeded("n", "a"),
             failed("m", "a"),
             Wait(100),
         ],
@@ -423,12 +428,12 @@ fn a_removed_broker_is_unregistered_from_each_name_server_that_may_know_it() {
     );
     // A broker that returns during its unregistration registers again afterwards.
     check(
-        [NameServers(&["n"]), Update("a"), done("n", "a"), Remove("a"), Update("a"), done("n", "a"), done("n", "a")],
+        [NameServers(&["n"]), Update("a"), succeeded("n", "a"), Remove("a"), Update("a"), succeeded("n", "a"), succeeded("n", "a")],
         &[&[], &["Register a at n"], &[], &["Unregister a at n"], &[], &["Register a at n"], &[]],
         &["a at n"],
     );
     check(
-        [NameServers(&["n"]), Update("a"), Remove("a"), AbandonUnregister("a"), done("n", "a"), Wait(100)],
+        [NameServers(&["n"]), Update("a"), Remove("a"), AbandonUnregister("a"), succeeded("n", "a"), Wait(100)],
         &[&[], &["Register a at n"], &[], &[], &[], &[]],
         &[],
     );
@@ -440,10 +445,10 @@ fn the_list_of_name_servers_may_change() {
         [
             NameServers(&["n", "m"]),
             Update("a"),
-            done("m", "a"),
+            succeeded("m", "a"),
             NameServers(&["m", "o"]),
-            done("n", "a"),
-            done("o", "a"),
+            succeeded("n", "a"),
+            succeeded("o", "a"),
         ],
         &[&[], &["Register a at m", "Register a at n"], &[], &["Register a at o"], &[], &[]],
         &["a at m", "a at o"],
@@ -571,7 +576,7 @@ fn a_broker_added_again_as_pre_online_keeps_querying_members() {
         (AbandonUnregister("a"), vec!["Unregister a at n", "Members a at n"]),
     ] {
         let mut scenario = Scenario::new();
-        for setup in [NameServers(&["n"]), Update("a"), done("n", "a")] {
+        for setup in [NameServers(&["n"]), Update("a"), succeeded("n", "a")] {
             scenario.apply(setup);
         }
         // Change the plan directly, so that the unregistration is not sent before the event.

@@ -18,7 +18,7 @@ pub struct BrokerAccess {
     /// `authorizationEnabled`: requests are checked against ACL 2.0 policies. Validation rejects it unless
     /// `authenticates` is set too.
     pub authorizes: bool,
-    /// `aclEnable`, or the Proxy's `enableACL`: requests are checked against the ACL 1.0 files. It is never set
+    /// `aclEnable`, or `enableACL` on the Proxy: requests are checked against the ACL 1.0 files. It is never set
     /// together with `authenticates`.
     pub uses_acl_v1: bool,
     /// `authenticationWhitelist`: requests that need no signature.

@@ -10,7 +10,7 @@ use crate::config::values::Values;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Security {
-    /// `access_key` and `secret_key`. They are present if any port other than HTTP requires credentials.
+    /// `access_key` and `secret_key`. They must be set if any port other than HTTP requires credentials.
     pub credentials: Option<Credentials>,
     /// `alternate_access_key` and `alternate_secret_key`: accepted like `credentials`, but never sent.
     /// `alternate_access_key` must differ from `access_key`.
@@ -62,7 +62,8 @@ impl Security {
         sender.inner_credentials.clone().or_else(|| self.credentials.clone())
     }
 
-    /// Returns the credentials with which a broker or the Proxy signs its requests to NameServers and Controllers.
+    /// Returns the credentials with which a broker or the Proxy signs its requests to NameServers and Controllers: the
+    /// container's if set, otherwise the sender's `innerClientAuthenticationCredentials`.
     #[must_use]
     pub fn credentials_for_servers(&self, sender: &BrokerAccess) -> Option<Credentials> {
         self.credentials.clone().or_else(|| sender.inner_credentials.clone())
@@ -82,9 +83,9 @@ impl Security {
             let secret_key = values.secret(secret)?.clone();
             Some(Credentials { access_key: values.text(name).to_owned(), secret_key })
         };
-        let port = |switch: &str, addresses: &str| PortAccess {
-            is_required: values.bool(switch),
-            unsigned_addresses: values.networks(addresses),
+        let port = |require_key: &str, addresses_key: &str| PortAccess {
+            is_required: values.bool(require_key),
+            unsigned_addresses: values.networks(addresses_key),
         };
         Security {
             credentials: credentials("access_key", "secret_key"),

@@ -5,8 +5,9 @@ use std::path::Path;
 use super::{fake_host, load};
 use crate::config::{Broker, Change, Config, rewrite, rewrite_content};
 
-const CONF: &str = "# keep\nbrokerName=b\nlistenPort=7000\nfileReservedTime=48\n";
+const BROKER_B_CONF: &str = "# keep\nbrokerName=b\nlistenPort=7000\nfileReservedTime=48\n";
 
+/// Returns a container with two brokers: `a` is defined only in the TOML file, and `b` includes `b.conf`.
 fn config() -> Config {
     let text = "\
 [defaults]
@@ -19,7 +20,7 @@ deleteWhen = \"05\"
 include = \"b.conf\"
 regionId = \"own\"
 ";
-    match load(text, &fake_host(&[("b.conf", CONF)], &[])) {
+    match load(text, &fake_host(&[("b.conf", BROKER_B_CONF)], &[])) {
         Ok((config, _)) => config,
         Err(errors) => panic!("{errors}"),
     }
@@ -73,11 +74,11 @@ fn reloadable_keys_change_and_others_are_refused() {
 fn the_black_list_refuses_the_whole_request() {
     for key in ["configBlackList", "brokerConfigPath", "rocketmqHome"] {
         let request = format!("deleteWhen=06\n{key}=x");
-        let errors = config().brokers[0].update(&request).expect_err("refused");
+        let errors = config().brokers[0].update(&request).expect_err("the update must be refused");
         assert_eq!(errors.to_string(), "Can not update config in black list.");
         assert!(errors.is_black_listed());
     }
-    let errors = config().brokers[0].update("haListenPort=7777").expect_err("refused");
+    let errors = config().brokers[0].update("haListenPort=7777").expect_err("the update must be refused");
     assert!(!errors.is_black_listed());
 }
 
@@ -96,26 +97,26 @@ fn changes_are_written_back_unless_the_toml_sets_the_key() {
             "traceOn true -> false (b.conf)",
         ]),
     );
-    let (_, changes) = b.update(request).expect("accepted");
-    let text = rewrite(CONF, Path::new("b.conf"), &changes);
+    let (_, changes) = b.update(request).expect("the update must be accepted");
+    let text = rewrite(BROKER_B_CONF, Path::new("b.conf"), &changes);
     assert_eq!(text, "# keep\nbrokerName=b\nlistenPort=7000\nfileReservedTime=24\ntraceOn=false\n");
 }
 
 #[test]
 fn the_container_accepts_a_new_namesrv_addr() {
     let container = config().container;
-    let (updated, changes) = container.update("namesrvAddr=x:1;y:2").expect("accepted");
+    let (updated, changes) = container.update("namesrvAddr=x:1;y:2").expect("the update must be accepted");
     assert_eq!(updated.namesrv_addrs, ["x:1", "y:2"]);
     assert_eq!(changes.len(), 1);
     assert_eq!(updated.effective()["namesrvAddr"], "x:1;y:2");
-    let errors = container.update("brokerConfigPaths=x.conf").expect_err("refused");
+    let errors = container.update("brokerConfigPaths=x.conf").expect_err("the update must be refused");
     assert!(errors.is_black_listed());
 }
 
 /// Applies the requests in order to the broker of `b.conf`. Returns the remark of the last response and the lines that
 /// were added to the file, or the error of the first request that fails.
 fn apply_requests(requests: &[&str]) -> Result<(String, String), String> {
-    let (mut broker, mut remark, mut file) = (config().brokers.remove(1), None, CONF.to_owned());
+    let (mut broker, mut remark, mut file) = (config().brokers.remove(1), None, BROKER_B_CONF.to_owned());
     for request in requests {
         let update = broker.update_on_request(request).map_err(|errors| errors.to_string())?;
         remark = update.remark();
@@ -123,7 +124,7 @@ fn apply_requests(requests: &[&str]) -> Result<(String, String), String> {
         broker = update.config;
     }
     assert_eq!(broker.effective()["registerNameServerPeriod"], "30000", "the value must not change before a restart");
-    Ok((remark.unwrap_or_default(), file.replace(CONF, "")))
+    Ok((remark.unwrap_or_default(), file.replace(BROKER_B_CONF, "")))
 }
 
 #[test]
@@ -138,8 +139,9 @@ fn a_request_is_split_into_applied_saved_and_skipped_keys() {
     assert_eq!(undone.unwrap().1, "registerNameServerPeriod=30000\n");
 }
 
-/// A key whose name contains "acl", "auth", "path" or the like is protected: a change that cannot be applied at once is
-/// refused instead of skipped or saved. `filterDataCleanTimeSpan` contains "acl" only by accident.
+/// A key is protected if its name contains "acl", "auth", "path" or the like, ignoring case. If a change of such a key
+/// cannot be applied at once, it is refused instead of skipped or saved. `filterDataCleanTimeSpan` contains "acl" only
+/// by accident, in "DataClean".
 #[test]
 fn a_key_that_only_resembles_a_protected_one_is_skipped() {
     let (remark, lines) = apply_requests(&["traceOn=false\nfilterDataCleanTimeSpan=1000"]).unwrap();
@@ -166,8 +168,8 @@ fn a_request_cannot_save_protected_keys_or_values_that_would_prevent_a_restart()
         assert!(error.contains(reason), "{line}: {error}");
     }
     assert!(apply_requests(&["deletewhen=06"]).unwrap_err().contains("did you mean deleteWhen?"));
-    let without_file = config().brokers[0].update_on_request("registerNameServerPeriod=20000").unwrap_err();
-    assert!(without_file.to_string().ends_with("change it in container.toml and restart the broker"));
+    let error_without_conf_file = config().brokers[0].update_on_request("registerNameServerPeriod=20000").unwrap_err();
+    assert!(error_without_conf_file.to_string().ends_with("change it in container.toml and restart the broker"));
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Builds a broker's NameServer registration. Also reports whether a master that started with an empty store must still
-//! check the other brokers with its name, which may hold messages that it lacks.
+//! Builds a broker's NameServer registration. Also explains why a master that started with an empty store is not ready
+//! yet.
 
 use std::sync::Arc;
 
@@ -31,6 +31,7 @@ pub(crate) fn registration(
         // `old_name_servers` is the flag `compatibleWithOldNameSrv`.
         uses_legacy_requests: config.group.old_name_servers,
     };
+    // The body carries only the data version here. The topics themselves are passed in `RegistrationUpdate::topics`.
     let topics =
         TopicConfigAndMapping { data_version: info.topics.snapshot.version, ..TopicConfigAndMapping::default() };
     let registration = Registration {

@@ -12,10 +12,10 @@
 //! recovering broker get an explanation instead of a refused connection. When a broker stops, its ports close, so
 //! clients fail over and later reconnect with fresh state.
 //!
-//! A NameServer sends `NOTIFY_MIN_BROKER_ID_CHANGE` (905) when the broker's group changes. The gate handles it by
-//! having the registrar (the task that registers brokers) query all NameServers for the members. The notification may
-//! be late, lost or forged, so its content is ignored. A master also registers again, and learns from the response
-//! whether another master has taken its broker name.
+//! A NameServer sends `NOTIFY_MIN_BROKER_ID_CHANGE` (905) when the broker's group changes. The notification may be
+//! late, lost or forged, so the gate ignores its content. Instead, the gate has the registrar (the task that registers
+//! brokers) query all NameServers for the group's members. If the broker is a master, it also registers again, and
+//! learns from the response whether another master has taken its broker name.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -39,7 +39,7 @@ use crate::container::shared::Shared;
 /// Handles requests on a broker's ports: responds with `SYSTEM_BUSY` until the broker has started, then forwards them.
 pub(crate) struct StartupGate {
     identity: BrokerIdentity,
-    progress: Arc<Progress>,
+    recovery_progress: Arc<Progress>,
     broker: OnceLock<broker::Handle>,
     /// Queries the NameServers for the members of the broker's group.
     registrar: Registrar,
@@ -47,10 +47,10 @@ pub(crate) struct StartupGate {
 }
 
 impl StartupGate {
-    pub(crate) fn new(identity: &BrokerIdentity, progress: &Arc<Progress>, shared: &Shared) -> Arc<StartupGate> {
+    pub(crate) fn new(identity: &BrokerIdentity, recovery_progress: &Arc<Progress>, shared: &Shared) -> Arc<StartupGate> {
         Arc::new(StartupGate {
             identity: identity.clone(),
-            progress: Arc::clone(progress),
+            recovery_progress: Arc::clone(recovery_progress),
             broker: OnceLock::new(),
             registrar: shared.registrar.clone(),
             memory: Arc::clone(&shared.env.memory),
@@ -59,8 +59,8 @@ impl StartupGate {
 
     /// Starts forwarding requests to the broker.
     pub(crate) fn open(&self, handle: broker::Handle) {
-        let opened = self.broker.set(handle).is_ok();
-        assert!(opened, "a startup gate opens only once");
+        let is_first_open = self.broker.set(handle).is_ok();
+        assert!(is_first_open, "a startup gate opens only once");
     }
 }
 
@@ -92,7 +92,7 @@ impl Service for StartupGate {
                 remark: Some(format!(
                     "broker {} is starting ({}), try another one or later",
                     self.identity,
-                    describe_recovery(&self.progress)
+                    describe_recovery(&self.recovery_progress)
                 )),
                 ..Command::default()
             }),
@@ -152,7 +152,8 @@ impl BrokerPorts {
     }
 
     /// Lets the Proxy and the other parts of this process reach the broker under its advertised `address`, without the
-    /// network. The address is a host name or was set at run time, so it may be reachable only from other machines.
+    /// network. This is needed if the address is a host name or was set at run time, because it may then be reachable
+    /// only from other machines.
     pub(crate) fn set_advertised_address(&self, address: String) {
         self.registration.set_address(address.clone());
         self.alias.set(address);

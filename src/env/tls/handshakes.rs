@@ -26,15 +26,15 @@ const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// the same length of time. Timers are too coarse for shorter pauses.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
-/// The longest pause. Computations are measured in elapsed time. A longer measurement means that the thread was
-/// preempted, not that the handshake used more CPU time.
+/// The longest pause. The CPU time of a handshake is estimated from the elapsed time. A measurement above this limit
+/// means that the thread was preempted, so it does not justify a longer pause.
 const PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// The handshakes in progress.
 #[derive(Debug)]
 pub struct Handshakes {
     timeout: Duration,
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingHandshakes>,
     clock: SystemClock,
     /// The computation time since the last pause. A handshake holds this lock during its expensive step, so only one
     /// computes at a time.
@@ -45,14 +45,14 @@ pub struct Handshakes {
 
 /// The handshakes by source address and by order of arrival. Dropping a sender evicts its handshake.
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingHandshakes {
     by_source: BTreeMap<IpAddr, BTreeMap<u64, oneshot::Sender<()>>>,
     count: usize,
     count_max: usize,
     last_id: u64,
 }
 
-impl Pending {
+impl PendingHandshakes {
     /// Adds a handshake, evicting another one at the cap. Returns its id, and a receiver that completes if it is
     /// evicted.
     fn insert(&mut self, source: IpAddr) -> (u64, oneshot::Receiver<()>) {
@@ -101,7 +101,7 @@ impl Handshakes {
     pub fn new(count_max: usize, timeout: Duration) -> Arc<Handshakes> {
         Arc::new(Handshakes {
             timeout,
-            pending: Mutex::new(Pending { count_max, ..Pending::default() }),
+            pending: Mutex::new(PendingHandshakes { count_max, ..PendingHandshakes::default() }),
             clock: SystemClock::new(),
             compute_time: tokio::sync::Mutex::default(),
             outcomes: Default::default(),
@@ -124,12 +124,12 @@ impl Handshakes {
         let _guard = PendingGuard(self, source, id);
         let [completed, failed, timeouts, evictions] = &self.outcomes;
         let timed_out = |reason| Err(io::Error::new(io::ErrorKind::TimedOut, reason));
-        let (outcome, result) = tokio::select! {
+        let (outcome_counter, result) = tokio::select! {
             result = handshake => (if result.is_ok() { completed } else { failed }, result),
             () = tokio::time::sleep(self.timeout) => (timeouts, timed_out("the handshake took too long")),
             _ = evicted => (evictions, timed_out("too many handshakes are in progress")),
         };
-        outcome.fetch_add(1, Ordering::Relaxed);
+        outcome_counter.fetch_add(1, Ordering::Relaxed);
         result
     }
 
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn the_busiest_address_loses_its_oldest_handshake() {
-        let mut pending = Pending { count_max: 3, ..Pending::default() };
+        let mut pending = PendingHandshakes { count_max: 3, ..PendingHandshakes::default() };
         let hosts = [1, 2, 2, 2, 3];
         let handshakes = hosts.map(|host| pending.insert([10, 0, 0, host].into()).1);
         let is_evicted = handshakes.map(|mut evicted| evicted.try_recv() == Err(TryRecvError::Closed));

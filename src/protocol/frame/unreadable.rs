@@ -28,7 +28,7 @@ pub struct UnreadableFrame {
 ///
 /// # Errors
 /// Returns `error` and leaves `input` unchanged if the bytes are not a remoting frame at all: the lengths or the
-/// serialize type are invalid, or the header is neither a JSON object nor contains a request id.
+/// serialize type are invalid, or the header is not a JSON object and no request id can be found in it.
 #[cold]
 pub fn skip_unreadable(input: &mut BytesMut, error: FrameError) -> Result<UnreadableFrame, FrameError> {
     let Some((serialize_type, header, frame_bytes)) = split_frame(input) else { return Err(error) };

@@ -33,17 +33,17 @@ macro_rules! rules {
 
 rules! {
     SendMessageRequest: |request| send_rights(&request.messages);
-    EndTransactionRequest: |request| [publish(&request.topic)];
-    RecallMessageRequest: |request| [publish(&request.topic)];
-    QueryRouteRequest: |request| [publish_or_subscribe(&request.topic)];
-    QueryAssignmentRequest: |request| consume(&request.topic, &request.group);
-    ReceiveMessageRequest: |request| consume(polled_topic(request), &request.group);
-    AckMessageRequest: |request| consume(&request.topic, &request.group);
-    ChangeInvisibleDurationRequest: |request| consume(&request.topic, &request.group);
-    ForwardMessageToDeadLetterQueueRequest: |request| consume(&request.topic, &request.group);
-    SyncLiteSubscriptionRequest: |request| consume(&request.topic, &request.group);
-    HeartbeatRequest: |request| is_consumer(request.client_type()).then(|| join_group(name(&request.group)));
-    NotifyClientTerminationRequest: |request| non_empty(name(&request.group)).map(join_group);
+    EndTransactionRequest: |request| [publish_right(&request.topic)];
+    RecallMessageRequest: |request| [publish_right(&request.topic)];
+    QueryRouteRequest: |request| [publish_or_subscribe_right(&request.topic)];
+    QueryAssignmentRequest: |request| consume_rights(&request.topic, &request.group);
+    ReceiveMessageRequest: |request| consume_rights(polled_topic(request), &request.group);
+    AckMessageRequest: |request| consume_rights(&request.topic, &request.group);
+    ChangeInvisibleDurationRequest: |request| consume_rights(&request.topic, &request.group);
+    ForwardMessageToDeadLetterQueueRequest: |request| consume_rights(&request.topic, &request.group);
+    SyncLiteSubscriptionRequest: |request| consume_rights(&request.topic, &request.group);
+    HeartbeatRequest: |request| is_consumer(request.client_type()).then(|| join_group(name_or_empty(&request.group)));
+    NotifyClientTerminationRequest: |request| non_empty(name_or_empty(&request.group)).map(join_group);
     TelemetryCommand: |command| telemetry_rights(command);
 }
 
@@ -57,7 +57,7 @@ pub(in crate::proxy) fn join_group(group: &str) -> Right<'_> {
     Right::new(Resource::group(group), Action::Sub)
 }
 
-fn name(resource: &Option<api::Resource>) -> &str {
+fn name_or_empty(resource: &Option<api::Resource>) -> &str {
     resource.as_ref().map_or("", |resource| &resource.name)
 }
 
@@ -69,29 +69,30 @@ fn polled_topic(request: &api::ReceiveMessageRequest) -> &Option<api::Resource> 
     request.message_queue.as_ref().map_or(&None, |queue| &queue.topic)
 }
 
-fn publish(topic: &Option<api::Resource>) -> Right<'_> {
-    Right::publish(name(topic))
+fn publish_right(topic: &Option<api::Resource>) -> Right<'_> {
+    Right::publish(name_or_empty(topic))
 }
 
 fn send_rights(messages: &[api::Message]) -> Vec<Right<'_>> {
     // Only the first message's topic is checked, because the handler rejects a request with several topics.
     let Some(first) = messages.first() else { return Vec::new() };
+    // The user also needs the right to publish to each light message queue (LMQ) that a message lists.
     let lmq_lists = messages.iter().filter_map(|message| message.user_properties.get(key::INNER_MULTI_DISPATCH));
     let mut rights: Vec<_> =
-        lmq_lists.flat_map(|list| Right::publish_to_light_queues(name(&first.topic), list)).collect();
+        lmq_lists.flat_map(|list| Right::publish_to_light_queues(name_or_empty(&first.topic), list)).collect();
     rights.sort_unstable();
     rights.dedup();
-    rights.insert(0, publish(&first.topic));
+    rights.insert(0, publish_right(&first.topic));
     rights
 }
 
-fn publish_or_subscribe(topic: &Option<api::Resource>) -> Right<'_> {
-    let Right { resource, actions } = publish(topic);
+fn publish_or_subscribe_right(topic: &Option<api::Resource>) -> Right<'_> {
+    let Right { resource, actions } = publish_right(topic);
     Right::new(resource, actions | Action::Sub)
 }
 
-fn consume<'a>(topic: &'a Option<api::Resource>, group: &'a Option<api::Resource>) -> [Right<'a>; 2] {
-    [join_group(name(group)), subscribe(name(topic))]
+fn consume_rights<'a>(topic: &'a Option<api::Resource>, group: &'a Option<api::Resource>) -> [Right<'a>; 2] {
+    [join_group(name_or_empty(group)), subscribe(name_or_empty(topic))]
 }
 
 fn is_consumer(kind: ClientType) -> bool {
@@ -107,8 +108,8 @@ fn telemetry_rights(command: &api::TelemetryCommand) -> Vec<Right<'_>> {
             publishing.topics.iter().map(|topic| Right::publish(&topic.name)).collect()
         }
         Some(PubSub::Subscription(subscription)) => {
-            let topics = subscription.subscriptions.iter().map(|entry| subscribe(name(&entry.topic)));
-            topics.chain([join_group(name(&subscription.group))]).collect()
+            let topics = subscription.subscriptions.iter().map(|entry| subscribe(name_or_empty(&entry.topic)));
+            topics.chain([join_group(name_or_empty(&subscription.group))]).collect()
         }
         None => Vec::new(),
     };

@@ -93,8 +93,8 @@ impl CommitLog {
         self.written.store(written.0, Ordering::Release);
     }
 
-    /// Moves the end back for readers and invalidates reads in progress. Must be called before any byte after `end`
-    /// changes.
+    /// Lowers the end of the log that readers see to `end`, and invalidates reads in progress. It does not change the
+    /// files. Must be called before any byte after `end` changes.
     pub(crate) fn truncate(&self, end: PhysicalOffset) {
         self.set_written(end);
         self.tail_cache.clear();
@@ -137,9 +137,9 @@ impl CommitLog {
     /// Creates the file that starts at `base` and makes its name and length durable, so that a crash cannot leave a
     /// later file without this one.
     ///
-    /// Both the writer and the preallocation job may call this, and only the first call fsyncs. The kernel reports a
-    /// writeback error only once, so a second fsync here could consume the error for messages appended in the meantime.
-    /// The regular flush would then succeed and acknowledge sends whose data was lost.
+    /// Both the writer and the preallocation job may call this for the same file, and only the first call fsyncs. The
+    /// kernel reports a writeback error only once, so a second fsync here could consume the error for messages appended
+    /// in the meantime. The regular flush would then succeed and acknowledge sends whose data was lost.
     pub(crate) fn create(&self, base: i64) -> Result<Arc<dyn File>, Error> {
         let mut newest_created_base = self.newest_created_base.lock().unwrap_or_else(PoisonError::into_inner);
         if *newest_created_base >= Some(base) {

@@ -1,4 +1,4 @@
-//! Searches in a consume queue that may contain blank entries.
+//! Searches in a consume queue that may contain blanks: entries (`Unit`s) that point to no message.
 //!
 //! Blanks precede the first message of a queue that does not start at a file boundary, and replace lost messages
 //! anywhere in a queue. A blank has no log position or store time, so it does not tell a binary search which way to go.
@@ -22,9 +22,9 @@ pub(crate) enum Search {
 }
 
 impl Search {
-    /// Finds the boundary between the entries for which `is_before` is true and the later ones, ignoring blanks. The
-    /// result starts after the last entry of the first kind and ends at the first entry of the second kind, so it is
-    /// empty unless there are blanks at the boundary. A deleted entry (`read` returns `None`) counts as before the
+    /// Finds the boundary at which `is_before` changes from true to false, ignoring blanks. Returns the range of blanks
+    /// at that boundary, which is usually empty. The range starts after the last entry for which `is_before` is true,
+    /// and ends at the first entry for which it is false. A deleted entry (`read` returns `None`) counts as before the
     /// boundary.
     pub(crate) fn boundary<E>(
         self,
@@ -33,7 +33,8 @@ impl Search {
         mut is_before: impl FnMut(Unit) -> Result<bool, E>,
     ) -> Result<Range<i64>, E> {
         loop {
-            // Assume that blanks are before the boundary. That can be wrong only if the result follows a blank.
+            // Search as if every blank were before the boundary. The result can then be wrong only if it directly
+            // follows a blank.
             let mut last_blank = None;
             let probe = |offset: i64| match read(offset)? {
                 Some(unit) if unit.is_blank() => {
@@ -54,6 +55,7 @@ impl Search {
             if previous.map_or(Ok(true), &mut is_before)? {
                 return Ok(start..end);
             }
+            // The message before the blanks is already past the boundary, so search again below it.
             offsets.end = start - 1;
         }
     }
@@ -135,12 +137,12 @@ impl<'a> UnitReader<'a> {
     }
 }
 
-/// Binary search: returns the first value in `low..high` for which `before` is false. `before` must be true for all
-/// smaller values and false for all larger ones.
-fn partition_point<E>(mut low: i64, mut high: i64, mut before: impl FnMut(i64) -> Result<bool, E>) -> Result<i64, E> {
+/// Binary search: returns the first value in `low..high` for which `is_before` is false. The predicate must be true for
+/// all smaller values and false for all larger ones.
+fn partition_point<E>(mut low: i64, mut high: i64, mut is_before: impl FnMut(i64) -> Result<bool, E>) -> Result<i64, E> {
     while low < high {
         let middle = low + (high - low) / 2;
-        if before(middle)? {
+        if is_before(middle)? {
             low = middle + 1;
         } else {
             high = middle;
@@ -194,6 +196,7 @@ mod tests {
         MESSAGES.into_iter().find(|offset| *offset >= position)
     }
 
+    /// Returns the log positions to test: that of each message, and the one after it.
     fn positions() -> impl Iterator<Item = i64> {
         MESSAGES.into_iter().flat_map(|offset| [offset, offset + 1])
     }
@@ -217,15 +220,15 @@ mod tests {
 
     #[test]
     fn the_boundary_is_found_in_every_arrangement_of_blanks() {
-        for blanks in 0..1_i64 << 10 {
-            let is_message = |offset: &i64| (blanks >> *offset) & 1 == 0;
+        for blank_mask in 0..1_i64 << 10 {
+            let is_message = |offset: &i64| (blank_mask >> *offset) & 1 == 0;
             let read = |at: i64| Ok::<_, ()>(Some(if is_message(&at) { message(at) } else { Unit::BLANK }));
             for position in 0..=10_i64 {
                 let start = (0..position).rfind(is_message).map_or(0, |offset| offset + 1);
                 let end = (position..10).find(is_message).unwrap_or(10);
                 for search in [Search::Binary, Search::Exponential] {
                     let found = search.boundary(0..10, read, |unit| Ok(unit.physical.0 < position));
-                    assert_eq!(found, Ok(start..end), "{search:?} for {position} in {blanks:b}");
+                    assert_eq!(found, Ok(start..end), "{search:?} for {position} in {blank_mask:b}");
                 }
             }
         }

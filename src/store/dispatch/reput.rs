@@ -1,6 +1,6 @@
 //! The reput loop: dispatches confirmed records, which makes them readable (Java: `ReputMessageService`). A record is
-//! confirmed once it is written, fsynced if `SYNC_FLUSH` is set, and committed by the group in DLedger and Controller
-//! mode.
+//! confirmed once it is written. With `SYNC_FLUSH`, it must also be fsynced. In DLedger and Controller mode, the group
+//! must also have committed it.
 //!
 //! ```text
 //!        dispatched                confirmed   written
@@ -43,8 +43,8 @@ pub(crate) struct Reput {
     newest_time: Millis,
     /// Whether a read-back from the log is requested or running.
     read_back: ReadBack,
-    /// Topics deleted while they had undispatched records, with the log's end at the deletion. Earlier records of the
-    /// topic get no queue entry.
+    /// Topics deleted while they had undispatched records, with the log's end at the deletion. The topic's records
+    /// before that position get no queue entry.
     deleted_topics: HashMap<String, PhysicalOffset>,
 }
 
@@ -86,6 +86,7 @@ impl OffsetOrigin {
 
 /// The results that one call of `Reput::advance` collects for its caller.
 pub(crate) struct ReputOutput<'a> {
+    /// The messages that have become readable, so that waiting pulls can be woken.
     pub(crate) arrivals: &'a mut Vec<Arrival>,
     /// Change in the number of entries in the queues' tails, which are the parts buffered in memory.
     pub(crate) tail_growth: isize,
@@ -128,7 +129,7 @@ impl ReputOutput<'_> {
 }
 
 /// Returns whether a range of `len` bytes that begins at `start` ends at or before `end`.
-fn fits(start: PhysicalOffset, len: usize, end: PhysicalOffset) -> bool {
+fn ends_at_or_before(start: PhysicalOffset, len: usize, end: PhysicalOffset) -> bool {
     i64::try_from(len).is_ok_and(|len| start + len <= end)
 }
 
@@ -213,15 +214,15 @@ impl Reput {
             let position = self.dispatched;
             match record::parse_at(&bytes, position, BodyCrc::Trust) {
                 // The buffered chunks may extend beyond the confirmed offset.
-                RecordParseResult::Record(record) if !fits(position, record.bytes.len(), confirmed) => break,
+                RecordParseResult::Record(record) if !ends_at_or_before(position, record.bytes.len(), confirmed) => break,
                 RecordParseResult::Record(record) => {
-                    if !self.is_deleted(record.topic) {
+                    if !self.is_topic_deleted(record.topic) {
                         let queue = self.take_known_queue(position);
                         let dispatched = dispatcher::dispatch(shared, &record, origin.source_at(position), queue);
                         output.add(dispatched.map_err(ReputError::Gap)?);
                     }
                     let (is_deleted, add) =
-                        (|name: &str| self.is_deleted(name), |entry| output.add(Dispatched::Readable(entry)));
+                        (|name: &str| self.is_topic_deleted(name), |entry| output.add(Dispatched::Readable(entry)));
                     dispatcher::dispatch_to_lmqs(shared, &record, origin.source_at(position), is_deleted, add);
                     if record.topic == topic_name::TOPIC_TOMBSTONES {
                         shared.tombstones.add(&record, shared.log.start());
@@ -235,7 +236,7 @@ impl Reput {
                 RecordParseResult::Blank => {
                     self.dispatched = shared.log.file_end(position);
                 }
-                RecordParseResult::Incomplete { needed } if fits(position, needed, confirmed) => {
+                RecordParseResult::Incomplete { needed } if ends_at_or_before(position, needed, confirmed) => {
                     // The chunk ends inside a confirmed record, which happens only if the chunk was read back. Replace
                     // the chunk with a read-back that is long enough for the record.
                     self.drop_first_chunk();
@@ -244,7 +245,7 @@ impl Reput {
                 }
                 // On a replica, the confirmed offset comes from the master and may lie inside a record. Wait until the
                 // whole record is confirmed.
-                RecordParseResult::Incomplete { needed } if fits(position, needed, shared.log.written()) => break,
+                RecordParseResult::Incomplete { needed } if ends_at_or_before(position, needed, shared.log.written()) => break,
                 RecordParseResult::Incomplete { .. } => {
                     let reason = "the record extends beyond the end of the log".to_owned();
                     return Err(ReputError::Corrupt { position, reason });
@@ -291,7 +292,8 @@ impl Reput {
         Some((assignments.pop_front_if(is_usable)?, record))
     }
 
-    fn is_deleted(&self, topic: &str) -> bool {
+    /// Returns whether `topic` was deleted after the record that is being dispatched was written.
+    fn is_topic_deleted(&self, topic: &str) -> bool {
         !self.deleted_topics.is_empty()
             && self.deleted_topics.get(topic).is_some_and(|deleted_at| self.dispatched < *deleted_at)
     }
@@ -303,13 +305,13 @@ impl Reput {
                 self.request_read_back(READ_BACK_BYTES);
                 return None;
             };
-            let skip = self.dispatched - first.start;
-            if skip < 0 {
+            let offset_in_chunk = self.dispatched - first.start;
+            if offset_in_chunk < 0 {
                 self.request_read_back(READ_BACK_BYTES);
                 return None;
             }
-            match usize::try_from(skip) {
-                Ok(skip) if skip < first.bytes.len() => return Some(first.bytes.slice(skip..)),
+            match usize::try_from(offset_in_chunk) {
+                Ok(offset_in_chunk) if offset_in_chunk < first.bytes.len() => return Some(first.bytes.slice(offset_in_chunk..)),
                 _ => self.drop_first_chunk(),
             }
         }

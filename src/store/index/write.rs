@@ -1,5 +1,6 @@
-//! Batched writing of pending keys to an index file. The file is a hash table: each key becomes an item, each hash slot
-//! points to its newest item, and each item points to the previous one of its slot.
+//! Batched writing of the pending keys, which so far are only in memory, to an index file. The file is a hash table:
+//! each key becomes an item, each hash slot points to its newest item, and each item points to the previous one of its
+//! slot.
 //!
 //! ```text
 //! keys, oldest first -> sort by slot -> read slots (previous items) -> write items -> write slots -> write header
@@ -104,13 +105,13 @@ impl Index {
     /// unwritten item.
     pub(super) fn write_keys(&self, file: &dyn File, header: &mut Header, keys: Range<usize>) -> io::Result<()> {
         let batch = Batch::new(self, file, header.next_item_number, self.sort_by_slot(keys.clone()));
-        let previous = batch.previous_items()?;
-        let mut previous = previous.iter();
+        let previous_items = batch.previous_items()?;
+        let mut previous_items = previous_items.iter();
         for keys in self.pending_chunks(keys) {
-            let at = self.item_offset(header.next_item_number);
+            let file_offset = self.item_offset(header.next_item_number);
             let items: Vec<u8> =
-                zip(&keys, &mut previous).flat_map(|(key, previous)| add_item(header, key, *previous)).collect();
-            file.write_all_at(at, &items)?;
+                zip(&keys, &mut previous_items).flat_map(|(key, previous)| add_item(header, key, *previous)).collect();
+            file.write_all_at(file_offset, &items)?;
         }
         batch.write_slots()?;
         file.write_all_at(0, &header.to_bytes())
@@ -137,7 +138,8 @@ impl Index {
     }
 }
 
-/// Updates the header for a new key and returns the key's encoded item.
+/// Updates the header for a new key and returns the key's encoded item. `previous` is the number of the preceding item
+/// in the key's slot, or 0 if there is none.
 fn add_item(header: &mut Header, key: &Key, previous: i32) -> [u8; Item::BYTES] {
     if header.next_item_number <= 1 {
         header.begin_physical = key.physical.0;
@@ -213,13 +215,13 @@ impl<'f> Batch<'f> {
     ) -> io::Result<()> {
         let mut buffer = Vec::new();
         for block_keys in self.keys_by_slot.chunk_by(|a, b| a.slot / self.block_slots == b.slot / self.block_slots) {
-            let first = block_keys[0].slot / self.block_slots * self.block_slots;
-            let at = HEADER_BYTES + u64::from(first) * SLOT_BYTES;
-            buffer.resize(self.block_slots.min(self.index.slot_count() - first) as usize * SLOT_BYTES as usize, 0);
-            self.file.read_exact_at(at, &mut buffer)?;
+            let first_slot = block_keys[0].slot / self.block_slots * self.block_slots;
+            let file_offset = HEADER_BYTES + u64::from(first_slot) * SLOT_BYTES;
+            buffer.resize(self.block_slots.min(self.index.slot_count() - first_slot) as usize * SLOT_BYTES as usize, 0);
+            self.file.read_exact_at(file_offset, &mut buffer)?;
             visit(block_keys, buffer.as_chunks_mut().0)?;
             if write_back {
-                self.file.write_all_at(at, &buffer)?;
+                self.file.write_all_at(file_offset, &buffer)?;
             }
         }
         Ok(())

@@ -75,7 +75,8 @@ pub(super) struct Recovery<'a> {
     queues_to_trim: Vec<Arc<Queue>>,
     unsynced_files: Vec<QueueFile>,
     unsynced_index_files: Vec<u64>,
-    /// Maps the start of each full log file that was read to the end of its data. The rest of the file is a hole.
+    /// For each full log file that was read, maps its start offset to the end of its data. The rest of the file is a
+    /// hole.
     data_ends: BTreeMap<i64, PhysicalOffset>,
     /// Number of consume queue entries buffered in memory.
     tail_units: usize,
@@ -181,8 +182,8 @@ impl Recovery<'_> {
 
     /// Replays the log from the planned position, or from its start if the queues turn out to be incomplete. Returns
     /// the end of the log and the store time of the newest dispatched record.
-    fn run(&mut self, planned: Plan) -> Result<(PhysicalOffset, Millis), Error> {
-        let (mut plan, mut is_rebuilding) = (planned, planned.start.0 == self.disk_state.log_start);
+    fn run(&mut self, initial_plan: Plan) -> Result<(PhysicalOffset, Millis), Error> {
+        let (mut plan, mut is_rebuilding) = (initial_plan, initial_plan.start.0 == self.disk_state.log_start);
         if is_rebuilding && (self.checkpoint.queues_flushed_up_to > plan.start || self.checkpoint.lacks_light_queues) {
             // The consume queues were deleted or are incomplete. Lower the checkpoint so that recovery after a crash
             // does not trust partly rebuilt queues.
@@ -192,8 +193,8 @@ impl Recovery<'_> {
         loop {
             self.load(&plan, search)?;
             let queues_complete = self.are_queues_complete(&plan);
-            // The fast file search may have overlooked queue files. Load again with a full search before concluding
-            // that the queues must be rebuilt.
+            // `FileSearch::AssumeSingleFile` may have overlooked queue files. Load again with a full search before
+            // concluding that the queues must be rebuilt.
             if std::mem::replace(&mut search, FileSearch::ListAll) != FileSearch::ListAll && !queues_complete {
                 continue;
             }
@@ -204,7 +205,8 @@ impl Recovery<'_> {
                 Some(ScanEnd::LogEnd { position, newest_time }) => {
                     self.finish(plan.start, position)?;
                     // If no record was dispatched, the newest store time comes from the checkpoint. In a DLedger group
-                    // the queues may lag behind the log, so the queues' time is used rather than the log's.
+                    // the queues may lag behind the log, so the checkpoint's timestamp for the queues is used, not that
+                    // for the log.
                     let checkpoint_time = match self.committed {
                         Some(_) => self.checkpoint.queues_time,
                         None => self.checkpoint.log_time,
@@ -251,7 +253,8 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Returns false if the sum of the loaded queues' max offsets differs from the sum that the checkpoint recorded.
+    /// Returns whether the loaded queues seem complete: the sum of their max offsets equals the sum that the checkpoint
+    /// recorded. Returns true if the plan has no sum to compare with.
     fn are_queues_complete(&self, plan: &Plan) -> bool {
         plan.expected_offset_sum.is_none_or(|expected| expected == self.shared.queues.max_offset_sum())
     }
@@ -315,6 +318,7 @@ impl Recovery<'_> {
                     position = next;
                     window = window.slice(len..);
                 }
+                // A blank is the marker that ends a log file.
                 RecordParseResult::Blank => {
                     self.data_ends.insert(self.shared.log.base_of(position), position + BLANK_SIZE as i64);
                     let next = self.shared.log.file_end(position);
@@ -421,12 +425,12 @@ impl Recovery<'_> {
         self.progress.enter(Phase::Finishing);
         self.erase_after(end)?;
         if self.disk_state.crashed {
-            // A process crash leaves unsynced bytes in the page cache, so rewrite and fsync them. Skip the bytes that
-            // an mqcontainer checkpoint covers: they are already durable, and a rewrite would change the file
-            // modification times that retention uses. (Only a checkpoint that mqcontainer wrote has an `extension`.)
-            let checkpointed =
+            // A process crash leaves unsynced bytes in the page cache, so rewrite and fsync them. If mqcontainer wrote
+            // the checkpoint (only then does it have an `extension`), skip the bytes that it covers. They are already
+            // durable, and a rewrite would change the file modification times that retention uses.
+            let checkpointed_end =
                 self.disk_state.checkpoint.extension.map(|_| self.disk_state.checkpoint.queues_flushed_up_to.min(end));
-            let unsynced_from = checkpointed.map_or(start, |checkpointed| checkpointed.max(start));
+            let unsynced_from = checkpointed_end.map_or(start, |checkpointed_end| checkpointed_end.max(start));
             match self.rewrite_range(unsynced_from, end) {
                 // A copy-on-write file system needs free space even to overwrite.
                 Err(error) if error.is_disk_full() => {
@@ -438,8 +442,8 @@ impl Recovery<'_> {
         }
         self.shared.log.set_written(end);
         self.shared.publish_recovered_offsets(end, self.dispatched);
-        // After a process crash, the replay usually restores every stale entry. Writing the queues can then be left to
-        // the next checkpoint, which runs in the background.
+        // After a process crash, the replay usually produces a replacement for every stale entry, so none needs to be
+        // erased. Writing the queues can then be left to the next checkpoint, which runs in the background.
         let needs_trim =
             |stale: &StaleEntries| !stale.queue.is_deleted() && (self.disk_state.power_lost || !stale.are_superseded());
         self.queues_to_trim.extend(self.stale_entries.drain(..).filter(needs_trim).map(|stale| stale.queue));
@@ -496,17 +500,17 @@ impl Recovery<'_> {
             let path = log.path_of(base);
             let file = log.open(base)?;
             let file_offset = (end.0 - base).unsigned_abs();
-            let rest = (file_end - end.0).unsigned_abs();
-            file.zero(file_offset, rest).map_err(Error::io("erase the end of", &path))?;
+            let remaining_bytes = (file_end - end.0).unsigned_abs();
+            file.zero(file_offset, remaining_bytes).map_err(Error::io("erase the end of", &path))?;
             file.sync().map_err(Error::io("sync", &path))?;
         }
         if has_later_files {
-            let mut newest = self.disk_state.files_end - log.segment_bytes();
-            while newest >= file_end {
-                let path = log.path_of(newest);
+            let mut newest_base = self.disk_state.files_end - log.segment_bytes();
+            while newest_base >= file_end {
+                let path = log.path_of(newest_base);
                 tracing::info!(path = %path.display(), "deleting a commit log file that lies after the end of the log");
-                log.remove(newest)?;
-                newest -= log.segment_bytes();
+                log.remove(newest_base)?;
+                newest_base -= log.segment_bytes();
             }
         }
         Ok(())
@@ -523,9 +527,9 @@ impl Recovery<'_> {
 
     /// Lowers the checkpoint so that queues and log are trusted only below `position`.
     ///
-    /// The commit offset of a DLedger group is not lowered. A commit offset beyond the end of the log shows that this
-    /// member has lost committed records. Until the member has recorded that loss in its Raft state, there is no other
-    /// evidence of it, so the offset must survive in case this startup fails.
+    /// The commit offset of a DLedger group (`confirm_offset`) is not lowered. A commit offset beyond the end of the
+    /// log shows that this member has lost committed records. Until the member has recorded that loss in its Raft
+    /// state, there is no other evidence of it, so the offset must survive in case this startup fails.
     fn lower_checkpoint(&mut self, position: PhysicalOffset) -> Result<(), Error> {
         let old = self.checkpoint;
         self.checkpoint = old.lowered_to(position);

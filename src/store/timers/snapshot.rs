@@ -25,7 +25,7 @@ const WRITE_CHUNK_BYTES: usize = 64 << 10;
 pub(super) struct Snapshot {
     /// The range of timer log units that the slots cover.
     pub(super) units: Range<TimerLogOffset>,
-    /// Commit log position and store time of the record of the last timer in `units`.
+    /// The commit log position and store time of the newest timer message that `units` covers.
     pub(super) newest: (PhysicalOffset, Millis),
     /// Number of waiting timers per topic hash.
     pub(super) waiting: Vec<(i32, i64)>,
@@ -45,17 +45,18 @@ impl Snapshot {
                 slot.first.0,
                 slot.last.0,
                 slot.unit_count.into(),
-                // A slot spans two ticks of the wheel, and stores for each the queue offset after its newest timer.
+                // A tick is one half of a slot's interval. For each tick, the slot stores the timer topic's queue
+                // offset after the tick's newest timer.
                 slot.tick_end_offsets[0].0,
                 slot.tick_end_offsets[1].0,
             ]
         }));
         disk.remove(&path)?;
         let (file, mut checksum) = (disk.open(&path, OpenMode::Create { len: len as u64 })?, crc32fast::Hasher::new());
-        for at in (0..len as u64).step_by(WRITE_CHUNK_BYTES) {
+        for file_offset in (0..len as u64).step_by(WRITE_CHUNK_BYTES) {
             let chunk: Vec<u8> = fields.by_ref().take(WRITE_CHUNK_BYTES / 8).flat_map(i64::to_be_bytes).collect();
             checksum.update(&chunk);
-            file.write_all_at(at, &chunk)?;
+            file.write_all_at(file_offset, &chunk)?;
         }
         file.sync()?;
         Ok(checksum.finalize())

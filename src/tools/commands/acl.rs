@@ -119,13 +119,13 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         Action::Update(entry) => put(entry, PutMode::Replace, admin, out).await,
         Action::Delete(Delete { user, resource, policy, yes, scope, .. }) => {
             let resource = resource.map(|resource| resource.to_string());
-            let subject = match &resource {
+            let description = match &resource {
                 Some(resource) => format!("the entry of {user} for {resource}"),
                 None => format!("all entries of {user}"),
             };
-            out.confirm(yes, format_args!("delete {subject}"))?;
+            out.confirm(yes, format_args!("delete {description}"))?;
             let selection = resource.as_deref().map(|resource| (policy.name(), resource));
-            print_applied(&subject, admin.delete_acl_entries(&user, selection, &scope.into()).await?, out)
+            print_applied(&description, admin.delete_acl_entries(&user, selection, &scope.into()).await?, out)
         }
         Action::Explain(query) => explain(query, admin, out).await,
         Action::Migrate { files } => migrate(&files, out),
@@ -161,8 +161,8 @@ async fn put(arguments: Entry, mode: PutMode, admin: &AdminClient, out: &mut Out
         decision: if deny { Effect::Deny } else { Effect::Allow }.to_string(),
         source_ips: sources.to_strings(),
     };
-    let replaces = mode == PutMode::Replace;
-    let applied = admin.put_acl_entry(&user, entry, replaces, &scope.into()).await?;
+    let replaces_existing = mode == PutMode::Replace;
+    let applied = admin.put_acl_entry(&user, entry, replaces_existing, &scope.into()).await?;
     print_applied(&format!("the entry of {user} for {resource}"), applied, out)
 }
 

@@ -1,4 +1,4 @@
-//! Translation of the option syntax of Java's tool (Apache Commons CLI) into the one that clap parses.
+//! Translation of the option syntax of Java's `mqadmin` (Apache Commons CLI) into the one that clap parses.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use crate::tools::commands::escape;
 
 /// Parses the words after `mqadmin`.
 pub(super) fn parse(words: &[String]) -> Result<Invocation, clap::Error> {
-    // Java ignores words that belong to no option, and scripts rely on that, as in `topicList -c DefaultCluster`, where
-    // `-c` takes no value.
+    // Java ignores words that belong to no option, and scripts rely on that. For example, `-c` takes no value in
+    // `topicList -c DefaultCluster`, so the last word is ignored.
     let ignored = Arg::new("loose_words").num_args(0..).action(clap::ArgAction::Append).hide(true);
     let mut program = Invocation::command().infer_long_args(true).mut_subcommands(|command| command.arg(&ignored));
     program.build();
@@ -34,7 +34,8 @@ fn find_command<'a>(program: &'a clap::Command, name: &str) -> Result<&'a clap::
     })
 }
 
-/// Returns the option that `word` names as `-t`, `-topic` or `--topic`, and the value that follows a `=`.
+/// Returns the option that `word` names in any spelling, such as `-t`, `-topic` or `--topic`. If `word` contains a `=`,
+/// also returns the value after it.
 fn find_option<'a>(command: &'a clap::Command, word: &'a str) -> Option<(&'a Arg, Option<&'a str>)> {
     let word = word.strip_prefix("--").or_else(|| word.strip_prefix('-'))?;
     let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
@@ -65,8 +66,8 @@ fn translate(command: &clap::Command, words: &[String]) -> Vec<String> {
     translated
 }
 
-/// Removes a pair of double quotes around the whole value, as Java does. They remain when no shell has parsed the
-/// command.
+/// Removes a pair of double quotes around the whole value, as Java does. Such quotes are still present if no shell has
+/// parsed the command.
 fn unquote(value: &str) -> &str {
     let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     inner.filter(|inner| !inner.contains('"')).unwrap_or(value)

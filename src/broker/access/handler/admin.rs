@@ -1,8 +1,9 @@
 //! The admin requests for users and policies, codes 3001 to 3010 (Java: `AdminBrokerProcessor`).
 //!
-//! Every broker responds to queries from its own copy. A slave normally forwards a change to its master, but applies it
-//! itself in two cases: if the master does not replicate users, or if the master is down in a group without elections.
-//! In both cases no change reaches the slave from its master, so there is no other way to revoke a right on the slave.
+//! Every broker responds to queries from its own copy of the users and policies. A slave normally forwards a change to
+//! its master, but applies it itself in two cases: if the master does not support the replication of users, or if the
+//! master is down in a group without elections. In both cases no change reaches the slave from its master, so there is
+//! no other way to revoke a right on the slave.
 //!
 //! A `Session` lasts while the broker keeps one role as master or slave. A slave's `Link` is the state of the
 //! replication of users from its master.
@@ -25,7 +26,8 @@ use crate::protocol::command::Command;
 use crate::protocol::headers::access::{AclRequest, ListAclsRequest, ListUsersRequest, UserRequest};
 use crate::protocol::ids::Millis;
 
-/// How long a change waits for a slave to find its master.
+/// How long a request for a change waits for its `Destination` to be known, for example while a slave looks for its
+/// master.
 const LINK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The broker that applies a change.
@@ -40,7 +42,7 @@ enum Destination {
 
 impl UserService {
     pub(super) async fn respond_to_admin(&self, command: Command) -> Result<Command, Error> {
-        // A new master is "current" once it has merged the users of enough replicas.
+        // A new master must first merge the users of enough replicas. Only then is its session "current".
         self.wait_until_current().await;
         let snapshot = self.storage.snapshot();
         let (table, container_credentials) = (&snapshot.table, &self.context.container_credentials);
@@ -60,13 +62,13 @@ impl UserService {
             request::AUTH_LIST_USER => {
                 let filter = ListUsersRequest::decode(&command.ext)?.filter.unwrap_or_default().to_owned();
                 let container_credentials = container_credentials.clone();
-                let listed = self.storage.read(move |table| {
+                let pending_response = self.storage.read(move |table| {
                     list_response(
                         &table
                             .list_users(&filter, Caller::identify(&command, table, &container_credentials).is_super()),
                     )
                 });
-                let mut response = listed.await?;
+                let mut response = pending_response.await?;
                 response.ext.set_text(SUPPORTS_SYNC_FIELD, "true");
                 Ok(response)
             }
@@ -92,10 +94,10 @@ impl UserService {
             Some(Destination::Local(session_id)) => {
                 let (container_credentials, now) =
                     (self.context.container_credentials.clone(), self.env.clock.now_millis());
-                let applied = self.storage.update(move |content, table| {
+                let pending_update = self.storage.update(move |content, table| {
                     edit::apply(&command, (&mut content.users, table), &container_credentials, Millis(now))
                 });
-                let (result, saved) = applied.await?;
+                let (result, saved) = pending_update.await?;
                 result?;
                 self.await_replicas(session_id, saved.revision).await.map(|()| ok())
             }
@@ -105,7 +107,7 @@ impl UserService {
         }
     }
 
-    /// Returns where a change goes, or `None` if it must wait.
+    /// Returns the broker that applies a change, or `None` if the change must wait.
     fn destination(&self, session: &Session) -> Option<Destination> {
         match (&session.role, session.link) {
             (SyncRole::Stopped, _) => Some(Destination::Stopped),

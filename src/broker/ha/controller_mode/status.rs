@@ -19,8 +19,8 @@ pub enum ReplicaRole {
     Learner,
     /// The replica is the master and accepts messages.
     Master,
-    /// The replica is the master but rejects messages, because it is handing over or another replica may have been
-    /// elected.
+    /// The replica is the master but rejects messages, because it is handing its role to a slave or another replica may
+    /// have been elected.
     Fenced,
 }
 

@@ -144,6 +144,7 @@ pub(crate) fn update_and_get_group_forbidden(
     let header = GroupForbiddenRequest::decode(&command.ext)?;
     let (group, topic) = (header.group, header.topic);
     if let Some(readable) = header.readable {
+        // The group must exist. The topic must exist only if reading is being forbidden.
         catalogue.group(group)?;
         if !readable {
             catalogue.topic(topic)?;
@@ -180,6 +181,7 @@ pub(crate) fn clone_group_offset(
     };
     for topic in topics {
         let source_pair = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
+        // The request's `offline` flag turns off the check of the source group's subscriptions.
         let is_subscribed = header.offline || is_subscribed_or_offline(&core.clients, source, &topic);
         if !is_subscribed || source == target || !core.consumption.offsets.contains(&source_pair) {
             continue;
@@ -192,9 +194,9 @@ pub(crate) fn clone_group_offset(
                 .unwrap_or_else(|| core.turn.view.queue_range(&topic, id).max)
         };
         let offsets: Vec<_> = (0..config.read_queue_nums).map(QueueId).map(|id| (id, offset_in(id))).collect();
-        let pair = TopicGroup { topic, group: target.into() };
-        RetryTopics::new(core).before_offset_reset(&pair, ResetTarget::Offsets, &offsets);
-        core.consumption.offsets.clone_group(core.turn.time.wall, &pair.topic, source, target);
+        let target_pair = TopicGroup { topic, group: target.into() };
+        RetryTopics::new(core).before_offset_reset(&target_pair, ResetTarget::Offsets, &offsets);
+        core.consumption.offsets.clone_group(core.turn.time.wall, &target_pair.topic, source, target);
     }
     core.pop.on_offsets_replaced();
     if source != target {
@@ -217,7 +219,7 @@ pub(crate) fn is_subscribed_or_offline(clients: &Clients, group: &str, topic: &s
 pub(crate) fn correction_offsets(consumption: &Consumption, turn: &Turn, command: &Command) -> Result<Command, Error> {
     let header = CorrectionOffsetRequest::decode(&command.ext)?;
     let excluded_groups: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();
-    let mut smallest: BTreeMap<i32, i64> = BTreeMap::new();
+    let mut smallest_offsets: BTreeMap<i32, i64> = BTreeMap::new();
     let topic_offsets = || consumption.offsets.of_topic(header.topic);
     for (key, queues) in topic_offsets() {
         if excluded_groups.contains(&&*key.group) {
@@ -225,18 +227,18 @@ pub(crate) fn correction_offsets(consumption: &Consumption, turn: &Turn, command
         }
         for (queue, offset) in queues {
             if *offset >= turn.view.queue_range(header.topic, *queue).min {
-                let min_offset = smallest.entry(queue.0).or_insert(offset.0);
+                let min_offset = smallest_offsets.entry(queue.0).or_insert(offset.0);
                 *min_offset = offset.0.min(*min_offset);
             }
         }
     }
-    let compared = topic_offsets().filter(|(key, _)| &*key.group == header.compare_group);
-    for (queue, offset) in compared.flat_map(|(_, queues)| queues) {
-        if let Some(min_offset) = smallest.get_mut(&queue.0)
+    let compare_group_offsets = topic_offsets().filter(|(key, _)| &*key.group == header.compare_group);
+    for (queue, offset) in compare_group_offsets.flat_map(|(_, queues)| queues) {
+        if let Some(min_offset) = smallest_offsets.get_mut(&queue.0)
             && *min_offset > offset.0
         {
             *min_offset = i64::MAX;
         }
     }
-    Ok(ok_json(&CorrectionOffsets { correction_offsets: smallest }))
+    Ok(ok_json(&CorrectionOffsets { correction_offsets: smallest_offsets }))
 }

@@ -1,7 +1,8 @@
 //! Tests of POP retry topic names (`%RETRY%<group>_<topic>`) that are too long, or that are the same for different
 //! groups.
 //!
-//! Expected results list message bodies, and each apostrophe marks one earlier delivery.
+//! Expected results list message bodies, and each apostrophe marks one earlier delivery. Pulled messages have no such
+//! marks.
 
 use super::admin::{RETRY_DELAY_MILLIS, call_ok, delete_group, delete_topic, pull, send_back};
 use super::*;
@@ -15,7 +16,7 @@ fn pop_as(broker: &mut TestBroker, group: &str, topic: &str) -> String {
 
 /// Returns a broker at which three groups have one retry each in `%RETRY%a_b_d`: group `a` pops topic `b_d`, group
 /// `a_b` pops topic `d`, and group `a_b_d` pulls topic `t`. Each message's body is the name of its topic.
-fn with_shared_retry_topic() -> TestBroker {
+fn broker_with_shared_retry_topic() -> TestBroker {
     let mut test_broker = broker("", &[]);
     for (group, topic) in [("a", "b_d"), ("a_b", "d")] {
         test_broker.create_topic(topic);
@@ -44,6 +45,7 @@ fn a_shared_retry_topic_delivers_and_deletes_each_groups_retries_separately() {
             },
             ["b_d'", "", "t"],
         ),
+        // Group `a` loses its retry and its offsets, so it receives the original message as a first delivery.
         (|broker| delete_group(broker, "a", true), ["b_d", "d'", "t"]),
         // This is the sequence of requests that `mqadmin deleteSubGroup` sends.
         (
@@ -62,7 +64,7 @@ fn a_shared_retry_topic_delivers_and_deletes_each_groups_retries_separately() {
         ),
     ];
     for (operation, expected) in operations {
-        let broker = &mut with_shared_retry_topic();
+        let broker = &mut broker_with_shared_retry_topic();
         operation(broker);
         let pulled = pull(broker, "a_b_d", SHARED_RETRY_TOPIC);
         restart_keeping_offsets_if(broker, true);
@@ -72,7 +74,7 @@ fn a_shared_retry_topic_delivers_and_deletes_each_groups_retries_separately() {
 
 #[test]
 fn a_shared_retry_topic_is_deleted_once_no_group_uses_it() {
-    let broker = &mut with_shared_retry_topic();
+    let broker = &mut broker_with_shared_retry_topic();
     delete_group(broker, "a_b_d", true);
     delete_topic(broker, SHARED_RETRY_TOPIC);
     delete_topic(broker, "d");
@@ -125,7 +127,7 @@ fn an_existing_topic_with_too_long_a_name_is_not_registered_with_name_servers() 
 
 #[test]
 fn cloning_offsets_does_not_skip_the_destination_groups_retries_in_a_shared_retry_topic() {
-    let broker = &mut with_shared_retry_topic();
+    let broker = &mut broker_with_shared_retry_topic();
     broker.commit_offset(SHARED_RETRY_TOPIC, "a_b", 3);
     let fields = [("srcGroup", "a_b"), ("destGroup", "a"), ("topic", ""), ("offline", "true")];
     call_ok(broker, request::CLONE_GROUP_OFFSET, &fields);

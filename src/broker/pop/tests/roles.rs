@@ -33,7 +33,7 @@ fn acting_master_serves_pops_and_the_master_redelivers_only_unacked_ones() {
     become_slave(test_broker, &[0, 1]);
     assert_eq!(call(test_broker, request::POP_MESSAGE, &[]).code, 14);
 
-    let log = test_broker.machine.store.view().log_range();
+    let log_range_before = test_broker.machine.store.view().log_range();
     become_slave(test_broker, &[1]);
     ack(test_broker, &popped[1]);
     wait(test_broker, INVISIBLE_MILLIS);
@@ -41,14 +41,15 @@ fn acting_master_serves_pops_and_the_master_redelivers_only_unacked_ones() {
     assert_eq!(bodies_with_retry_marks(&popped_at_slave), "expires' new left");
     popped_at_slave[..2].iter().for_each(|popped| ack(test_broker, popped));
     wait(test_broker, 500);
-    assert_eq!(test_broker.machine.store.view().log_range(), log);
+    assert_eq!(test_broker.machine.store.view().log_range(), log_range_before);
 
     restart_keeping_offsets_if(test_broker, true);
     wait(test_broker, 2 * INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "left");
 }
 
-/// Steps the acting master down, then starts its master with the slave's offsets and handover records.
+/// Makes the acting master step down, then restarts the broker as the master with the slave's offsets and handover
+/// records.
 fn master_returns(broker: &mut TestBroker) {
     master_returns_without_serving(broker);
     broker.advance_millis(1);
@@ -69,17 +70,18 @@ fn messages_acked_at_a_slave_are_not_redelivered_by_its_master() {
     let bodies = ["old", "old acked", "old again", "held", "acked", "acked later", "new"];
     let test_broker = &mut broker("enableSlaveActingMaster = true", &bodies);
     pop(test_broker, &[("maxMsgNums", "1"), ("invisibleTime", "30000")]);
-    let old = pop(test_broker, &[("maxMsgNums", "2")]);
+    let popped_at_master = pop(test_broker, &[("maxMsgNums", "2")]);
     become_slave(test_broker, &[1]);
-    ack(test_broker, &old[0]);
+    ack(test_broker, &popped_at_master[0]);
     wait(test_broker, INVISIBLE_MILLIS + 1_000);
     let popped_at_slave = pop(test_broker, &[("maxMsgNums", "4")]);
     assert_eq!(bodies_with_retry_marks(&popped_at_slave), "old again' held acked acked later");
     [0, 2].iter().for_each(|index| ack(test_broker, &popped_at_slave[*index]));
-    let waiting = poll(test_broker, &[("queueId", "1")]);
+    let long_poll = poll(test_broker, &[("queueId", "1")]);
 
     master_returns(test_broker);
-    assert_eq!(poll_result(test_broker, waiting), Some(String::new()));
+    // Stepping down has ended the long poll without messages.
+    assert_eq!(poll_result(test_broker, long_poll), Some(String::new()));
     ack(test_broker, &popped_at_slave[3]);
     // By now the master has written all handed-over state to its commit log.
     restart_keeping_offsets_if(test_broker, true);
@@ -120,6 +122,7 @@ fn handover_does_not_undo_a_reset_that_the_slave_missed() {
     become_slave(test_broker, &[1]);
     pop(test_broker, &[])[..2].iter().for_each(|popped| ack(test_broker, popped));
     master_returns_without_serving(test_broker);
+    // At the master, the group was reset to offset 0.
     test_broker.machine.core.consumption.offsets.commit(test_broker.now.wall, "t", "g", QueueId(0), QueueOffset(0));
     test_broker.advance_millis(1);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "a b c");
@@ -132,6 +135,7 @@ fn a_stepped_down_slave_resumes_with_its_pop_state_if_the_master_does_not_return
     let popped_at_slave = pop(test_broker, &[("maxMsgNums", "2"), ("invisibleTime", "60000")]);
     ack(test_broker, &popped_at_slave[1]);
     assert_eq!(test_broker.call(own::STEP_DOWN, &[], "").code, 0);
+    // The slave waits 10 s for its master to register.
     wait(test_broker, 9_000);
     assert_eq!(call(test_broker, request::POP_MESSAGE, &[]).code, 14);
     wait(test_broker, 1_000);

@@ -1,5 +1,5 @@
-//! Requests to other brokers: calls to members of this broker's group (its master or slaves), and messages forwarded to
-//! other masters.
+//! Requests to other servers: calls to members of this broker's group (its master or slaves) or to a Controller, and
+//! messages forwarded to other masters.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use crate::store::NewMessage;
 const UPSTREAM_TIMEOUT_MILLIS: u64 = 10_000;
 
 impl ActorHost {
-    /// Sends a request to another broker of the group, or to a Controller. `then` says how the core (the broker's
-    /// logic) handles the response. The timeout ensures that every call ends in an `Event::CallCompleted`.
+    /// Sends a request to another broker of the group, or to a Controller. `then` says how the Core handles the
+    /// response. The timeout ensures that every call ends in an `Event::CallCompleted`.
     pub(super) fn call_member_or_controller(
         &self,
         address: Option<String>,
@@ -57,15 +57,15 @@ impl ActorHost {
     /// Queues a message for the task that forwards messages to other masters (Java: `EscapeBridge`). `write_queues` is
     /// the number of write queues of its topic.
     pub(super) fn escape(&self, message: NewMessage, write_queues: i32, then: AfterEscape) {
-        let (done, stored) = oneshot::channel();
-        let refused = self.resources.escapes.try_send(EscapeRequest { message, write_queues, done }).err();
+        let (done, result_receiver) = oneshot::channel();
+        let enqueue_error = self.resources.escapes.try_send(EscapeRequest { message, write_queues, done }).err();
         let (inbound_sender, limit) = (self.resources.inbound_sender.clone(), self.resources.escapes.max_capacity());
         let task = async move {
-            let result = match refused {
-                Some(refused) => Err(format!(
-                    "too many messages are on their way to other masters, the limit is {limit} ({refused})"
+            let result = match enqueue_error {
+                Some(enqueue_error) => Err(format!(
+                    "too many messages are on their way to other masters, the limit is {limit} ({enqueue_error})"
                 )),
-                None => stored
+                None => result_receiver
                     .await
                     .unwrap_or_else(|_| Err("the task that forwards messages to other masters has stopped".to_owned())),
             };

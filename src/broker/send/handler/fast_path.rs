@@ -62,7 +62,7 @@ pub struct FastPathSend {
 /// A fast-path send that has passed the broker's checks and is ready to be appended.
 #[derive(Debug)]
 pub struct AcceptedSend {
-    to: RequestId,
+    request_id: RequestId,
     topic: Arc<str>,
     durability: Durability,
     send: Box<FastPathSend>,
@@ -80,7 +80,7 @@ impl FastPathSend {
         // Check the properties (field `i` in the compact V2 header) before decoding the header, so that sends that take
         // the general path are not decoded twice.
         let client_properties = command.ext.get(properties_field).unwrap_or_default();
-        // Directives are the properties that affect how the broker handles a message, such as its delay level.
+        // `Directives` are the properties that affect how the broker handles a message, such as its delay level.
         let directives = Some(Directives::parse(client_properties))
             .filter(|directives| needs_no_special_handling(directives, client_properties))?;
         let header = SendRequest::decode(&command.ext).ok()?;
@@ -163,7 +163,7 @@ impl LazyResponse for FastPathSend {
 }
 
 impl AcceptedSend {
-    /// Returns the entry for the store to append.
+    /// Returns this send's messages in the form in which the store appends them.
     pub(in crate::broker) fn entry(&self, store_host: SocketAddr) -> Entry<'_> {
         let send = &*self.send;
         // The fields that all messages of the send share. The store fills in each message's flag, body and properties.
@@ -190,7 +190,7 @@ impl Core {
     pub(in crate::broker) fn accept_fast_path_send(
         &mut self,
         now: Now,
-        to: RequestId,
+        request_id: RequestId,
         mut send: Box<FastPathSend>,
         command: &mut Command,
     ) -> Option<AcceptedSend> {
@@ -205,20 +205,20 @@ impl Core {
         }
         // The response header reuses the memory of the request header.
         send.response_draft.recycled_fields = std::mem::take(&mut command.ext);
-        Some(AcceptedSend { to, topic: Arc::clone(topic), durability, send })
+        Some(AcceptedSend { request_id, topic: Arc::clone(topic), durability, send })
     }
 
     /// Handles the result of appending a fast-path send to the commit log.
     pub(in crate::broker) fn on_fast_path_appended(
         &mut self,
         elapsed: Duration,
-        AcceptedSend { to, topic, durability, mut send }: AcceptedSend,
+        AcceptedSend { request_id, topic, durability, mut send }: AcceptedSend,
         result: Result<Appended, AppendError>,
         actions: &mut Vec<Action>,
     ) {
         let appended = match self.ha.check_still_leader(&self.turn, result) {
             Ok(appended) => appended,
-            Err(error) => return actions.push(handler::count_and_report_store_failure(&mut self.stats, to, &error)),
+            Err(error) => return actions.push(handler::count_and_report_store_failure(&mut self.stats, request_id, &error)),
         };
         self.stats.record_append(self.turn.time.steady, &topic, Some(send.kind), &appended);
         if durability.is_immediate() {
@@ -228,6 +228,6 @@ impl Core {
         // Frees the request's memory, since the messages are stored.
         send.messages.release();
         send.append_fields = AppendResponseFields::new(&self.turn, appended);
-        self.respond_to_send(to, send, &topic, (durability, end), actions);
+        self.respond_to_send(request_id, send, &topic, (durability, end), actions);
     }
 }

@@ -40,23 +40,26 @@ pub(crate) const ACTING_MASTER_CONFIG: &str =
 #[derive(Clone, Debug)]
 pub(crate) struct HalfReceipt {
     pub(crate) id: String,
+    /// The queue offset in the half message topic.
     pub(crate) offset: String,
     pub(crate) physical: PhysicalOffset,
 }
 
-/// Sends a half message whose body and `UNIQ_KEY` are both `id`. Header field `g` is the born timestamp.
+/// Sends a half message whose body and `UNIQ_KEY` are both `id`, with the further properties in `extra`.
 pub(crate) fn prepare(broker: &mut TestBroker, id: &str, extra: &[(&str, &str)]) -> HalfReceipt {
     let props =
         properties::from_pairs([("TRAN_MSG", "true"), ("UNIQ_KEY", id)].into_iter().chain(extra.iter().copied()));
     let mut send = command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &props), id.to_owned());
+    // Header field `g` is the born timestamp.
     send.ext.set("g", broker.now.wall);
-    let sent = broker.send(send);
-    let response = broker.take_response(sent).unwrap();
+    let request_id = broker.send(send);
+    let response = broker.take_response(request_id).unwrap();
     assert_eq!(response.code, 0, "{:?}", response.remark);
     let physical = message_id::decode(response.ext.get("msgId").unwrap()).unwrap().1;
     HalfReceipt { id: id.to_owned(), offset: response.ext.get("queueOffset").unwrap().to_owned(), physical }
 }
 
+/// Builds an END_TRANSACTION request. The header fields in `extra` override the defaults.
 pub(crate) fn end_request(half: &HalfReceipt, decision: &str, extra: &[(&str, &str)]) -> Command {
     let physical = half.physical.to_string();
     let fields = [
@@ -115,10 +118,10 @@ fn checkpoint_offset(broker: &TestBroker) -> Option<i64> {
     broker.machine.core.consumption.offsets.get(HALF_TOPIC, CHECKPOINT_GROUP, QueueId(0)).map(|offset| offset.0)
 }
 
-/// Appends `added` to the commit log and then replaces the broker's `Core` with a new one, as a restart does. The saved
-/// checkpoint is `from`, the queue offset of the half message at which the replay begins.
-fn restart(broker: &mut TestBroker, added: Vec<NewMessage>, from: i64) {
-    for message in added {
+/// Appends `added_messages` to the commit log and replaces the broker's `Core` with a new one, as a restart does. The
+/// saved checkpoint is `replay_offset`, the queue offset of the half message at which the replay begins.
+fn restart(broker: &mut TestBroker, added_messages: Vec<NewMessage>, replay_offset: i64) {
+    for message in added_messages {
         broker
             .machine
             .store
@@ -129,7 +132,7 @@ fn restart(broker: &mut TestBroker, added: Vec<NewMessage>, from: i64) {
     let config = Arc::clone(&broker.machine.core.turn.config);
     broker.machine.core =
         Core::new(config, broker.machine.store.view(), &LoadedMetadata::default(), broker.now, 8).unwrap();
-    broker.commit_offset(HALF_TOPIC, CHECKPOINT_GROUP, from);
+    broker.commit_offset(HALF_TOPIC, CHECKPOINT_GROUP, replay_offset);
 }
 
 fn with_property(message: &NewMessage, name: &str, value: &str) -> NewMessage {
@@ -214,6 +217,7 @@ fn no_check_back_before_the_timeout_or_during_immunity() {
         .map(|(id, seconds)| prepare(&mut broker, id, &[(key::CHECK_IMMUNITY_TIME_IN_SECONDS, seconds)]));
     let checked_each_second: Vec<_> = (0..10).map(|_| ids(&collect_checks(&mut broker, 1_000))).collect();
     assert_eq!(checked_each_second, ["", "", "c", "", "", "a", "", "", "", "b"]);
+    // Once its immunity time has passed, `b` can be committed only in response to a check-back.
     assert_eq!([&b, &d].map(|half| end(&mut broker, half, COMMIT)), [604, 0]);
     assert_eq!(response_code(&mut broker, end_request(&b, COMMIT, &[("fromTransactionCheck", "true")])), 0);
     assert_eq!(bodies(&broker, "t"), "db");
@@ -228,8 +232,8 @@ fn transaction_past_the_check_limit_can_be_resumed_or_committed_late() {
     assert!(broker.machine.core.metadata.topics.get(GIVEN_UP_TOPIC).is_some());
     assert_eq!([(); 2].map(|()| resume(&mut broker, a.physical)), [0, 0]);
     assert_eq!([(); 2].map(|()| end(&mut broker, &b, COMMIT)), [0, 0]);
-    let again = collect_checks(&mut broker, CHECK_INTERVAL_MILLIS);
-    assert_eq!((ids(&again), end(&mut broker, &again[0], COMMIT)), ("a".to_owned(), 0));
+    let resumed_checks = collect_checks(&mut broker, CHECK_INTERVAL_MILLIS);
+    assert_eq!((ids(&resumed_checks), end(&mut broker, &resumed_checks[0], COMMIT)), ("a".to_owned(), 0));
     restart(&mut broker, Vec::new(), 0);
     assert_eq!((resume(&mut broker, a.physical), end(&mut broker, &b, COMMIT)), (604, 0));
     assert_eq!((collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).len(), bodies(&broker, "t")), (0, "ba".to_owned()));
@@ -264,20 +268,20 @@ fn replay_ends_a_transaction_that_has_a_committed_message_but_no_op_record() {
 
 #[test]
 fn half_message_copies_made_by_java_are_not_checked_once_the_original_has_ended() {
-    for from in [0, 4] {
+    for replay_offset in [0, 4] {
         let mut broker = broker_with_topic("");
         let [.., c, d] = ["a", "b", "c", "d"].map(|id| prepare(&mut broker, id, &[]));
         assert_eq!((end(&mut broker, &c, COMMIT), end(&mut broker, &d, ROLLBACK)), (0, 0));
         let halves = messages(&broker, HALF_TOPIC);
         // Java's copies of `a`, `b` and `c`, and an op record for the original of `b`. The copies begin at offset 4.
-        let added = vec![
+        let added_messages = vec![
             with_property(&halves[0], key::TRANSACTION_CHECK_TIMES, "1"),
             with_property(&halves[1], key::TRANSACTION_PREPARED_QUEUE_OFFSET, "1"),
             with_property(&halves[2], key::TRANSACTION_CHECK_TIMES, "1"),
             NewMessage { body: "1".into(), ..messages(&broker, OP_TOPIC).remove(0) },
         ];
-        restart(&mut broker, added, from);
-        assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "a", "from {from}");
+        restart(&mut broker, added_messages, replay_offset);
+        assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "a", "replay from offset {replay_offset}");
     }
 }
 
@@ -327,9 +331,9 @@ fn acting_master_forwards_an_open_transaction_until_the_first_success() {
         .iter()
         .flat_map(|topic| messages(&master, topic))
         .for_each(|message| slave.append_as_replicated(message));
-    // Runs one check round in which every escape ends with `result`. Returns the topic and body of the escaped
-    // messages, such as "tb" for message `b` of topic `t`, and the checkpoint offset.
-    let round = |slave: &mut TestBroker, result: Result<(), String>| {
+    // Runs one check round in which every escape ends with `result`. Returns the escaped messages and the checkpoint
+    // offset. A message is shown as its topic and body, such as "tb" for message `b` of topic `t`.
+    let run_round = |slave: &mut TestBroker, result: Result<(), String>| {
         slave.advance_millis(CHECK_INTERVAL_MILLIS);
         let mut escaped = String::new();
         for action in std::mem::take(&mut slave.recorded_actions) {
@@ -340,11 +344,11 @@ fn acting_master_forwards_an_open_transaction_until_the_first_success() {
         }
         (escaped, checkpoint_offset(slave))
     };
-    assert_eq!(round(&mut slave, Ok(())), (String::new(), None), "an ordinary slave forwards nothing");
+    assert_eq!(run_round(&mut slave, Ok(())), (String::new(), None), "an ordinary slave forwards nothing");
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
-    assert_eq!(round(&mut slave, Err("no master".to_owned())), ("tb".to_owned(), Some(1)));
-    assert_eq!(round(&mut slave, Ok(())), ("tb".to_owned(), Some(2)));
-    assert_eq!(round(&mut slave, Ok(())), (String::new(), Some(2)));
+    assert_eq!(run_round(&mut slave, Err("no master".to_owned())), ("tb".to_owned(), Some(1)));
+    assert_eq!(run_round(&mut slave, Ok(())), ("tb".to_owned(), Some(2)));
+    assert_eq!(run_round(&mut slave, Ok(())), (String::new(), Some(2)));
 }
 
 #[test]
@@ -355,7 +359,7 @@ fn slave_stepping_down_finishes_one_escape_and_leaves_the_rest_to_its_master() {
     messages(&master, HALF_TOPIC).into_iter().for_each(|message| slave.append_as_replicated(message));
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     slave.advance_millis(CHECK_INTERVAL_MILLIS);
-    let Some(Action::Escape { then, .. }) = slave.recorded_actions.pop() else { panic!("nothing is handed over") };
+    let Some(Action::Escape { then, .. }) = slave.recorded_actions.pop() else { panic!("the slave must have started an escape") };
     let step_down = |slave: &mut TestBroker| slave.call(crate::protocol::codes::own::STEP_DOWN, &[], "").code;
     assert_eq!(step_down(&mut slave), 2);
     slave.handle_event(Event::Escaped { then, result: Ok(()) });
@@ -376,7 +380,7 @@ fn acting_master_forwards_transactions_in_offset_order() {
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     // Advances time and completes the escapes. An escape fails if its body equals the argument `failing_body`. Returns
     // the number of successful escapes, and the checkpoint offset.
-    let mut round = |millis, failing_body: &str| {
+    let mut run_round = |millis, failing_body: &str| {
         slave.advance_millis(millis);
         let mut stored_count = 0;
         while let Some(action) = slave.recorded_actions.pop() {
@@ -389,15 +393,15 @@ fn acting_master_forwards_transactions_in_offset_order() {
         (stored_count, checkpoint_offset(&slave).unwrap_or(0))
     };
     assert_eq!(
-        [round(2_000, ""), round(CHECK_INTERVAL_MILLIS, "b"), round(CHECK_INTERVAL_MILLIS, "")],
+        [run_round(2_000, ""), run_round(CHECK_INTERVAL_MILLIS, "b"), run_round(CHECK_INTERVAL_MILLIS, "")],
         [(0, 0), (1, 1), (2, 3)]
     );
 }
 
 #[test]
 fn committed_message_is_the_same_from_cache_or_log() {
-    let stale = [(key::REAL_TOPIC, "old"), (key::TRANSACTION_CHECK_TIMES, "3"), (key::TRANSACTION_ID, "old")];
-    for extra in [&[][..], &[(key::PRODUCER_GROUP, "p"), ("colour", "red")], &stale] {
+    let stale_properties = [(key::REAL_TOPIC, "old"), (key::TRANSACTION_CHECK_TIMES, "3"), (key::TRANSACTION_ID, "old")];
+    for extra in [&[][..], &[(key::PRODUCER_GROUP, "p"), ("colour", "red")], &stale_properties] {
         let [cached, from_log] = [false, true].map(|restarts| {
             let mut broker = broker_with_topic("");
             let half = prepare(&mut broker, "a", extra);

@@ -34,7 +34,7 @@ pub(super) trait Row: Serialize + Sized + 'static {
 /// All items of a list, as collected from the brokers, in name order.
 pub(super) struct Rows<R> {
     pub(super) rows: Vec<R>,
-    /// False if a broker did not respond in time or a limit was reached.
+    /// False if items may be missing, because a broker did not respond in time or a limit was reached.
     pub(super) is_complete: bool,
 }
 

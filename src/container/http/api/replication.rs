@@ -1,5 +1,5 @@
 //! `/api/v1/replication`: the master or leader of each broker group, as far as this container's brokers and Controller
-//! know. The JSON calls both the "leader", and its `term` is the Raft term or the master epoch.
+//! know. In the JSON, `leader` stands for either, and `term` is the Raft term or the master epoch.
 //!
 //! A `Sample` holds the cached metrics snapshots of all brokers.
 
@@ -56,7 +56,7 @@ pub(super) fn rows(components: &Components, sample: &Sample) -> Vec<ReplicationR
     let mut rows = BTreeMap::new();
     if let Some(controller) = &components.controller {
         for group in controller.handle.status().groups.iter() {
-            rows.insert((group.cluster.clone(), group.name.clone()), from_controller(group));
+            rows.insert((group.cluster.clone(), group.name.clone()), row_from_controller(group));
         }
     }
     let brokers = components.supervisor.brokers();
@@ -67,12 +67,13 @@ pub(super) fn rows(components: &Components, sample: &Sample) -> Vec<ReplicationR
         let views = members.iter().map(|member| {
             let config = components.supervisor.initial_config(&member.identity);
             let is_controller_mode = config.is_some_and(|config| config.controller_mode.is_some());
-            from_broker(member, is_controller_mode, sample.snapshot_of(member, now))
+            row_from_broker(member, is_controller_mode, sample.snapshot_of(member, now))
         });
         // Use the view of the member with the newest term. Within a term, prefer the leader's, because only the leader
         // knows all replicas.
         let Some(row) = views.max_by_key(|row| (row.term, row.leader_is_local, row.leader.is_some())) else { continue };
         let key = (row.cluster.clone(), row.name.clone());
+        // The broker's row replaces the Controller's unless its term is older.
         if rows.get(&key).is_none_or(|existing: &ReplicationRow| row.term >= existing.term) {
             rows.insert(key, row);
         }
@@ -80,7 +81,7 @@ pub(super) fn rows(components: &Components, sample: &Sample) -> Vec<ReplicationR
     rows.into_values().collect()
 }
 
-fn from_controller(group: &GroupStatus) -> ReplicationRow {
+fn row_from_controller(group: &GroupStatus) -> ReplicationRow {
     ReplicationRow {
         cluster: group.cluster.clone(),
         name: group.name.clone(),
@@ -93,7 +94,7 @@ fn from_controller(group: &GroupStatus) -> ReplicationRow {
 }
 
 /// Returns one broker's view of its group.
-fn from_broker(broker: &BrokerStatus, is_controller_mode: bool, snapshot: Option<&Snapshot>) -> ReplicationRow {
+fn row_from_broker(broker: &BrokerStatus, is_controller_mode: bool, snapshot: Option<&Snapshot>) -> ReplicationRow {
     let mut row = ReplicationRow {
         cluster: broker.identity.cluster.clone(),
         name: broker.identity.name.clone(),

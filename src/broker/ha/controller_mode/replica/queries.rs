@@ -56,8 +56,8 @@ impl Replica {
         self.as_master().is_some_and(|master| master.may_write(now))
     }
 
-    /// Returns whether this replica leads and the store, which has dispatched its log up to `dispatched`, has
-    /// dispatched everything that earlier masters may have made visible to consumers.
+    /// Returns whether this replica leads and has dispatched every record that earlier masters may have made visible to
+    /// consumers. `dispatched` is the offset up to which the store has dispatched the log.
     pub(in crate::broker) fn has_dispatched_earlier_epochs(&self, dispatched: PhysicalOffset) -> bool {
         self.as_master().is_some_and(|master| master.phase == Phase::Leading && dispatched >= master.epoch_start)
     }
@@ -93,36 +93,37 @@ impl Replica {
         }
     }
 
-    /// Returns how many slaves must acknowledge a message if the configuration requires `replicas` replicas, including
-    /// the master (Java: `CommitLog.asyncPutMessage`). `waits_for_store` is the message's `waitStoreMsgOK`. The result
-    /// `ALL_IN_SYNC_STATE_SET` stands for all slaves in the SyncStateSet.
+    /// Returns how many slaves must acknowledge a message if the configuration requires `replica_count` replicas,
+    /// including the master (Java: `CommitLog.asyncPutMessage`). `waits_for_store` is the message's `waitStoreMsgOK`.
+    /// The result `ALL_IN_SYNC_STATE_SET` stands for all slaves in the SyncStateSet.
     pub(in crate::broker) fn required_slave_acks(
         &self,
-        replicas: usize,
+        replica_count: usize,
         waits_for_store: bool,
     ) -> Result<usize, NotEnoughReplicas> {
         let Some(master) = self.as_master().filter(|_| waits_for_store) else { return Ok(0) };
-        // Add one for the master.
+        // The agreed slaves are those in the SyncStateSet that the Controller has confirmed. Add one for the master.
         let in_sync = master.sync_state.agreed_slaves().len() + 1;
         if in_sync < self.min_in_sync {
             return Err(NotEnoughReplicas { in_sync, needed: self.min_in_sync });
         }
         // `all_ack` is `allAckInSyncStateSet`.
-        Ok(if self.mode.all_ack { ALL_IN_SYNC_STATE_SET } else { replicas.saturating_sub(1) })
+        Ok(if self.mode.all_ack { ALL_IN_SYNC_STATE_SET } else { replica_count.saturating_sub(1) })
     }
 
-    /// Returns the offset up to which at least `slaves` slaves of the SyncStateSet have the log, or `None` if this
+    /// Returns the offset up to which at least `slave_count` slaves of the SyncStateSet have the log, or `None` if this
     /// replica is not the master.
-    pub(in crate::broker) fn offset_replicated_to(&self, slaves: usize) -> Option<PhysicalOffset> {
+    pub(in crate::broker) fn offset_replicated_to(&self, slave_count: usize) -> Option<PhysicalOffset> {
         let set = &self.as_master()?.sync_state;
-        Some(match slaves {
+        Some(match slave_count {
             0 => PhysicalOffset(i64::MAX),
             ALL_IN_SYNC_STATE_SET => set.confirm_offset(),
-            slaves => set.offset_replicated_to(slaves),
+            slave_count => set.offset_replicated_to(slave_count),
         })
     }
 
-    /// Describes what a starting replica waits for before it serves clients. Returns `None` once it has had a role.
+    /// Describes what a starting replica waits for before it serves clients. Returns `None` once it has been a master
+    /// or a slave.
     pub(in crate::broker) fn startup_blocker(&self) -> Option<String> {
         Some(match (self.session.last_error(), &self.assignment) {
             _ if self.has_had_role => return None,

@@ -8,19 +8,19 @@
 //! - A newly elected leader turns the undispatched records into pending changes before it handles a request.
 //! - At startup, each table is loaded from its file, and the records after its position are replayed.
 //!
-//! The position of a table is a commit log offset, saved as the state version in its file. The table contains every
-//! committed change before that offset, and none after it. An outdated file can therefore be brought up to date as long
-//! as the log still has the later records, and retention keeps those records (`Store::retain_from`).
+//! The position of a table is a commit log offset, saved as `stateVersion` in the table's file. The table contains
+//! every committed change before that offset, and none after it. An outdated file can therefore be brought up to date
+//! as long as the log still has the later records, and retention keeps those records (`Store::retain_from`).
 //!
-//! Members also fetch whole tables from the leader, because two things are not in the log: the tables of a store
-//! converted from master-slave mode (position 0), and changes whose records retention has deleted. A member with an
-//! empty log must fetch the tables before it may start to replicate at a nonzero offset.
+//! Members also fetch whole tables from the leader, because the log lacks two things: changes whose records retention
+//! has deleted, and the tables that a store had when it was converted from master-slave mode. A member with an empty
+//! log must fetch the tables before it may start to replicate at a nonzero offset.
 //!
-//! A member adopts a fetched table only if its position is at or after that of the local table. Equal positions matter
-//! after a conversion from master-slave mode, when the members' tables may differ although all are at position 0. The
-//! group then ends up with the topics and groups in the first leader's files, plus any missing topics that this leader
-//! recreates from its messages. A fetched table contains no pending changes, so it has nothing uncommitted, even if it
-//! comes from an outdated leader.
+//! A member adopts a fetched table only if its position is at or after that of the local table. An equal position
+//! suffices because, after a conversion from master-slave mode, all members' tables are at position 0 but may differ.
+//! The members then adopt the first leader's tables, including any missing topics that this leader recreates from its
+//! messages. A fetched table contains no pending changes, so it has nothing uncommitted, even if it comes from an
+//! outdated leader.
 //!
 //! Each member removes the queues of a deleted topic when it dispatches the record, also during recovery. Until then
 //! the leader accepts no message for the topic, because the message would get a queue offset from a queue that is about
@@ -32,8 +32,8 @@
 //! - The files contain only committed changes.
 //!
 //! `Core` is the state of the whole broker, `Catalogue` holds its topic and group tables, and `turn` holds the
-//! configuration and a view of the store. A record is dispatched when it is committed and added to its consume queue.
-//! This module does not interpret requests.
+//! configuration and a view of the store. The store dispatches a record (adds it to its consume queue) once it is
+//! committed. This module does not interpret requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -196,9 +196,9 @@ impl Core {
         }
     }
 
-    /// Returns whether an empty log may start at a nonzero offset. A DLedger member then misses the earlier metadata
-    /// records, so it must first have a leader's tables on disk. Otherwise it could be elected with tables that no
-    /// leader ever had.
+    /// Returns whether an empty log may start at a nonzero offset. A DLedger member whose log starts there misses the
+    /// earlier metadata records, so it must first have a leader's tables on disk. Otherwise it could be elected with
+    /// tables that no leader ever had.
     #[must_use]
     pub fn may_start_log_at_later_offset(&self) -> bool {
         let has_leader_copy_on_disk = |file: ConfigFile, is_dirty: bool| {
@@ -261,11 +261,11 @@ pub(in crate::broker) fn append_metadata_changes(
         (topic_count..changes.len()).for_each(|_| catalogue.groups.undo(now));
         let reason =
             format!("the settings take {} bytes, more than the limit of {limit} bytes for one record", body.len());
-        let refused = Error::InvalidParameter { reason };
+        let error = Error::InvalidParameter { reason };
         return actions
-            .extend(responses.iter().map(|(to, _)| Action::Reply { to: *to, response: refused.to_response() }));
+            .extend(responses.iter().map(|(to, _)| Action::Reply { to: *to, response: error.to_response() }));
     }
-    let (host, last) = (turn.store_host(), changes.len() - 1);
+    let (host, last_index) = (turn.store_host(), changes.len() - 1);
     let mut responses = Some(responses);
     let mut records = Vec::with_capacity(changes.len());
     for (index, (change, body)) in changes.into_iter().enumerate() {
@@ -273,6 +273,7 @@ pub(in crate::broker) fn append_metadata_changes(
         catalogue.uncommitted.next_sequence += 1;
         let deleted_topic = change.deleted_topic().cloned();
         if let Some(topic) = &deleted_topic {
+            // `on_metadata_change_appended` replaces this offset with the end of the appended records.
             catalogue.uncommitted.being_deleted.insert(Arc::clone(topic), PhysicalOffset(i64::MAX));
             if catalogue.uncommitted.inherited_log_end.is_some() {
                 catalogue.uncommitted.deleted_inherited_topics.insert(Arc::clone(topic));
@@ -286,7 +287,8 @@ pub(in crate::broker) fn append_metadata_changes(
             deleted_topic,
             record_offset: None,
         });
-        let responses = if index == last { responses.take().unwrap_or_default() } else { Vec::new() };
+        // The responses wait for the last record, whose commit implies that of the earlier ones.
+        let responses = if index == last_index { responses.take().unwrap_or_default() } else { Vec::new() };
         records.push(Action::Append { messages, then: AfterAppend::MetadataChange { sequence, responses } });
     }
     actions.splice(insert_at..insert_at, records);
@@ -380,7 +382,7 @@ pub(super) fn recreate_topics_from_queues(catalogue: &mut Catalogue, turn: &Turn
 }
 
 /// Recreates one missing topic of a converted store, with enough queues to include `highest_queue`. Also used for
-/// messages that are dispatched after the promotion.
+/// messages that are dispatched after this member has become leader.
 pub(in crate::broker) fn recreate_topic(
     catalogue: &mut Catalogue,
     turn: &Turn,
@@ -442,16 +444,16 @@ pub(in crate::broker) fn replay_metadata(
 
 /// Returns the commit log offsets of the records of an internal topic that start at or after `position`.
 fn record_offsets_from(turn: &Turn, topic: &str, position: PhysicalOffset) -> Result<Vec<PhysicalOffset>, ReadError> {
-    let unit = |queue_offset| turn.view.queue_unit(topic, QueueId(0), QueueOffset(queue_offset), ReadMode::Blocking);
+    let entry_at = |queue_offset| turn.view.queue_unit(topic, QueueId(0), QueueOffset(queue_offset), ReadMode::Blocking);
     let range = turn.view.queue_range(topic, QueueId(0));
     let (mut low, mut high) = (range.min.0, range.max.0);
     while low < high {
         let middle = low + (high - low) / 2;
-        match unit(middle)?.is_none_or(|unit| unit.physical < position) {
+        match entry_at(middle)?.is_none_or(|entry| entry.physical < position) {
             true => low = middle + 1,
             false => high = middle,
         }
     }
-    let units = (low..range.max.0).filter_map(|queue_offset| unit(queue_offset).transpose());
-    units.map(|unit| Ok(unit?.physical)).collect()
+    let entries = (low..range.max.0).filter_map(|queue_offset| entry_at(queue_offset).transpose());
+    entries.map(|entry| Ok(entry?.physical)).collect()
 }

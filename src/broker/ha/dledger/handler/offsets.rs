@@ -3,9 +3,9 @@
 //!
 //! The other members learn the offsets in two ways. They apply each record once it is committed and dispatched, and
 //! they fetch the leader's whole table ten times a second (`ha/slave_sync`). The fetched tables are newer than the
-//! records, so a new leader redelivers very little. The records are still needed, because fetched tables are only in
-//! memory, and the elected member may not have fetched one yet. A fetched table replaces the member's own, so an offset
-//! that is missing from it counts as deleted.
+//! records, so few messages are redelivered after a failover. The records are still needed, because fetched tables are
+//! only in memory, and the elected member may not have fetched one yet. A fetched table replaces the member's own, so
+//! an offset that is missing from it counts as deleted.
 //!
 //! The position of a table is the commit log offset up to which it reflects the log. A record before that position is
 //! already reflected and must not change the table again. That includes the record of a topic deletion, which would
@@ -61,8 +61,8 @@ pub(super) fn append_changed_offsets(
     let table = consumption.offsets.take_unlogged(RECORD_BYTES_TARGET);
     // The next record follows at once if offsets are left over, or if the member is shutting down and cannot wait.
     let is_urgent = consumption.offsets.has_unlogged() || ha.pending_shutdown.is_some();
-    let pause = if is_urgent { 0 } else { RECORD_INTERVAL_MILLIS };
-    ha.next_offsets_record_at = turn.time.steady.plus(pause);
+    let pause_millis = if is_urgent { 0 } else { RECORD_INTERVAL_MILLIS };
+    ha.next_offsets_record_at = turn.time.steady.plus(pause_millis);
     let body = json::to_java(&table_to_file(&table));
     let message = system_message(topic_name::DLEDGER_OFFSETS, now, host, String::new(), body.into());
     let messages = Append { messages: smallvec![message] };
@@ -75,7 +75,7 @@ pub(super) fn advance_offsets_position(consumption: &mut Consumption, turn: &Tur
     consumption.offsets.set_log_position(consumption.offsets.log_position().max(Some(turn.view.dispatched())));
 }
 
-/// Queues the offsets in `table` again after the append of their record failed.
+/// Marks the offsets in `table` as unlogged again after the append of their record failed.
 pub(in crate::broker) fn retry_offsets_append(
     consumption: &mut Consumption,
     ha: &mut HaState,
@@ -88,13 +88,13 @@ pub(in crate::broker) fn retry_offsets_append(
 
 /// Returns when the next offset record is due.
 pub(super) fn offsets_deadline(consumption: &Consumption, ha: &HaState) -> Moment {
-    let due =
+    let leader_with_unlogged_offsets =
         ha.log.raft_member.as_ref().filter(|member| member.has_leader_lease() && consumption.offsets.has_unlogged());
-    due.map_or(Moment(i64::MAX), |_| ha.next_offsets_record_at)
+    leader_with_unlogged_offsets.map_or(Moment(i64::MAX), |_| ha.next_offsets_record_at)
 }
 
-/// Applies an offset record that was committed or found in the local log. Returns `false` if `bytes` is not an offset
-/// record.
+/// Applies an offset record that was committed or found in the local log. The record is skipped if the table already
+/// reflects it, as is always true on the leader. Returns whether `bytes` is an offset record, even if it was skipped.
 pub(super) fn apply_if_offsets_record(
     consumption: &mut Consumption,
     ha: &HaState,
@@ -160,12 +160,12 @@ mod tests {
         };
         let (core, now) = (&mut broker.machine.core, broker.now);
         assert_eq!(
-            [0, 10, RECORD_INTERVAL_MILLIS].map(|after| commit_appends_record(core, now.plus(after))),
+            [0, 10, RECORD_INTERVAL_MILLIS].map(|elapsed_millis| commit_appends_record(core, now.plus(elapsed_millis))),
             [true, false, true]
         );
         let now = now.plus(RECORD_INTERVAL_MILLIS + 10);
         core.begin_ha_shutdown(now);
         // The second commit stands for a request that was still queued when the shutdown began.
-        assert_eq!([0, 10].map(|after| commit_appends_record(core, now.plus(after))), [true, true]);
+        assert_eq!([0, 10].map(|elapsed_millis| commit_appends_record(core, now.plus(elapsed_millis))), [true, true]);
     }
 }

@@ -33,13 +33,13 @@ impl HaState {
         .encode(&mut command.ext);
     }
 
-    /// Returns the epochs of the log and the HA address from which the log can be replicated (1007). Java supports this
-    /// request only in Controller mode.
+    /// Responds with the epochs of the commit log and the HA address from which the log can be replicated (1007). Java
+    /// supports this request only in Controller mode.
     pub(crate) fn epoch_cache(&self, turn: &Turn) -> Command {
         let (_, end) = turn.view.log_range();
         let epochs = self.log.epoch_log.epochs().list();
         let ends = epochs.iter().skip(1).map(|next| next.start.0).chain([i64::MAX]);
-        let entry = |(epoch, end_offset): (&Epoch, i64)| EpochEntry {
+        let epoch_entry = |(epoch, end_offset): (&Epoch, i64)| EpochEntry {
             end_offset,
             epoch: epoch.number,
             start_offset: epoch.start.0,
@@ -48,7 +48,7 @@ impl HaState {
             broker_id: turn.identity.id.0,
             broker_name: turn.identity.name.clone(),
             cluster_name: turn.identity.cluster.clone(),
-            epoch_list: epochs.iter().zip(ends).map(entry).collect(),
+            epoch_list: epochs.iter().zip(ends).map(epoch_entry).collect(),
             max_offset: end.0,
         });
         let ha_address = turn.config.ha_endpoint();
@@ -80,7 +80,7 @@ impl HaState {
 
     fn master_status(&self, turn: &Turn, end: PhysicalOffset) -> HaRuntimeInfo {
         let max_gap = turn.config.replication.max_gap_not_in_sync;
-        let connection = |(id, session): (_, &crate::replication::progress::Session)| {
+        let connection_info = |(id, session): (_, &crate::replication::progress::Session)| {
             let lag = end - session.acknowledged;
             let traffic = self.links.traffic.get(&id);
             HaConnectionRuntimeInfo {
@@ -99,7 +99,7 @@ impl HaState {
             master_commit_log_max_offset: end.0,
             in_sync_slave_nums: i32::try_from(self.log.progress.in_sync_count_without_learners(end, max_gap))
                 .unwrap_or(i32::MAX),
-            ha_connection_info: self.log.progress.sessions().map(connection).collect(),
+            ha_connection_info: self.log.progress.sessions().map(connection_info).collect(),
             ..HaRuntimeInfo::default()
         }
     }
