@@ -75,14 +75,15 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds.
     pub async fn health(&self) -> Result<Health, Error> {
-        let views =
+        let namesrv_views =
             concurrently(self.namesrvs().iter().map(|address| self.fetch_registered_groups(address)).collect()).await;
         let count_brokers = |groups: &Vec<ReplicaGroup>| groups.iter().flat_map(ReplicaGroup::members).count();
-        let Some(groups) = views.iter().flatten().max_by_key(|groups| count_brokers(groups)) else {
-            return Err(super::client::namesrv_error(views.into_iter().filter_map(Result::err).collect()));
+        // The NameServer that lists the most brokers is the reference for the others.
+        let Some(groups) = namesrv_views.iter().flatten().max_by_key(|groups| count_brokers(groups)) else {
+            return Err(super::client::namesrv_error(namesrv_views.into_iter().filter_map(Result::err).collect()));
         };
         let mut health = Health { problems: Vec::new(), namesrvs: Vec::new(), brokers: Vec::new() };
-        for (address, view) in self.namesrvs().iter().zip(&views) {
+        for (address, view) in self.namesrvs().iter().zip(&namesrv_views) {
             health
                 .namesrvs
                 .push(NameServerHealth { address: address.clone(), brokers: view.as_ref().ok().map(count_brokers) });

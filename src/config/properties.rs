@@ -41,7 +41,8 @@ pub fn with_value(text: &str, key: &str, value: &str) -> String {
     match existing {
         Some(existing) if unescape(&existing.value).trim() == value => return text.to_owned(),
         Some(existing) => drop(lines.splice(existing.first_line - 1..existing.last_line, [line])),
-        // An empty line keeps a final backslash from joining the new line to the previous value.
+        // A backslash at the end of the text would continue the last value onto the new line, so insert an empty line
+        // between them.
         None if text.trim_end_matches(['\r', '\n']).ends_with('\\') => lines.extend([ending.to_owned(), line]),
         None => lines.push(line),
     }

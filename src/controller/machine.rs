@@ -1,7 +1,7 @@
 //! The Controller's state machine, free of sockets, disk and clock. It runs in turns: a turn handles one batch of
 //! inputs and emits the resulting outputs. This file defines the order of the steps in a turn.
 //!
-//! A lease is a period, renewed by heartbeat responses, during which a mqcontainer master may accept writes and no
+//! A lease is a period, renewed by heartbeat responses, during which an mqcontainer master may accept writes and no
 //! other master is elected. A handover replaces a live master once its lease has expired. A probe is a connection
 //! attempt that checks whether a disconnected process has ended. Each log entry is a snapshot of all broker groups, and
 //! its index has the type `PhysicalOffset`. "Leader" means the Raft leader of the Controllers.
@@ -27,14 +27,14 @@ use crate::protocol::requests::Port;
 use crate::raft::Event;
 
 /// Maximum number of responses that may wait for a commit or a handover.
-const WAITING_MAX: usize = 4_096;
+const WAITING_RESPONSES_MAX: usize = 4_096;
 
 /// The size of a log entry (a snapshot of all broker groups) at which the Controller lets no further replicas register.
 /// It corresponds to about 10,000 groups of three.
 pub(super) const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// A leader runs five turns a second, so a gap this long between two turns is a stall: its own process was paused.
-/// Heartbeats that it missed during a stall do not show that a master has failed.
+/// A longer gap between two turns of the leader counts as a stall, meaning that its process was paused. A leader
+/// normally runs five turns a second. Heartbeats that it missed during a stall do not show that a master has failed.
 const STALL_MILLIS: i64 = 1_000;
 
 /// Identifies one [`Output::Probe`].
@@ -133,9 +133,9 @@ pub struct Machine<R> {
     probe_count: u64,
     now: Moment,
     /// Time since which this Controller has run without a stall.
-    awake_since: Moment,
-    /// When all broker groups are next checked for a failed master. It is no later than the earliest deadline of any
-    /// group.
+    stall_free_since: Moment,
+    /// When all broker groups are next checked for a failed master. The scan is brought forward if a group needs an
+    /// earlier check.
     next_scan_at: Moment,
     /// Whether a scan of all groups is due. The scan waits until this Controller is certain that it is the leader.
     is_scan_pending: bool,
@@ -160,7 +160,7 @@ impl<R> Machine<R> {
             awaiting_commit: Vec::new(),
             probe_count: 0,
             now,
-            awake_since: now,
+            stall_free_since: now,
             next_scan_at: now,
             is_scan_pending: false,
         })
@@ -183,7 +183,7 @@ impl<R> Machine<R> {
     /// entry, and emits the outputs whose entries are committed.
     pub fn turn(&mut self, now: Moment, inputs: Vec<Input<R>>, outputs: &mut Vec<Output<R>>) {
         if self.leadership.is_some() && now.since(self.now) > STALL_MILLIS {
-            self.awake_since = now;
+            self.stall_free_since = now;
         }
         self.now = now;
         self.log.set_time(now);
@@ -324,10 +324,10 @@ impl<R> Machine<R> {
     /// Returns `Ok(None)`, which makes `handle_input` queue the request in `leader_requests`, or an error if too many
     /// requests are waiting.
     fn defer_to_leader(&self) -> Result<Option<Command>, Error> {
-        if self.leader_requests.len() + self.awaiting_commit.len() < WAITING_MAX {
+        if self.leader_requests.len() + self.awaiting_commit.len() < WAITING_RESPONSES_MAX {
             Ok(None)
         } else {
-            Err(Error::Busy(WAITING_MAX))
+            Err(Error::Busy(WAITING_RESPONSES_MAX))
         }
     }
 
@@ -355,11 +355,11 @@ impl<R> Machine<R> {
         let leader = self.log.member().raft().leader().filter(|leader| leader.0 != self.config.me);
         let error =
             leader.map_or(Error::NoLeader, |leader| Error::NotLeader(self.config.address_of(leader.0).to_owned()));
-        let held = self.awaiting_commit.drain(..).filter_map(|(_, output)| match output {
+        let uncommitted_replies = self.awaiting_commit.drain(..).filter_map(|(_, output)| match output {
             Output::Respond { reply, .. } => Some(reply),
             _ => None,
         });
-        let waiting = held.chain(self.leader_requests.drain(..).map(|(_, reply)| reply));
+        let waiting = uncommitted_replies.chain(self.leader_requests.drain(..).map(|(_, reply)| reply));
         outputs.extend(waiting.map(|reply| Output::Respond { reply, command: error.to_response() }));
     }
 
@@ -382,8 +382,8 @@ impl<R> Machine<R> {
         Some(ElectionContext {
             now: self.now,
             majority_acked_at: self.log.majority_acked_at()?,
-            inherited_lease_start: self.log.inherited_lease_start().max(self.awake_since),
-            first_heartbeat_deadline: self.awake_since.plus(millis(self.config.heartbeat_timeout)),
+            inherited_lease_start: self.log.inherited_lease_start().max(self.stall_free_since),
+            first_heartbeat_deadline: self.stall_free_since.plus(millis(self.config.heartbeat_timeout)),
             // `enableElectUncleanMaster`: whether a replica outside the SyncStateSet may be elected.
             elects_unclean: self.config.elects_unclean,
             rebalance_delay_millis: self.config.rebalance_delay.map(millis),
@@ -468,8 +468,8 @@ impl<R> Machine<R> {
 
     /// Returns the state whose changes trigger a notification: the master epoch, and whether the master must hand over.
     fn role_state(&self, name: &str) -> (i32, bool) {
-        let hands_over = self.liveness.groups.get(name).is_some_and(|liveness| liveness.master_state.is_handing_over);
-        (self.log.groups.get(name).map_or(0, |group| group.master_epoch), hands_over)
+        let is_handing_over = self.liveness.groups.get(name).is_some_and(|liveness| liveness.master_state.is_handing_over);
+        (self.log.groups.get(name).map_or(0, |group| group.master_epoch), is_handing_over)
     }
 
     /// Notifies the live replicas of a role change. Java brokers take their role from the notification; mqcontainer

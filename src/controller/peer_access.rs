@@ -21,6 +21,7 @@ use crate::protocol::codes::{own, response};
 use crate::protocol::command::Command;
 use crate::remoting::{Client, Connection, ConnectionId};
 
+/// The header field that names the step of the challenge: `START` or `PROVE`.
 const STEP_FIELD: &str = "challenge";
 
 /// The step whose response is the acceptor's nonce.
@@ -29,7 +30,7 @@ const START: &str = "start";
 /// The step that carries the dialer's nonce and proof, and whose response is the acceptor's proof.
 const PROVE: &str = "prove";
 
-/// Makes the proofs differ from those of replication and DLedger links.
+/// A fixed label in every transcript, so that a proof for a replication or DLedger link is not valid here.
 const CHANNEL_BINDING: [u8; 32] = *b"mqcontainer Controller Raft link";
 
 #[derive(Clone, Copy)]

@@ -89,11 +89,12 @@ impl<'a> ConfDir<'a> {
         let replacement = absolute.ancestors().find_map(|dir| {
             let name = absolute.strip_prefix(dir.join("conf")).ok()?;
             let home = self.home.as_deref()?;
-            // The path may name a file that came with the official image of another version. If nothing is mounted
-            // there, that `rocketmq-VERSION` directory does not exist in this image.
-            let is_other_image =
+            // A command line written for the official image may name one of that image's default files, such as
+            // `rocketmq-5.3.1/conf/broker.conf`. In mqcontainer's image, that directory exists only if something is
+            // mounted there.
+            let is_missing_version_dir =
                 dir.parent() == home.parent() && is_named_after_version(dir) && !self.directories.exists(dir);
-            (dir == home || is_other_image).then(|| self.default_file(name))?
+            (dir == home || is_missing_version_dir).then(|| self.default_file(name))?
         });
         replacement.unwrap_or_else(|| self.current_dir.join(given))
     }

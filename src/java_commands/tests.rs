@@ -109,18 +109,18 @@ fn name_servers_come_from_the_option_then_the_file_then_the_environment() {
     let property = ("JAVA_OPT", "-Drocketmq.namesrv.addr=property:1");
     let files = [("/with", "namesrvAddr=file:1"), ("/without", ""), ("/p.json", r#"{"namesrvAddr": "json:1"}"#)];
     let addresses = |server, line, vars| load(server, line, &files, vars).container.namesrv_addrs;
-    let both = [NAMESRV_ADDR, property];
+    let both_vars = [NAMESRV_ADDR, property];
     for server in [Broker, Container] {
-        assert_eq!(addresses(server, "-c /with -n a:1;b:2", &both), ["a:1", "b:2"]);
-        assert_eq!(addresses(server, "-c /with", &both), ["file:1"]);
-        assert_eq!(addresses(server, "-c /without", &both), ["property:1"]);
+        assert_eq!(addresses(server, "-c /with -n a:1;b:2", &both_vars), ["a:1", "b:2"]);
+        assert_eq!(addresses(server, "-c /with", &both_vars), ["file:1"]);
+        assert_eq!(addresses(server, "-c /without", &both_vars), ["property:1"]);
         assert_eq!(addresses(server, "-c /without", &[NAMESRV_ADDR]), ["env:1"]);
     }
-    assert_eq!(addresses(Broker, "--enable-proxy -c /with -pc /p.json -n a:1", &both), ["a:1"]);
-    assert_eq!(addresses(Broker, "--enable-proxy -c /with -pc /p.json", &both), ["json:1"]);
+    assert_eq!(addresses(Broker, "--enable-proxy -c /with -pc /p.json -n a:1", &both_vars), ["a:1"]);
+    assert_eq!(addresses(Broker, "--enable-proxy -c /with -pc /p.json", &both_vars), ["json:1"]);
     assert_eq!(addresses(Broker, "--enable-proxy -c /with", &[NAMESRV_ADDR]), ["env:1"]);
     assert_eq!(addresses(Broker, "--enable-proxy -c /with", &[]), ["file:1"]);
-    assert_eq!(load(Proxy, "-pc /p.json -n a:1", &files, &both).proxy.unwrap().namesrv_addrs, ["a:1"]);
+    assert_eq!(load(Proxy, "-pc /p.json -n a:1", &files, &both_vars).proxy.unwrap().namesrv_addrs, ["a:1"]);
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn command_decides_what_a_file_configures() {
 }
 
 #[test]
-fn only_a_proxy_reads_default_files() {
+fn default_conf_files_are_read_only_when_a_proxy_runs() {
     let json = ("/home/rocketmq-5.5.0/conf/rmq-proxy.json", r#"{"grpcServerPort": 7001}"#);
     let other_json = ("/other/conf/rmq-proxy.json", r#"{"grpcServerPort": 7002, "proxyMode": "local"}"#);
     let files = [(STOCK_CONF, "brokerName=stock"), json, other_json, ("/b", "brokerName=given")];
@@ -142,39 +142,39 @@ fn only_a_proxy_reads_default_files() {
     assert_eq!((&*without_proxy.identity.name, conf_file), ("host-1", None));
 
     // Returns the gRPC port and the name of the broker, which is empty if the process runs no broker.
-    let run = |server, line, files, var| {
+    let port_and_broker = |server, line, files, var| {
         let config = load(server, line, files, &[NAMESRV_ADDR, var]);
         (config.proxy.unwrap().grpc_port, config.brokers.iter().map(|it| &*it.identity.name).collect::<String>())
     };
     let no_var = ("", "");
-    assert_eq!(run(Proxy, "", &files, no_var), (7001, String::new()));
-    assert_eq!(run(Proxy, "-pm local", &files, no_var), (7001, "stock".into()));
-    assert_eq!(run(Proxy, "-pm Local -bc /b", &files, no_var), (7001, "given".into()));
-    assert_eq!(run(Broker, "--enable-proxy", &files, no_var), (7001, "stock".into()));
-    assert_eq!(run(Broker, "--enable-proxy", &[], no_var), (8081, "broker-a".into()));
-    assert_eq!(run(Proxy, "", &files, ("RMQ_PROXY_HOME", "/other")), (7002, "stock".into()));
+    assert_eq!(port_and_broker(Proxy, "", &files, no_var), (7001, String::new()));
+    assert_eq!(port_and_broker(Proxy, "-pm local", &files, no_var), (7001, "stock".into()));
+    assert_eq!(port_and_broker(Proxy, "-pm Local -bc /b", &files, no_var), (7001, "given".into()));
+    assert_eq!(port_and_broker(Broker, "--enable-proxy", &files, no_var), (7001, "stock".into()));
+    assert_eq!(port_and_broker(Broker, "--enable-proxy", &[], no_var), (8081, "broker-a".into()));
+    assert_eq!(port_and_broker(Proxy, "", &files, ("RMQ_PROXY_HOME", "/other")), (7002, "stock".into()));
     let property = ("JAVA_OPT", "-Dcom.rocketmq.proxy.configPath=/other/conf/rmq-proxy.json");
-    assert_eq!(run(Proxy, "-pm cluster", &files, property), (7002, String::new()));
+    assert_eq!(port_and_broker(Proxy, "-pm cluster", &files, property), (7002, String::new()));
 }
 
 #[test]
 fn files_mounted_under_another_version_take_precedence() {
-    let name = |line: &str, files: Pairs<'_>| {
+    let broker_name = |line: &str, files: Pairs<'_>| {
         try_load(Broker, line, files, &[NAMESRV_ADDR]).map(|(mut config, _)| config.brokers.remove(0).identity.name)
     };
     let (stock, mounted) = ((STOCK_CONF, "brokerName=stock"), (MOUNTED_CONF, "brokerName=mounted"));
     for line in ["--enable-proxy", "-c ../conf/broker.conf", &format!("-c {STOCK_CONF}"), &format!("-c {MOUNTED_CONF}")]
     {
-        assert_eq!(name(line, &[stock, mounted]).unwrap(), "mounted", "{line}");
-        assert_eq!(name(line, &[stock]).unwrap(), "stock", "{line}");
+        assert_eq!(broker_name(line, &[stock, mounted]).unwrap(), "mounted", "{line}");
+        assert_eq!(broker_name(line, &[stock]).unwrap(), "stock", "{line}");
     }
     // A directory with its own `bin` is a separate installation, not a mount, so its files are ignored.
     let installation = ("/home/rocketmq-5.3.1/bin/mqbroker", "");
-    assert_eq!(name("--enable-proxy", &[stock, mounted, installation]).unwrap(), "stock");
-    assert_eq!(name("--enable-proxy", &[stock, ("/home/rocketmq-tools/conf/broker.conf", "")]).unwrap(), "stock");
-    assert!(name("-c ../conf/missing.conf", &[stock, mounted]).unwrap_err().contains("missing.conf"));
+    assert_eq!(broker_name("--enable-proxy", &[stock, mounted, installation]).unwrap(), "stock");
+    assert_eq!(broker_name("--enable-proxy", &[stock, ("/home/rocketmq-tools/conf/broker.conf", "")]).unwrap(), "stock");
+    assert!(broker_name("-c ../conf/missing.conf", &[stock, mounted]).unwrap_err().contains("missing.conf"));
     let second = ("/home/rocketmq-4.9.4/conf/broker.conf", "");
-    assert!(name("--enable-proxy", &[stock, mounted, second]).unwrap_err().contains("keep only one"));
+    assert!(broker_name("--enable-proxy", &[stock, mounted, second]).unwrap_err().contains("keep only one"));
 
     let config = load(Broker, "--enable-proxy", &[mounted], &[NAMESRV_ADDR]);
     assert_eq!(config.brokers[0].effective()["acl.file"], "/home/rocketmq-5.3.1/conf/plain_acl.yml");
@@ -211,13 +211,13 @@ fn only_the_ports_that_java_opens_are_opened_unless_metrics_are_enabled() {
         let config = load(server, "", &[], &[NAMESRV_ADDR]);
         assert_eq!((config.http, config.container.ports.are_enabled()), (None, server == Container), "{server:?}");
     }
-    let listen = |server, line, text, vars| load(server, line, &[("/f", text)], vars).http.unwrap().listen.to_string();
-    assert_eq!(listen(Broker, "-c /f", "metricsExporterType=PROM", &[]), "0.0.0.0:5557");
-    assert_eq!(listen(Broker, "-c /f", "metricsExporterType=PROM\nbindAddress=::1", &[]), "[::1]:5557");
+    let http_address = |server, line, text, vars| load(server, line, &[("/f", text)], vars).http.unwrap().listen.to_string();
+    assert_eq!(http_address(Broker, "-c /f", "metricsExporterType=PROM", &[]), "0.0.0.0:5557");
+    assert_eq!(http_address(Broker, "-c /f", "metricsExporterType=PROM\nbindAddress=::1", &[]), "[::1]:5557");
     let json =
         r#"{"metricsExporterType": "PROM", "metricsPromExporterPort": 7, "metricsPromExporterHost": "localhost"}"#;
-    assert_eq!(listen(Proxy, "-pc /f", json, &[NAMESRV_ADDR]), "127.0.0.1:7");
-    assert_eq!(listen(NameServer, "", "", &[("MQCONTAINER_HTTP_LISTEN", "0.0.0.0:8")]), "0.0.0.0:8");
+    assert_eq!(http_address(Proxy, "-pc /f", json, &[NAMESRV_ADDR]), "127.0.0.1:7");
+    assert_eq!(http_address(NameServer, "", "", &[("MQCONTAINER_HTTP_LISTEN", "0.0.0.0:8")]), "0.0.0.0:8");
 }
 
 #[test]

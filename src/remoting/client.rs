@@ -35,7 +35,7 @@ enum Purpose {
     /// All callers share it, so there is one for each address. It is opened even above the limit, so that a flood of
     /// incoming connections cannot keep this process from reaching NameServers or other brokers.
     Shared,
-    /// It forwards the requests of the client at this address.
+    /// A dedicated connection, over which the Proxy forwards the requests of the client at this address.
     ForClient(SocketAddr),
 }
 
@@ -280,15 +280,15 @@ impl Client {
             None => lookup_host(address).await?.collect(),
         };
         // `local_excess` and `socket_excess` say by how many connections the limit may be exceeded for a local and for
-        // a socket connection. A local one takes no file descriptor, so a client that is already connected may reach
-        // this process's brokers even at the limit.
+        // a socket connection. A local connection takes no file descriptor, so a client that is already connected to
+        // the Proxy may reach this process's brokers even at the limit.
         let (from, local_excess, socket_excess) = match purpose {
             Purpose::Shared => (None, u64::MAX, u64::MAX),
             Purpose::ForClient(from) => (Some(from), self.shared.transport.limits().connections, 0),
         };
         for resolved in candidates {
-            // Unless the connection is opened for a client, a local server sees its own IP address as the source, as it
-            // would over a socket, with port 0.
+            // `from` is the source address that a server in this process sees. For a shared connection, it is the
+            // server's own IP address, as it would be over a socket, and port 0.
             let from = from.unwrap_or(SocketAddr::new(resolved.ip(), 0));
             if let Some(connected) = self.open_local_with_excess(resolved, from, service, local_excess) {
                 return connected;

@@ -26,7 +26,7 @@ const READ_BYTES_MAX: usize = 64 * 1024;
 const BIG_FRAME_BYTES: usize = READ_BYTES_MAX;
 
 /// After a read of at least this many bytes, the next read goes directly into a new buffer instead of `SCRATCH`.
-const LARGE_READ_BYTES: usize = 8 * 1024;
+const DIRECT_READ_THRESHOLD_BYTES: usize = 8 * 1024;
 
 /// Replaces both `READ_BYTES_MAX` and `BIG_FRAME_BYTES` while the budget for small buffers is exhausted. This bounds
 /// the memory of thousands of connections that each hold the start of a frame.
@@ -36,7 +36,8 @@ const LOW_MEMORY_READ_BYTES: usize = 4 * 1024;
 /// frames could use it up, and none of those frames could ever be completed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InboundBudgets<'b> {
-    /// Counts each big frame with its whole length. A big frame is read only once it fits.
+    /// Counts each big frame with its whole length. The rest of a big frame is not read until that length fits in this
+    /// budget.
     pub(super) big_frames: PortBudget<'b>,
     /// Counts all other buffers. This budget may be exceeded; reads then continue, but with a smaller size.
     pub(super) small_buffers: &'b Budget,
@@ -140,12 +141,13 @@ impl Inbound {
     ) -> Poll<io::Result<ReadOutcome>> {
         ready!(stream.poll_read_ready(context))?;
         let is_memory_low = budget.small_buffers.is_exhausted();
+        // A frame that counted as big while memory was low must stay big until it is complete.
         let big_frame_threshold =
             if is_memory_low || self.big_frame_bytes > 0 { LOW_MEMORY_READ_BYTES } else { BIG_FRAME_BYTES };
         match self.missing_bytes_of_frame(big_frame_threshold) {
             Some(missing) => self.poll_read_big(context, stream, budget, missing),
             None if is_memory_low => self.poll_read_small(context, stream, LOW_MEMORY_READ_BYTES),
-            None if self.last_read_bytes >= LARGE_READ_BYTES => self.poll_read_direct(context, stream),
+            None if self.last_read_bytes >= DIRECT_READ_THRESHOLD_BYTES => self.poll_read_direct(context, stream),
             None => self.poll_read_small(context, stream, READ_BYTES_MAX),
         }
     }
@@ -249,15 +251,15 @@ impl Inbound {
         })
     }
 
-    /// Called after decoding. Copies leftover bytes out of the allocation shared with decoded frames, and updates the
-    /// budget.
-    pub(super) fn compact_and_account(&mut self, frames_consumed: bool, budget: InboundBudgets<'_>) {
-        if self.big_frame_bytes > 0 && (frames_consumed || self.buffer.is_empty()) {
+    /// Called after decoding. Copies the undecoded bytes to a new buffer, so that they do not keep the memory of the
+    /// decoded frames alive, and updates the budgets.
+    pub(super) fn compact_and_account(&mut self, has_consumed_frames: bool, budget: InboundBudgets<'_>) {
+        if self.big_frame_bytes > 0 && (has_consumed_frames || self.buffer.is_empty()) {
             budget.big_frames.release(std::mem::take(&mut self.big_frame_bytes));
         }
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
-        } else if frames_consumed {
+        } else if has_consumed_frames {
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         let held_bytes = if self.big_frame_bytes > 0 { 0 } else { self.buffer.capacity() };

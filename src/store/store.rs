@@ -4,7 +4,7 @@
 //! Three offsets of the commit log recur here. `written` is its end. Records below `confirmed` are flushed or committed
 //! as far as the configuration requires. Records below `dispatched` are in their consume queues and can be read. A
 //! queue's tail is its newest entries (units), which are still in memory. A store leads if its broker is a master, and
-//! follows otherwise.
+//! follows otherwise. A segment is one commit log file, and its `base` is the offset at which it starts.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -98,7 +98,8 @@ pub struct Store {
     has_lost_power: bool,
     /// A replica cannot derive a queue's max offset ("end") from its log if the queue's messages expired before
     /// replication began, so it fetches all max offsets from another broker (`end_offsets.rs`). This field holds the
-    /// commit log offset that the other broker had reached when it reported them, or `None` until the report is saved.
+    /// commit log offset that the other broker had reached when it reported those max offsets. It is `None` until this
+    /// store has saved them.
     pub(super) reported_ends_position: Option<PhysicalOffset>,
 }
 
@@ -118,9 +119,11 @@ impl Store {
         let (unsynced_files, unsynced_index_files) = (recovered.unsynced_files, recovered.unsynced_index_files);
         shared.newest_time.store(newest_time.0, Ordering::Relaxed);
         shared.deleted_topics.truncate(end);
+        // The existing log may hold tombstones that an earlier leader wrote and that are not dispatched yet.
         shared.tombstones.set_inherited_end(end);
-        // The file `queueEnds` saves the max offsets of queues whose messages have all expired. Schedule a save of any
-        // that it lacks: Java does not write the file, and an earlier save may have hit a full disk.
+        // The file `queueEnds` saves the max offsets of queues whose messages have all expired. Some may be missing
+        // from it, because Java does not write the file or an earlier save hit a full disk, so schedule a save of the
+        // missing ones.
         shared.queues.ends_file.mark_expired_for_save(&shared.queues.all());
         // A store opens as a leader, so queues without local messages continue at their saved max offsets.
         shared.queues.set_reported_ends_applied(true);
@@ -231,6 +234,8 @@ impl Store {
             self.reput.buffer_chunk(chunk);
         }
         self.flush.on_appended(self.writer.end());
+        // A record whose topic or properties are all zeros within a disk sector looks like a torn write. The fsync that
+        // covers it must therefore also save the flushed offset, so that recovery keeps the record.
         self.flush.note_zero_sector(outcome.zero_sector_end);
         match outcome.failure {
             Some(failure) => drop(self.on_write_failed(&failure)),
@@ -271,6 +276,7 @@ impl Store {
         self.stopping.then_some(AppendError::Stopping)
     }
 
+    /// Marks the store as failed, so that it rejects all further writes. Only the first reason is kept.
     fn poison(&mut self, reason: &str) {
         if self.poisoned.is_none() {
             tracing::error!(
@@ -303,6 +309,8 @@ impl Store {
         };
         let result = self.reput.advance(&self.shared, confirmed, records_max, origin, &mut output);
         self.maintenance.tail_units = self.maintenance.tail_units.saturating_add_signed(output.tail_growth);
+        // A restarted queue has dropped its entries because its queue offsets jumped. Trimming erases those entries
+        // from its files.
         self.maintenance.queues_to_trim.append(&mut output.restarted_queues);
         if !output.deleted_topics.is_empty() {
             self.maintenance.unsynced_files.retain(|_, file| !file.queue.is_deleted());
@@ -334,8 +342,8 @@ impl Store {
         std::mem::take(&mut self.undispatched_metadata_changes)
     }
 
-    /// Makes retention keep the file that contains `position` and all later ones, because their content is not yet
-    /// saved elsewhere.
+    /// Makes retention keep the file that contains `position` and all later ones, because they hold metadata changes
+    /// that are not yet saved in the metadata files. `None` lifts the restriction.
     pub fn retain_from(&mut self, position: Option<PhysicalOffset>) {
         self.retained_from = position;
     }
@@ -368,6 +376,7 @@ impl Store {
             jobs.push(self.job(Work::CreateSegment { base }));
         }
         jobs.extend(self.start_prefault(steady).map(|work| self.job(work)));
+        // A read-back reads records from the log files that dispatch needs and does not have in memory.
         if let Some((from, len)) = self.reput.start_read_back() {
             let to = self.flush.confirmed();
             jobs.push(self.job(Work::ReadBack { from, to, len }));
@@ -388,8 +397,8 @@ impl Store {
         jobs
     }
 
-    /// Returns the file to create in advance. An empty follower creates none, because its master determines where the
-    /// log starts.
+    /// Returns the start offset of the commit log file to create in advance. An empty follower creates none, because
+    /// its master determines where the log starts.
     fn file_to_preallocate(&self) -> Option<i64> {
         let is_empty_follower = !self.is_leading() && self.written() == self.shared.log.start();
         if is_empty_follower { None } else { self.writer.file_to_preallocate() }

@@ -127,7 +127,7 @@ impl ConnectionOptions {
 }
 
 impl AccessOptions {
-    /// Returns options in which only `--connection` may be set. All other flags are absent.
+    /// Returns options with `connection` as the value of `--connection`, and no other flag.
     pub(super) fn from_file(connection: Option<PathBuf>) -> AccessOptions {
         AccessOptions { connection, ..AccessOptions::default() }
     }

@@ -1,5 +1,5 @@
-//! Change tracking for tables that are persisted to a file. A table is dirty while it has changes that are not being
-//! saved yet.
+//! Change tracking for tables that are persisted to a file. A table is dirty if it has changed since its last save
+//! began.
 
 /// Counts the changes of a table. The count is not persisted, so it starts at 0 after a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

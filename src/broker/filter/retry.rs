@@ -6,8 +6,8 @@
 //! `a_b_c`) is called its pull group.
 //!
 //! A group also skips the retries that an admin operation has discarded. A [`Discard`] selects the retries that were
-//! stored before the commit log's end offset at that moment. It is stored as an attribute of the retry topic, so it is
-//! saved and replicated with the topic table in every HA mode, and Java and older releases keep it unchanged.
+//! already in the commit log when the operation ran. It is stored as an attribute of the retry topic, so it is saved
+//! and replicated with the topic table in every HA mode. Java and older releases keep the attribute unchanged.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -199,7 +199,7 @@ impl RetryFilter {
     /// retry may have inherited the property. A pull retry is recognized by having this topic as its `REAL_TOPIC`.
     fn pop_group_of<'a>(&self, record: &RecordView<'a>) -> Option<&'a str> {
         let group = record.property(key::ORIGIN_GROUP)?;
-        // `popped_topic` returns the name unchanged unless it is that of a POP retry topic of `group`.
+        // `popped_topic` maps a POP retry topic of `group` to its original topic, and returns any other name unchanged.
         let is_pop_retry = Source::popped_topic(&self.topic, group) != &*self.topic
             && record.property(key::REAL_TOPIC) != Some(&*self.topic);
         is_pop_retry.then_some(group)
@@ -264,8 +264,9 @@ mod tests {
     }
 
     #[test]
-    fn expired_discards_are_removed_and_then_the_oldest() {
+    fn expired_discards_are_removed_before_the_oldest_is_evicted() {
         let mut attributes = BTreeMap::new();
+        // The limit of 50 bytes fits two discards. `add` returns the number of evicted discards.
         let mut add =
             |topic, end, log_start| discard(topic, end).add_to(&mut attributes, PhysicalOffset(log_start), 50);
         assert_eq!([add("d", 10, 0), add("c", 20, 0), add("b", 30, 10), add("a", 40, 10)], [0, 0, 0, 1]);

@@ -27,7 +27,7 @@ use crate::protocol::lite;
 use crate::store::{LMQ_QUEUE_ID, ReadError, ReadMode, View};
 
 /// The maximum number of names in one list of a response.
-const LISTED_MAX: usize = 10_000;
+const LIST_ENTRIES_MAX: usize = 10_000;
 
 /// A partial response that a store read has to complete.
 #[derive(Debug)]
@@ -118,7 +118,7 @@ impl Lite {
         let consumers = self.subscriptions.consumers_of(&queue, None);
         let subscribers: Value = consumers
             .iter()
-            .take(LISTED_MAX)
+            .take(LIST_ENTRIES_MAX)
             .map(|consumer| json!({ "clientId": &*consumer.client, "group": &*consumer.group }))
             .collect();
         Ok((
@@ -171,12 +171,13 @@ fn groups_bound_to<'p>(context: &LiteContext<'p>, topic: &str) -> Vec<&'p str> {
 }
 
 fn list_limit(header: &LiteInfoRequest<'_>) -> usize {
-    usize::try_from(header.max_count).unwrap_or(0).min(LISTED_MAX)
+    usize::try_from(header.max_count).unwrap_or(0).min(LIST_ENTRIES_MAX)
 }
 
 impl Scan for AdminQueryScan {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         if read_mode == ReadMode::CacheOnly {
+            // Make the caller repeat this read on the I/O pool.
             return Err(ReadError::WouldBlock);
         }
         let max_offset = |queue: &str| view.queue_range(queue, LMQ_QUEUE_ID).max;
@@ -187,19 +188,19 @@ impl Scan for AdminQueryScan {
         match &self.lookup {
             PendingLookup::OffsetRange(queue) => {
                 let range = view.queue_range(queue, LMQ_QUEUE_ID);
-                let last = store_time(queue, range.max + -1)?.max(0);
+                let last_store_time = store_time(queue, range.max + -1)?.max(0);
                 body["topicOffset"] =
-                    json!({ "minOffset": range.min.0, "maxOffset": range.max.0, "lastUpdateTimestamp": last });
+                    json!({ "minOffset": range.min.0, "maxOffset": range.max.0, "lastUpdateTimestamp": last_store_time });
                 // Java derives `shardingToBroker` from the route. Here it means that this broker has received messages
                 // for the lite topic.
                 body["shardingToBroker"] = (range.max.0 > 0).into();
             }
             PendingLookup::QueueLag(queue, offset) => {
-                let last = store_time(queue, QueueOffset(offset.0.saturating_sub(1)))?.max(0);
+                let last_store_time = store_time(queue, QueueOffset(offset.0.saturating_sub(1)))?.max(0);
                 body["totalLagCount"] = max_offset(queue).0.saturating_sub(offset.0).into();
                 body["earliestUnconsumedTimestamp"] = store_time(queue, *offset)?.into();
                 body["liteTopicOffsetWrapper"] =
-                    json!({ "brokerOffset": max_offset(queue).0, "consumerOffset": offset.0, "lastTimestamp": last });
+                    json!({ "brokerOffset": max_offset(queue).0, "consumerOffset": offset.0, "lastTimestamp": last_store_time });
             }
             PendingLookup::GroupLag(consumer_offsets, top_k) => {
                 let mut lags = Vec::new();

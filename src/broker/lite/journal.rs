@@ -9,8 +9,8 @@
 //! Consumer offsets are saved and replicated separately from the commit log, so the offset table can still hold the
 //! offset of a lite topic that was deleted and then recreated with its queue offsets starting at 0. A consumer that
 //! resumed at that stale offset would skip the new messages. The table therefore also stores how many deletion records
-//! it reflects, as the offset of [`LITE_JOURNAL_GROUP`]. No message is delivered until the later deletion records are
-//! replayed, that is, applied to the offset table.
+//! have been *replayed*, that is, applied to it. That count is the consumer offset of [`LITE_JOURNAL_GROUP`]. No
+//! message is delivered until the remaining deletion records are replayed.
 //!
 //! A broker *serves* while it delivers messages, as the master or an acting master.
 
@@ -139,6 +139,7 @@ pub(super) struct ReplayBatch {
 impl Scan for JournalScan {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         if read_mode == ReadMode::CacheOnly {
+            // Make the caller repeat this read on the I/O pool.
             return Err(ReadError::WouldBlock);
         }
         let mut batch = ReplayBatch::default();
@@ -178,8 +179,8 @@ fn read_records(
 }
 
 /// Returns whether a queue still has a message from before its deletion record, which means that the deletion did not
-/// take effect. The store ignores the record if a message arrived between the decision to expire the queue and the
-/// record.
+/// take effect. The store ignores the record if a message arrived after the broker decided to expire the queue but
+/// before it appended the record.
 fn survived_deletion(view: &View, queue: &str, deletion_offset: PhysicalOffset) -> Result<bool, ReadError> {
     let first = view.queue_unit(queue, LMQ_QUEUE_ID, view.queue_range(queue, LMQ_QUEUE_ID).min, ReadMode::Blocking)?;
     Ok(first.is_some_and(|unit| unit.physical < deletion_offset))

@@ -36,8 +36,8 @@ use crate::store::{LMQ_QUEUE_ID, QueueScan, ReadError, ReadMode, ScanLimit, View
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of queues that one turn examines for all polls together. The next turn continues the work.
 pub(super) const EXAMINED_PER_TURN_MAX: usize = 2_000;
-/// Extra time for which a poll stays suspended past its deadline while the broker is still replaying the journal,
-/// listing the queues of a wildcard subscription, or serving woken consumers. Any of these may yield messages.
+/// How long a poll stays suspended past its deadline if unfinished work may still find messages for it. Such work is
+/// replaying the journal, listing the queues of a wildcard subscription, or serving woken consumers.
 const POLL_GRACE_MILLIS: i64 = 1_000;
 
 #[derive(Clone, Debug)]
@@ -191,12 +191,12 @@ impl Lite {
         let now = context.turn.time;
         if let Some(subscriber) = self.subscriptions.subscribers.get_mut(&consumer) {
             (subscriber.connection, subscriber.last_contact) = (poll.connection, now);
-            if let Some(lost) =
+            if let Some(lost_attempt) =
                 subscriber.last_attempt.take_if(|last| Some(&last.attempt_id) == poll.attempt_id.as_ref())
             {
                 // Suspending a lease makes its messages visible again without counting the delivery as an attempt.
-                for pair in &lost.pairs {
-                    self.change_lease(context, pair, Some(lost.poll_id), |lease| lease.suspend(now.steady));
+                for pair in &lost_attempt.pairs {
+                    self.change_lease(context, pair, Some(lost_attempt.poll_id), |lease| lease.suspend(now.steady));
                 }
             }
         }
@@ -244,8 +244,8 @@ impl Lite {
         }
     }
 
-    /// Serves only as many consumers of a wildcard group as it takes to examine the group's ready queues, so that the
-    /// cost of delivering a message does not depend on the size of the group.
+    /// Serves the consumers of a wildcard group one by one, and stops as soon as the group has no ready queue left. The
+    /// cost of delivering a message therefore does not depend on the size of the group.
     fn serve_wildcard(&mut self, context: &mut LiteContext<'_>, wildcard: TopicGroup, examined_limit: usize) {
         // No subscriber has an empty client id, so this sorts before all subscribers of the group.
         let mut previous = LiteConsumer { group: Arc::clone(&wildcard.group), client: Arc::default() };
@@ -300,8 +300,8 @@ impl Lite {
                 continue;
             }
             let previous_lease = self.leases.remove(&pair).filter(|lease| from < lease.end);
-            // If the first message of a batch was not acknowledged, the batch is redelivered without any later
-            // messages, so that none of them overtakes it.
+            // If the previous lease still has unacknowledged messages, deliver only up to the end of that lease, so
+            // that no newer message overtakes them.
             let end = previous_lease.as_ref().map_or(end, |lease| lease.end.min(end));
             let to_in_flight = |offset| {
                 let earlier =
@@ -336,8 +336,8 @@ impl Lite {
         LeasedRead { consumer, poll, queues }
     }
 
-    /// Responds to a poll once its leased messages are read. The leases keep only the messages that are sent; the
-    /// others no longer exist or did not fit in the response.
+    /// Responds to a poll once its leased messages are read. A message that no longer exists or does not fit in the
+    /// response is removed from its lease.
     pub(super) fn on_pop_result(
         &mut self,
         context: &mut LiteContext<'_>,
@@ -409,11 +409,11 @@ impl Lite {
         poll_id: Option<RequestId>,
         change: impl FnOnce(&mut QueueLease),
     ) {
-        let is_selected = self.leases.get(pair).is_some_and(|lease| poll_id.is_none_or(|poll| poll == lease.poll_id));
-        let Some(mut lease) = is_selected.then(|| self.leases.remove(pair)).flatten() else { return };
-        let before = lease.consumer_offset();
+        let has_matching_lease = self.leases.get(pair).is_some_and(|lease| poll_id.is_none_or(|poll| poll == lease.poll_id));
+        let Some(mut lease) = has_matching_lease.then(|| self.leases.remove(pair)).flatten() else { return };
+        let previous_offset = lease.consumer_offset();
         change(&mut lease);
-        if lease.consumer_offset() != before {
+        if lease.consumer_offset() != previous_offset {
             context.offsets.commit(
                 context.turn.time.wall,
                 &pair.topic,
@@ -430,7 +430,7 @@ impl Lite {
 }
 
 /// Returns the offset range that a group has yet to consume in a queue. A group without an offset starts at the oldest
-/// message. In Java, it starts at the newest one if retention has already deleted messages of the queue. That rule
+/// message. In Java, it starts at the newest one if retention has already deleted messages of the queue. Java's rule
 /// would skip messages on failover, because replicas delete files at different times.
 fn unconsumed_range(context: &LiteContext<'_>, pair: &TopicGroup) -> Option<(QueueOffset, QueueOffset)> {
     let range = context.turn.view.queue_range(&pair.topic, LMQ_QUEUE_ID);

@@ -81,6 +81,7 @@ pub(super) struct WildcardListing {
 impl Scan for WildcardListing {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         if read_mode == ReadMode::CacheOnly {
+            // Make the caller repeat this read on the I/O pool.
             return Err(ReadError::WouldBlock);
         }
         let queues = view.lite_queues(lite::parent_of_prefix(&self.wildcard.topic)).into_iter().collect();

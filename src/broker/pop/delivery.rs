@@ -1,8 +1,8 @@
 //! Delivery of popped messages: turns the result of a store read into responses and *leases* (one record per in-flight
 //! message). The result is discarded if the group's *cursor*, its next offset to pop in a queue, moved during the read.
 //!
-//! A *poll* is a waiting pop, notification or peek request. A response with messages goes into the *journal*, which
-//! holds it until the checkpoints are written to the revive topic.
+//! A *poll* is a waiting pop, notification or peek request. The *journal* collects a turn's records for the revive
+//! topic. A response with messages waits there until its checkpoints are written.
 //!
 //! An in-flight message is *lost* if the store no longer has it. `cx` holds the parts of the broker that POP borrows
 //! for a call.
@@ -34,6 +34,7 @@ use crate::protocol::record::{self, BodyCrc, NewRecord, RecordView};
 const SCAN_PAST_DEADLINE_MILLIS: i64 = 200;
 
 impl PopService {
+    /// Delivers the result of a store read to the polls of one group and topic.
     pub fn deliver(&mut self, ReadResult { topic_group, initial_offsets, batches }: ReadResult, cx: &mut Context<'_>) {
         self.polls.reads_in_progress -= 1;
         self.polls.wake(&topic_group);
@@ -42,6 +43,7 @@ impl PopService {
             .get_mut(&topic_group)
             .map(|poll_queue| std::mem::replace(&mut poll_queue.read_state, ReadState::Idle));
         match batches {
+            // Discard the result: the polls are gone, or the group's offset was reset during the read.
             _ if read_state != Some(ReadState::InProgress) => {}
             Ok(batches) => {
                 initial_offsets.iter().for_each(|(queue, start)| self.start_new_group_at(queue, *start, cx));
@@ -63,7 +65,8 @@ impl PopService {
         if !is_current || !self.polls.iter_for(topic_group).any(|poll| poll.request_id == request_id) {
             return;
         }
-        // If the read made no progress in a queue, the poll ends instead of repeating that read forever.
+        // A poll that gets no messages normally waits for another read. If this read made no progress in a queue, the
+        // poll gets an empty response instead, so that the same read is not repeated forever.
         let is_stuck =
             batch.queue_batches.iter().any(|queue_batch| queue_batch.scanned.is_empty() && queue_batch.lost.is_empty());
         let pop_time = self.pop_time(&batch, cx.turn);
@@ -92,14 +95,14 @@ impl PopService {
     /// Returns whether the group's cursor and leases in the queue are unchanged since the read began.
     fn is_unchanged_since_read(&self, queue_batch: &QueueBatch, batch: &PollBatch) -> bool {
         let Some(cursor) = self.leases.cursor(&queue_batch.queue) else { return false };
-        let checkpoint =
+        let current_checkpoint =
             |message: &PoppedMessage| self.leases.find(&queue_batch.queue, message.lease.offset).map(|(id, ..)| id);
         // A duplicate batch belongs to a pop that repeats an earlier one (the same `attemptId`). It gets the same
         // messages again, even though they block the ordered queue.
         cursor.next == queue_batch.scanned.start
             && (batch.is_duplicate || !(batch.poll.is_ordered && cursor.is_blocked()))
             && queue_batch.messages.iter().all(|message| {
-                message.previous_checkpoint.is_none() || message.previous_checkpoint == checkpoint(message)
+                message.previous_checkpoint.is_none() || message.previous_checkpoint == current_checkpoint(message)
             })
     }
 
@@ -116,8 +119,8 @@ impl PopService {
 
     /// Remembers how far a notification or peek has scanned each queue, so that its next read continues from there.
     fn record_scanned_offsets(&mut self, topic_group: &TopicGroup, batch: &PollBatch) {
-        let mut all = self.polls.get_mut(topic_group).into_iter().flat_map(|poll_queue| &mut poll_queue.waiting);
-        if let Some(waiting) = all.find(|waiting| waiting.poll.request_id == batch.poll.request_id) {
+        let mut waiting_polls = self.polls.get_mut(topic_group).into_iter().flat_map(|poll_queue| &mut poll_queue.waiting);
+        if let Some(waiting) = waiting_polls.find(|waiting| waiting.poll.request_id == batch.poll.request_id) {
             waiting.scanned_to.extend(
                 batch.queue_batches.iter().map(|queue_batch| (queue_batch.queue.clone(), queue_batch.scanned.end)),
             );
@@ -181,8 +184,8 @@ impl PopService {
 /// Builds the response to a pop or peek that found messages.
 fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Millis, turn: &Turn) -> Command {
     let header = PopResponse { rest_num: batch.remaining_messages as i64, ..pop_header(&batch.poll, pop_time) };
-    let all = batch.queue_batches.iter().flat_map(|queue_batch| &queue_batch.messages);
-    let mut body = BytesMut::with_capacity(all.map(|message| message.record.len()).sum());
+    let all_messages = batch.queue_batches.iter().flat_map(|queue_batch| &queue_batch.messages);
+    let mut body = BytesMut::with_capacity(all_messages.map(|message| message.record.len()).sum());
     let mut infos = OffsetInfos::default();
     for QueueBatch { queue, messages, .. } in &batch.queue_batches {
         let offsets: Vec<_> = messages.iter().map(|message| message.lease.offset).collect();
@@ -263,7 +266,7 @@ fn encode_rewritten(
     if let Some((_, handle)) = original_topic_and_handle {
         properties::set(properties_text.to_mut(), key::POP_CK, &handle.to_string());
     }
-    let changed = NewRecord {
+    let rewritten = NewRecord {
         topic: original_topic_and_handle.map_or(&queue.topic_group.topic, |(topic, _)| topic),
         queue_id: queue.id,
         reconsume_times: stored.reconsume_times.saturating_add(redeliveries),
@@ -271,7 +274,7 @@ fn encode_rewritten(
         ..stored.to_new()
     };
     let start = body.len();
-    record::encode(&changed, body).ok()?;
+    record::encode(&rewritten, body).ok()?;
     record::patch(&mut body[start..], message.lease.offset, stored.physical_offset, stored.store_timestamp);
     Some(())
 }

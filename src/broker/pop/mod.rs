@@ -123,11 +123,11 @@ impl PopState {
         self.queue_admin_change(AdminChange::GroupDeleted { group: Arc::clone(group), keeps_offsets });
     }
 
-    /// Returns whether `to` is an admin request whose response must wait until its effects on POP consumers are
+    /// Returns whether `request_id` is an admin request whose response must wait until its effects on POP consumers are
     /// durable.
     #[must_use]
-    pub fn expects_admin_response(&self, to: RequestId) -> bool {
-        self.admin_responses.is_expected(to)
+    pub fn expects_admin_response(&self, request_id: RequestId) -> bool {
+        self.admin_responses.is_expected(request_id)
     }
 
     /// Notes that the offsets of some group are deleted or overwritten in this turn.
@@ -135,8 +135,8 @@ impl PopState {
         self.queue_admin_change(AdminChange::OffsetsReplaced);
     }
 
-    /// Queues a change even if no service is running, because the next `run_maintenance` may start one. If this broker
-    /// does not serve consumers, that call drops the queued changes.
+    /// Queues a change even if no service is running, because the next `handler::run_maintenance` may start one. If
+    /// this broker does not serve consumers, that call drops the queued changes.
     fn queue_admin_change(&mut self, change: AdminChange) {
         self.admin_changes.push(change);
     }
@@ -185,6 +185,7 @@ struct BrokerProgress {
 /// The result of a store scan that the POP service started.
 #[derive(Debug)]
 pub struct PopScanResult {
+    /// The run of the POP service that started the scan.
     service_id: u64,
     output: ScanOutput,
 }
@@ -216,7 +217,8 @@ pub struct PopAppendTag {
 #[derive(Debug)]
 enum AppendPurpose {
     /// A checkpoint, ack or reset record. `queue` is its queue in the revive topic, or `None` if the record is written
-    /// as a timer message. The last record of a turn carries the turn's responses.
+    /// as a timer message. For the last record of a turn, `responses` holds the responses that wait for the turn's
+    /// records.
     Record { queue: Option<QueueId>, responses: Vec<(RequestId, Command)> },
     /// The copy of a message in its retry topic. It is appended between two records of the revive topic: a marker that
     /// announces the copy, and the ack that ends the lease.

@@ -18,11 +18,11 @@ use timer::dequeue_state::TimerDelivery;
 pub struct Schedule {
     /// The delivery progress of each delay level.
     pub delays: Delays,
-    /// `SCHEDULE_TOPIC_XXXX`.
+    /// The name of the schedule topic, `SCHEDULE_TOPIC_XXXX`, in which delayed messages wait.
     pub topic: Arc<str>,
     /// The system group that the stats show as the consumer of the schedule topic.
     pub group: Arc<str>,
-    /// The timers that are being delivered; those that wait are in the store.
+    /// The timer messages that are being delivered. Those that are not due yet are in the store's timer wheel.
     pub timers: TimerDelivery,
 }
 

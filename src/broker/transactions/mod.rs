@@ -120,6 +120,8 @@ enum WriteKind {
         topic: Arc<str>,
         ended: EndedTransaction,
     },
+    /// A copy of a half message at the end of the commit log. If `sends_check` is set, the producer gets a check-back
+    /// once the copy is stored. `fingerprint` is a hash that all copies of the half message share.
     Copy {
         copy: Box<NewMessage>,
         fingerprint: Fingerprint,
@@ -153,7 +155,7 @@ impl TransactionWrite {
         if let WriteKind::Commit { topic, .. } = &self.kind { Some(topic) } else { None }
     }
 
-    /// Returns whether the append only copies a half message to the end of the commit log.
+    /// Returns whether the append only copies a half message to the end of the commit log, without a check-back.
     #[must_use]
     pub fn is_copy_forward(&self) -> bool {
         self.request_id.is_none() && matches!(self.kind, WriteKind::Copy { sends_check: false, .. })
@@ -222,9 +224,9 @@ impl Transactions {
     ) {
         let closed_offset = write.closed_half.as_ref().map(|half| half.offset);
         let op_record = match write.kind {
-            // A rollback always gets an op record, even if no half message is open, and that record has a key under
-            // which the index finds it. A transaction that was given up can still be revived by a late commit or by
-            // RESUME_CHECK_HALF_MESSAGE. Only that key tells those requests that it was rolled back.
+            // A transaction that was given up has no open half message, but a late commit or RESUME_CHECK_HALF_MESSAGE
+            // can still revive it, unless it was rolled back. A rollback therefore always writes an op record, with an
+            // index key by which those requests find the rollback.
             WriteKind::Rollback {
                 ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. },
                 ..

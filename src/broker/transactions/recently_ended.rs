@@ -24,8 +24,7 @@ pub(super) struct EndedTransaction {
 #[derive(Default)]
 pub(super) struct RecentlyEnded {
     entries: VecDeque<EndedTransaction>,
-    /// The number of entries whose append is in progress.
-    unwritten: usize,
+    appends_in_progress: usize,
 }
 
 impl RecentlyEnded {
@@ -35,12 +34,12 @@ impl RecentlyEnded {
             self.entries.pop_front();
         }
         self.entries.push_back(ended);
-        self.unwritten += 1;
+        self.appends_in_progress += 1;
     }
 
     /// Records whether the append of an outcome succeeded. A failed one is forgotten.
     pub(super) fn on_append_finished(&mut self, ended: EndedTransaction, is_stored: bool) {
-        self.unwritten -= 1;
+        self.appends_in_progress -= 1;
         if !is_stored {
             self.entries.retain(|other| *other != ended);
         }
@@ -48,16 +47,16 @@ impl RecentlyEnded {
 
     /// Returns whether all outcomes are in the commit log.
     pub(super) fn are_all_written(&self) -> bool {
-        self.unwritten == 0
+        self.appends_in_progress == 0
     }
 
     /// Returns the remembered outcome of the half message with this queue offset or fingerprint. If several entries
     /// match, `Committed` takes precedence over `RolledBack`, and both take precedence over `GivenUp`.
-    pub(super) fn outcome(&self, half: Option<QueueOffset>, fingerprint: Fingerprint) -> TransactionOutcome {
+    pub(super) fn outcome(&self, half_offset: Option<QueueOffset>, fingerprint: Fingerprint) -> TransactionOutcome {
         let matching = self
             .entries
             .iter()
-            .filter(|ended| Some(ended.half_offset) == half || ended.fingerprint == Some(fingerprint));
+            .filter(|ended| Some(ended.half_offset) == half_offset || ended.fingerprint == Some(fingerprint));
         matching.map(|ended| ended.outcome).max().unwrap_or(TransactionOutcome::Unknown)
     }
 

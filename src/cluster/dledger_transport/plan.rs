@@ -84,7 +84,7 @@ struct RemoteContainer {
 /// Dial state for the address of a peer that has no route.
 #[derive(Debug)]
 struct DialTarget {
-    dialing: bool,
+    is_dialing: bool,
     failures: u32,
     next_dial_at: Duration,
 }
@@ -187,13 +187,13 @@ impl TransportPlan {
         if failure != DialError::Refused {
             return;
         }
-        let at_address = |(group_member, local_member): (&GroupMember, &LocalMember)| {
+        let peer_at_address = |(group_member, local_member): (&GroupMember, &LocalMember)| {
             let peer = local_member.peers.iter().find(|peer| peer.address == address)?;
             Some(GroupMember { group: group_member.group.clone(), member: MemberId(peer.member) })
         };
         let has_no_stream = |group_member: &GroupMember| self.stream_of(group_member).is_none();
         let members: Vec<GroupMember> =
-            self.local_members.iter().filter_map(at_address).filter(has_no_stream).collect();
+            self.local_members.iter().filter_map(peer_at_address).filter(has_no_stream).collect();
         for group_member in members {
             self.remove_from_rosters(&group_member, None, actions);
         }
@@ -256,9 +256,9 @@ impl TransportPlan {
 
     /// Returns the dials that are due and marks them as in progress.
     pub(super) fn take_due_dials(&mut self, now: Duration) -> Vec<Action> {
-        let due = self.dial_targets.iter_mut().filter(|(_, target)| !target.dialing && target.next_dial_at <= now);
+        let due = self.dial_targets.iter_mut().filter(|(_, target)| !target.is_dialing && target.next_dial_at <= now);
         let dial = |(address, target): (&String, &mut DialTarget)| {
-            target.dialing = true;
+            target.is_dialing = true;
             Action::Dial { address: address.clone() }
         };
         due.map(dial).collect()
@@ -266,7 +266,7 @@ impl TransportPlan {
 
     /// Returns the time at which the next dial is due.
     pub(super) fn next_due(&self) -> Option<Duration> {
-        self.dial_targets.values().filter(|target| !target.dialing).map(|target| target.next_dial_at).min()
+        self.dial_targets.values().filter(|target| !target.is_dialing).map(|target| target.next_dial_at).min()
     }
 
     /// Returns the number of open streams.
@@ -298,15 +298,15 @@ impl TransportPlan {
                 }
             }
         }
-        self.dial_targets.retain(|address, target| target.dialing || addresses_to_dial.contains_key(address));
+        self.dial_targets.retain(|address, target| target.is_dialing || addresses_to_dial.contains_key(address));
         for address in addresses_to_dial.into_keys() {
-            self.dial_targets.entry(address).or_insert(DialTarget { dialing: false, failures: 0, next_dial_at: now });
+            self.dial_targets.entry(address).or_insert(DialTarget { is_dialing: false, failures: 0, next_dial_at: now });
         }
     }
 
     fn back_off(&mut self, address: &str, now: Duration) {
         if let Some(target) = self.dial_targets.get_mut(address) {
-            target.dialing = false;
+            target.is_dialing = false;
             target.next_dial_at = now + BACKOFF_MIN.saturating_mul(1 << target.failures.min(8)).min(BACKOFF_MAX);
             target.failures = target.failures.saturating_add(1);
         }
@@ -340,7 +340,8 @@ impl TransportPlan {
         actions.extend(others.map(|(to, _)| Action::NotifyStopped { to: to.clone(), member: stopped.member }));
     }
 
-    /// Closes streams to containers that share no group with this one.
+    /// Closes streams to containers that share no group with this one. A stream whose roster has not arrived stays
+    /// open.
     fn close_unneeded_streams(&mut self, actions: &mut Vec<Action>) {
         let local_members = &self.local_members;
         let shares_group = |container: &RemoteContainer| {
@@ -351,11 +352,11 @@ impl TransportPlan {
             })
         };
         self.containers.retain(|_, container| {
-            let kept = shares_group(container) || (container.stream.is_some() && !container.has_roster);
-            if let Some(stream) = container.stream.filter(|_| !kept) {
+            let is_needed = shares_group(container) || (container.stream.is_some() && !container.has_roster);
+            if let Some(stream) = container.stream.filter(|_| !is_needed) {
                 actions.push(Action::Close { stream });
             }
-            kept
+            is_needed
         });
     }
 
@@ -388,9 +389,9 @@ mod tests {
         )
     }
 
-    /// Returns the plan of the container with id `me`, which hosts member 0.
-    fn plan(me: u128) -> TransportPlan {
-        let mut plan = TransportPlan::new(ContainerId(me));
+    /// Returns the plan of the container with id `own_id`, which hosts member 0.
+    fn plan(own_id: u128) -> TransportPlan {
+        let mut plan = TransportPlan::new(ContainerId(own_id));
         plan.add_member(group_member("g", 0), peers(), Duration::ZERO);
         plan
     }
@@ -439,7 +440,7 @@ mod tests {
         plan.apply_roster(stream, roster(&[(2, 2)]), now, &mut actions);
         assert_eq!(actions, [stop_notification(1), stop_notification(2)]);
         assert_eq!(take_dial_addresses(&mut plan, 0), ["b:1"]);
-        // After the stream closes, members are dialed at once and count as stopped only when their ports refuse.
+        // After the stream closes, members are dialed at once and count as stopped only when the connection is refused.
         plan.on_stream_closed(stream, now);
         assert_eq!((plan.next_hop(&group_member("g", 2)), plan.stream_count()), (NextHop::None, 0));
         plan.on_dial_failed("c:1", DialError::Other, now, &mut actions);
@@ -454,14 +455,14 @@ mod tests {
     fn both_sides_agree_on_which_duplicate_stream_to_keep() {
         // Both sides have dialed. Whichever stream opens first, the one dialed by the container with the lower id
         // stays.
-        let check = |me: u128, other: u128, first_is_outbound: bool, first_stays: bool| {
-            let (mut plan, mut actions) = (plan(me), Vec::new());
+        let check = |own_id: u128, other: u128, first_is_outbound: bool, first_stays: bool| {
+            let (mut plan, mut actions) = (plan(own_id), Vec::new());
             let address = |is_outbound: bool| is_outbound.then_some("b:1");
             let container = ContainerId(other);
             let first = plan.on_stream_opened(container, address(first_is_outbound), Duration::ZERO, &mut actions);
             let second = plan.on_stream_opened(container, address(!first_is_outbound), Duration::ZERO, &mut actions);
-            let closed = actions == first.map(|stream| Action::Close { stream }).into_iter().collect::<Vec<_>>();
-            assert_eq!((second.is_none(), closed), (first_stays, !first_stays), "{me} {first_is_outbound}");
+            let is_first_closed = actions == first.map(|stream| Action::Close { stream }).into_iter().collect::<Vec<_>>();
+            assert_eq!((second.is_none(), is_first_closed), (first_stays, !first_stays), "{own_id} {first_is_outbound}");
             assert_eq!(plan.stream_count(), 1);
         };
         check(1, 2, true, true);

@@ -205,10 +205,11 @@ header! {
 }
 
 header! {
-    /// Extra field that an mqcontainer Proxy adds when it changes the invisible time on its own initiative, so that its
-    /// request cannot override a newer change by the consumer. Java ignores it.
+    /// Extra field that an mqcontainer Proxy adds when it changes the invisible time without a request from the
+    /// consumer. The field keeps the Proxy's change from overriding a newer change by the consumer. Java ignores it.
     ExactHandle = "ChangeInvisibleTimeRequestHeader" {
-        /// Whether to reject the request if the invisible time has changed since this handle was issued.
+        /// Whether to reject the request if the invisible time has changed since the request's receipt handle was
+        /// issued.
         exact_handle: bool => "exactHandle" or false,
     }
 }

@@ -65,7 +65,8 @@ pub(in crate::proxy) fn message_id(record: &RecordView<'_>) -> String {
 }
 
 /// Computes the body digest: CRC32 for Java and Go clients, MD5 for the others. A CRC is far cheaper for both sides,
-/// but each client language formats it differently, and some clients drop messages whose digest does not match.
+/// but it cannot be sent to all clients: the languages differ in how they format it, and some clients drop messages
+/// whose digest does not match.
 fn digest(body: &[u8], language: u8) -> Digest {
     let (kind, checksum) = match language {
         language::JAVA | language::GO => (DigestType::Crc32, format!("{:X}", crc32fast::hash(body))),

@@ -106,9 +106,9 @@ async fn update_watched(shared: &Arc<Shared>) {
             Ok(route) => {
                 let layout = shared.placements.layouts.peek(&topic).unwrap_or_default();
                 let absent: Vec<&str> = layout.absent_brokers().collect();
-                let deleted = brokers_without_topic(shared, &topic, &masters, &absent).await;
+                let brokers_to_remove = brokers_without_topic(shared, &topic, &masters, &absent).await;
                 // An error is ignored, because the next periodic update tries again.
-                let _update_result = cached_layout(shared, &topic, &route, Duration::ZERO, &deleted).await;
+                let _update_result = cached_layout(shared, &topic, &route, Duration::ZERO, &brokers_to_remove).await;
             }
             Err(error) if error.is_not_found() => _ = locked(&shared.placements.watched).remove(&topic),
             Err(_) => return,
@@ -119,7 +119,7 @@ async fn update_watched(shared: &Arc<Shared>) {
 /// Returns those of the `missing` brokers (in the layout but not writable in the route) that are running but no longer
 /// have the topic. There is no reason to wait for them to return.
 async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master], missing: &[&str]) -> Vec<String> {
-    let mut deleted = Vec::new();
+    let mut brokers_to_remove = Vec::new();
     for master in masters {
         if missing.contains(&&*master.name) {
             let response = shared
@@ -127,18 +127,18 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
                 .request_with_timeout(&Requester::Proxy, master, metadata::topic_config_request(topic), SHORT_TIMEOUT)
                 .await;
             if matches!(response, Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. })) {
-                deleted.push(master.name.to_string());
+                brokers_to_remove.push(master.name.to_string());
             }
         }
     }
-    deleted
+    brokers_to_remove
 }
 
-/// Returns the brokers that this Proxy is about to mark as absent but that no longer have the topic. This happens when
-/// the stored layout belongs to a deleted topic of the same name. Such brokers must be removed before the layout is
-/// used. If [`watch_absent_brokers`] removed them later, keys that already have messages would hash to other queues and
-/// lose their ordering.
-async fn brokers_that_deleted_topic(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
+/// Checks the brokers that this Proxy is about to mark as absent, and returns those that no longer have the topic.
+/// There can be such brokers when `stored`, the NameServers' layout, belongs to a deleted topic of the same name. They
+/// must be removed before the layout is used. If [`watch_absent_brokers`] removed them later, keys that already have
+/// messages would hash to other queues and lose their ordering.
+async fn newly_absent_brokers_without_topic(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
     let cached = shared.placements.layouts.peek(topic);
     let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };
     let cached = cached.unwrap_or_default();
@@ -160,21 +160,21 @@ fn writable_brokers(route: &Route) -> impl Iterator<Item = (&str, u16)> {
     route.writable().map(|broker_queues| (&*broker_queues.master.name, broker_queues.write_queues))
 }
 
-/// Returns the topic's layout, and updates it first if it is at least `max_age` old. `deleted` names the brokers that
-/// no longer have the topic, which the update removes.
+/// Returns the topic's layout, and updates it first if it is at least `max_age` old. The update removes
+/// `brokers_to_remove`, which no longer have the topic.
 async fn cached_layout(
     shared: &Arc<Shared>,
     topic: &str,
     route: &Route,
     max_age: Duration,
-    deleted: &[String],
+    brokers_to_remove: &[String],
 ) -> Result<Arc<QueueLayout>, Error> {
-    let load = async || Ok(update_layout(shared, topic, route, deleted).await);
+    let load = async || Ok(update_layout(shared, topic, route, brokers_to_remove).await);
     shared.placements.layouts.get(topic, shared.monotonic_now(), max_age, || Box::pin(load())).await
 }
 
 /// Applies the route to the newest known layout, and stores the result at the NameServers if it differs from theirs.
-async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, deleted: &[String]) -> Arc<QueueLayout> {
+async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, brokers_to_remove: &[String]) -> Arc<QueueLayout> {
     let Placements { layouts, watched } = &shared.placements;
     let absence_timeout_millis = millis(shared.options.broker_absence);
     let stored = match layouts.peek(topic) {
@@ -182,13 +182,13 @@ async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, deleted
         Some(_) => timeout(REFRESH_TIMEOUT, fetch_layout(shared, topic)).await.ok().flatten(),
         None => fetch_layout(shared, topic).await,
     };
-    let mut deleted = deleted.to_vec();
+    let mut brokers_to_remove = brokers_to_remove.to_vec();
     if let Some(stored) = &stored {
-        deleted.extend(brokers_that_deleted_topic(shared, topic, route, stored).await);
+        brokers_to_remove.extend(newly_absent_brokers_without_topic(shared, topic, route, stored).await);
     }
     let (cached, now) = (layouts.peek(topic).unwrap_or_default(), shared.wall_now());
     let newest = stored.as_ref().filter(|stored| stored.version >= cached.version).unwrap_or(&cached);
-    let mut layout = newest.without(&deleted, now).updated(writable_brokers(route), now, absence_timeout_millis);
+    let mut layout = newest.without(&brokers_to_remove, now).updated(writable_brokers(route), now, absence_timeout_millis);
     match &stored {
         // The NameServers' layout is unknown. Do not raise the version, or this layout could later be taken for the
         // newer one and overwrite theirs.
@@ -196,9 +196,9 @@ async fn update_layout(shared: &Arc<Shared>, topic: &str, route: &Route, deleted
         // Nothing is stored if the layout is unchanged, or if the topic has only ever had one broker.
         Some(stored) if *stored == layout || stored.brokers.is_empty() && layout.brokers.len() <= 1 => {}
         Some(_) => {
-            let is_change = layout != *cached;
+            let has_changed = layout != *cached;
             shared
-                .spawn(TaskKind::Proxy, store_layout(Arc::clone(shared), topic.to_owned(), layout.clone(), is_change));
+                .spawn(TaskKind::Proxy, store_layout(Arc::clone(shared), topic.to_owned(), layout.clone(), has_changed));
         }
     }
     log_changes(topic, &cached, &layout);
@@ -244,8 +244,8 @@ async fn fetch_layout(shared: &Shared, topic: &str) -> Option<QueueLayout> {
 }
 
 /// Stores the layout at all NameServers. After a failure, every later update tries again. To avoid repeating the
-/// warning, a failure is logged only if the layout has just changed (`is_change`).
-async fn store_layout(shared: Arc<Shared>, topic: String, layout: QueueLayout, is_change: bool) {
+/// warning, a failure is logged only if the layout has just changed (`has_changed`).
+async fn store_layout(shared: Arc<Shared>, topic: String, layout: QueueLayout, has_changed: bool) {
     let value = serde_json::json!(layout).to_string();
     let header = PutKvRequest { namespace: QUEUE_LAYOUTS, key: &topic, value: &value };
     let request = command(request::PUT_KV_CONFIG, |ext| header.encode(ext));
@@ -253,7 +253,7 @@ async fn store_layout(shared: Arc<Shared>, topic: String, layout: QueueLayout, i
         () = shared.env.tasks.cancelled() => return,
         outcome = shared.routes.request_all(&request) => outcome,
     };
-    if let (Err(error), true) = (outcome, is_change) {
+    if let (Err(error), true) = (outcome, has_changed) {
         tracing::warn!(
             topic,
             %error,

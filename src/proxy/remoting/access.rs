@@ -55,7 +55,7 @@ fn rights<'a>(settings: &BrokerAccess, command: &'a Command, cluster: &'a str) -
     };
     let mut rights = if needs_rights { required_rights(port, command, cluster)? } else { Rights::new() };
     if settings.uses_acl_v1 && command.code == request::CONSUMER_SEND_MSG_BACK {
-        // Like a broker with ACL 1.0, require only the right to the consumer group.
+        // Like a broker with ACL 1.0, check only the permission for the consumer group.
         let group = SendBackRequest::decode(&command.ext)?.group;
         rights.retain(|right| right.resource == Resource::group(group));
     }
@@ -86,8 +86,8 @@ pub(super) fn set_real_topic_in_check_back(command: &mut Command) {
     }
 }
 
-/// Returns whether a client may receive `command` from `master`. `heartbeat_requester` is the sender of the client's
-/// latest heartbeat.
+/// Returns whether a client may receive `command` from `master`. `heartbeat_requester` is the identity under which the
+/// client sent its latest heartbeat.
 pub(super) fn may_receive(
     shared: &Shared,
     heartbeat_requester: &Requester,

@@ -26,8 +26,8 @@ pub(super) fn decode_pop<'a>(
     let popped = records(body, BodyCrc::Trust).map(|record| {
         let mut record = record.map_err(Error::malformed_response)?;
         // A retried message carries its handle in `POP_CK`. The property can also be left over from an earlier pop, if
-        // a consumer re-sent a message with all its properties. A stored handle with a different pop time is therefore
-        // used only if no handle can be derived.
+        // a consumer re-sent a message with all its properties. A stored handle whose pop time differs from this
+        // response's is therefore used only if no handle can be derived from the header.
         let stored_handle = record.property(key::POP_CK).and_then(|text| Handle::parse(text).ok());
         let derived_handle = || receipts.handle(record.topic, record.queue_id, record.queue_offset);
         let handle =
@@ -48,7 +48,7 @@ pub(super) fn decode_lite_pop<'a>(
 ) -> Result<Vec<PoppedMessage<'a>>, Error> {
     let PopLiteResponse { pop_time, invisible_time, revive_qid, order_count_info } =
         PopLiteResponse::decode(header).map_err(Error::malformed_response)?;
-    let common =
+    let handle_template =
         Handle { pop_time, invisible_time, revive_queue: revive_qid, broker_name: broker, ..Handle::default() };
     // `order_count_info` has one entry per record. The last word of an entry is the record's redelivery count.
     let mut counts = order_count_info.unwrap_or_default().split(';');
@@ -58,7 +58,7 @@ pub(super) fn decode_lite_pop<'a>(
         let offset =
             QueueOffset(offset.ok_or_else(|| Error::malformed_response("a message has no offset in its lite topic"))?);
         let reconsume_times = counts.next().and_then(|entry| entry.rsplit(' ').next()?.parse().ok()).unwrap_or(0);
-        Ok((RecordView { queue_offset: offset, reconsume_times, ..record }, Handle { offset, ..common }))
+        Ok((RecordView { queue_offset: offset, reconsume_times, ..record }, Handle { offset, ..handle_template }))
     });
     popped.collect()
 }

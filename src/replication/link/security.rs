@@ -3,9 +3,9 @@
 //! The challenge is the handshake in which both ends prove that they have the container's credentials. A port is
 //! *protected* if it requires credentials, and otherwise *open*.
 //!
-//! The connecting side starts the challenge only if its own ports require credentials from that peer, or if the peer
-//! has asked for credentials before. Links between open ports therefore stay compatible with Java brokers and older
-//! releases, and the members of a cluster can start to require credentials one at a time.
+//! The connecting side starts the challenge only if it would itself require credentials on an incoming link from that
+//! peer, or if the peer has asked for credentials before. Links between open ports therefore stay compatible with Java
+//! brokers and older releases, and the members of a cluster can start to require credentials one at a time.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -62,12 +62,12 @@ struct Shared {
     env: Env,
     security: Security,
     /// The credentials with which a peer may authenticate.
-    accepted: Vec<Credentials>,
+    accepted_credentials: Vec<Credentials>,
     tls_server: Option<(TlsMode, TlsServer)>,
     tls_client: Option<TlsClient>,
     /// The addresses that have refused a link without credentials.
     protected_peers: Mutex<BTreeSet<String>>,
-    next_warning: Mutex<Duration>,
+    next_warning_at: Mutex<Duration>,
     audit: OnceLock<AuditSink>,
 }
 
@@ -90,11 +90,11 @@ impl LinkSecurity {
         LinkSecurity(Arc::new(Shared {
             env: env.clone(),
             security: security.clone(),
-            accepted: security.accepted_credentials().cloned().collect(),
+            accepted_credentials: security.accepted_credentials().cloned().collect(),
             tls_server,
             tls_client,
             protected_peers: Mutex::default(),
-            next_warning: Mutex::default(),
+            next_warning_at: Mutex::default(),
             audit: OnceLock::new(),
         }))
     }
@@ -128,11 +128,11 @@ impl LinkSecurity {
             stream = server.negotiate(*mode, stream).await?;
         }
         // `MARKER` is the first byte of a challenge. Sent alone by a server, it asks the peer for credentials.
-        let is_authenticated = stream.first_byte().await? == MARKER;
-        if is_authenticated {
-            challenge::respond(&mut stream, &self.0.accepted, &*self.0.env.entropy).await?;
+        let starts_challenge = stream.first_byte().await? == MARKER;
+        if starts_challenge {
+            challenge::respond(&mut stream, &self.0.accepted_credentials, &*self.0.env.entropy).await?;
         }
-        Ok(AcceptedLink { stream, is_authenticated })
+        Ok(AcceptedLink { stream, is_authenticated: starts_challenge })
     }
 
     /// Returns the stream if its peer may use a link of this `kind`. Otherwise asks the peer for credentials.
@@ -210,9 +210,9 @@ impl LinkSecurity {
     /// Logs why a link could not be established. Only refusals are warnings, and those are rate limited.
     pub fn log_failure(&self, peer: SocketAddr, error: &io::Error) {
         let is_refusal = matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData);
-        let (now, mut next_warning) = (self.0.env.clock.monotonic(), locked(&self.0.next_warning));
-        if is_refusal && now >= *next_warning {
-            *next_warning = now + WARNING_INTERVAL;
+        let (now, mut next_warning_at) = (self.0.env.clock.monotonic(), locked(&self.0.next_warning_at));
+        if is_refusal && now >= *next_warning_at {
+            *next_warning_at = now + WARNING_INTERVAL;
             tracing::warn!(%peer, %error, "a replication or Raft link was refused");
         } else {
             tracing::debug!(%peer, %error, "a replication or Raft link was not established");

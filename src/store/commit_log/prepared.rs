@@ -1,6 +1,6 @@
-//! Prepared messages: messages whose CRCs, tags codes, index key hashes and byte ranges of body and properties are
-//! computed before the append, since that work needs no access to the store. The term is unrelated to prepared (half)
-//! transactional messages.
+//! Prepared messages: messages for which the work that needs no access to the store is done before the append. That
+//! work locates each message's body and properties, and computes its CRC, tags code and index key hashes. The term is
+//! unrelated to prepared (half) transactional messages.
 //!
 //! Any task can prepare messages. The task that owns the store then only assigns offsets and copies bytes, and dispatch
 //! (the building of consume queue entries and index keys) does not parse the records again.

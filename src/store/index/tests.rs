@@ -61,8 +61,8 @@ impl File for FailingFile {
         self.0.try_read_exact_at(offset, buffer)
     }
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()> {
-        let left = self.1.load(Ordering::Relaxed).checked_sub(1).ok_or(io::ErrorKind::StorageFull)?;
-        self.1.store(left, Ordering::Relaxed);
+        let writes_left = self.1.load(Ordering::Relaxed).checked_sub(1).ok_or(io::ErrorKind::StorageFull)?;
+        self.1.store(writes_left, Ordering::Relaxed);
         self.0.write_all_at(offset, buffer)
     }
     fn sync(&self) -> io::Result<()> {
@@ -76,9 +76,10 @@ impl File for FailingFile {
     }
 }
 
-/// No matter where a full disk interrupts a write, the next write keeps all older keys of the modified slots. Round 0
-/// creates the file. Each later round first writes its batch through a file that fails after `round - 1` writes, and
-/// then writes it normally. The loop ends when that file allows enough writes for the whole batch.
+/// No matter where a full disk interrupts the write of a batch, a retry loses none of the older keys in the hash slots
+/// that the batch changes. Round 0 creates the file. Each later round first writes its batch through a file that fails
+/// after `round - 1` writes, and then writes it normally. The loop ends when that file allows enough writes for the
+/// whole batch.
 #[test]
 fn keys_are_found_after_partially_failed_writes() {
     let dir = tempfile::tempdir().unwrap();

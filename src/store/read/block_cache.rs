@@ -20,9 +20,9 @@ use crate::protocol::ids::PhysicalOffset;
 /// Size of a block, which holds about fifty messages of 1 KiB. The last block of a file may be shorter.
 pub(super) const BLOCK_BYTES: i64 = 64 << 10;
 
-/// Maximum blocks per store (16 MiB). The cache must cover the distance between concurrent consumers. In a measurement,
-/// the log positions of consumers that read eight queues at full speed drifted 16 MiB apart. With 4 MiB, most blocks
-/// were read again for each consumer (3.3 us per message instead of 2.1).
+/// Maximum blocks per store (16 MiB). A block is reused only if it stays cached until the slower consumers reach it. In
+/// a measurement, the log positions of consumers that read eight queues at full speed drifted 16 MiB apart. With a 4
+/// MiB cache, most blocks were read again for each consumer (3.3 us per message instead of 2.1).
 const BLOCKS_MAX: usize = 256;
 
 /// Maximum total size of the blocks of all stores in the process.
@@ -168,18 +168,15 @@ mod tests {
 
     const START: PhysicalOffset = PhysicalOffset(3 * BLOCK_BYTES);
 
-    fn filled(start: PhysicalOffset, len: usize, byte: u8) -> Block {
+    fn filled_block(start: PhysicalOffset, len: usize, byte: u8) -> Block {
         let mut block = Block::new(start, len, None).unwrap();
         block.bytes_mut().fill(byte);
         block
     }
 
-    /// The block is cached. These letters stand for the variants of `BlockLookup`, so that a sequence of results can be
-    /// compared as a string.
+    // One letter for each variant of `BlockLookup`, so that a sequence of results can be compared as a string.
     const HIT: char = 'H';
-    /// The block is worth loading.
     const LOAD: char = 'L';
-    /// The block is left unloaded.
     const BYPASS: char = 'B';
 
     /// Looks up a block and returns `HIT`, `LOAD` or `BYPASS`.
@@ -206,11 +203,11 @@ mod tests {
     #[test]
     fn a_block_is_cached_until_truncation_or_eviction() {
         let cache = BlockCache::default();
-        cache.insert(filled(START, 10, 1), 0);
+        cache.insert(filled_block(START, 10, 1), 0);
         assert_eq!(lookup(&cache, START, 0, 0), HIT);
         assert_eq!(lookup(&cache, START, 1, 0), BYPASS);
         assert_eq!(lookup(&cache, START, 0, 0), BYPASS, "a stale block is evicted permanently");
-        cache.insert(filled(START, 10, 1), 1);
+        cache.insert(filled_block(START, 10, 1), 1);
         let colliding = START + BLOCK_BYTES * i64::try_from(BLOCKS_MAX).unwrap();
         assert_eq!(lookup(&cache, colliding, 1, 0), BYPASS);
         assert_eq!(lookup(&cache, START, 1, 0), BYPASS);
@@ -219,7 +216,7 @@ mod tests {
     #[test]
     fn an_idle_cache_is_cleared() {
         let cache = BlockCache::default();
-        cache.insert(filled(START, 10, 1), 0);
+        cache.insert(filled_block(START, 10, 1), 0);
         assert_eq!(lookup(&cache, START, 0, 0), HIT);
         cache.clear_if_idle();
         assert_eq!(lookup(&cache, START, 0, 0), HIT, "a cache that is in use is not cleared");
@@ -231,7 +228,7 @@ mod tests {
 
     #[test]
     fn a_block_returns_slices_within_bounds_and_its_buffer_is_reused() {
-        let block = filled(START, 10, 7);
+        let block = filled_block(START, 10, 7);
         assert_eq!(block.slice_from(START, 3), [7; 3]);
         assert_eq!(block.slice_from(START + 8, 3), [7; 2]);
         for outside in [START + 10, START + 11, START + -1, PhysicalOffset(0)] {

@@ -134,8 +134,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             if topic.errors.is_empty() {
                 topic.errors = groups.errors;
             }
-            let shown = TopicWithGroups { topic: out.warn_and_take_value(topic), groups: groups.value };
-            out.show(&shown, |out| print_topic(&shown, out))
+            let details = TopicWithGroups { topic: out.warn_and_take_value(topic), groups: groups.value };
+            out.show(&details, |out| print_topic(&details, out))
         }
         Action::Create { topic, settings, scope } => {
             let mut settings = TopicSettings::from(settings);
@@ -190,11 +190,11 @@ async fn update(
         .filter(|candidate| masters.value.iter().any(|master| master.name == candidate.broker))
     {
         check_queues(settings, on_broker.read_queues)?;
-        let removed = settings.read_queues.unwrap_or(i32::MAX)..on_broker.read_queues;
+        let removed_queue_ids = settings.read_queues.unwrap_or(i32::MAX)..on_broker.read_queues;
         hidden_messages += on_broker
             .queues
             .iter()
-            .filter(|queue| removed.contains(&queue.queue))
+            .filter(|queue| removed_queue_ids.contains(&queue.queue))
             .map(|queue| queue.messages())
             .sum::<i64>();
     }
@@ -211,11 +211,11 @@ async fn update(
 /// every broker.
 pub(super) fn print_applied(subject: &str, mut result: Partial<Vec<Applied>>, out: &mut Output) -> Result<(), Error> {
     let failure = if result.value.is_empty() { result.errors.pop() } else { None };
-    if let Some(last) = failure {
+    if let Some(last_error) = failure {
         for error in result.errors {
             out.note(format_args!("error: {error}"));
         }
-        return Err(last.into());
+        return Err(last_error.into());
     }
     let applied = out.warn_and_take_value(result);
     out.show(&applied, |out| {

@@ -46,19 +46,19 @@ async fn print_table(arguments: &Arguments, admin: &AdminClient, out: &mut Outpu
         }
     }
     let results = join_all(brokers.iter().map(|broker| admin.runtime_info(broker))).await;
-    out.line(if arguments.shows_counts { counts_header() } else { load_header() })?;
+    out.line(if arguments.shows_counts { counts_header() } else { traffic_header() })?;
     for (broker, result) in brokers.into_iter().zip(results) {
         let info = result.map_err(|error| out.warn(error)).unwrap_or_default();
         out.line(if arguments.shows_counts {
             counts_row(broker, &info)
         } else {
-            load_row(broker, &info, admin.now())
+            traffic_row(broker, &info, admin.now())
         })?;
     }
     Ok(())
 }
 
-fn load_header() -> String {
+fn traffic_header() -> String {
     format!(
         "{:22}  {:22}  {:4}  {:22} {:16}  {:>16}  {:>30}  {:22}  {:11}  {:12}  {:8}  {:10}",
         "#Cluster Name",
@@ -76,11 +76,11 @@ fn load_header() -> String {
     )
 }
 
-fn load_row(broker: &Broker, info: &RuntimeInfo, now: Millis) -> String {
+fn traffic_row(broker: &Broker, info: &RuntimeInfo, now: Millis) -> String {
     let text = |key: &str| info.0.get(key).map_or("", String::as_str);
     let number = |key: &str| info.get::<f64>(key).unwrap_or(0.0);
-    let backlog = |pool: &str, absent: &str| {
-        let value = |suffix| info.0.get(&format!("{pool}ThreadPoolQueue{suffix}")).map_or(absent, String::as_str);
+    let backlog = |pool: &str, placeholder: &str| {
+        let value = |suffix| info.0.get(&format!("{pool}ThreadPoolQueue{suffix}")).map_or(placeholder, String::as_str);
         format!("{},{}ms", value("Size"), value("HeadWaitTimeMills"))
     };
     let inbound = format!("{:9.2}({})", number("putTps"), backlog("send", ""));

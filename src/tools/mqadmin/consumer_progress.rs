@@ -31,7 +31,7 @@ pub(super) struct Arguments {
     cluster: Option<String>,
 }
 
-/// The state of a group on one broker, or the sum of several.
+/// The progress of a consumer group on one broker, or summed over several brokers.
 #[derive(Default)]
 struct Progress {
     /// Messages delivered per second.
@@ -88,10 +88,10 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         progress.add(on_broker);
     }
     if progress.offsets.is_empty() {
-        let has_no_offsets = |reason| Err(Error::Failed(format!("group {group} has no consumer offsets: {reason}")));
+        let no_offsets_error = |reason| Err(Error::Failed(format!("group {group} has no consumer offsets: {reason}")));
         match progress.consumers.as_ref().map(|consumers| consumers.message_model) {
-            None => return has_no_offsets("it has not consumed anything, and no consumer is connected"),
-            Some(MessageModel::Broadcasting) => return has_no_offsets("broadcasting consumers store their own"),
+            None => return no_offsets_error("it has not consumed anything, and no consumer is connected"),
+            Some(MessageModel::Broadcasting) => return no_offsets_error("broadcasting consumers store their own"),
             Some(_) => {}
         }
     }
@@ -99,7 +99,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     print_queues(&progress, clients.as_ref(), out)
 }
 
-/// Maps each queue to the part before the `@` in the client id of the consumer that holds it.
+/// Maps each queue to the IP address of its consumer, which is the part of the client id before the `@`.
 async fn client_ips(
     group: &str,
     admin: &AdminClient,

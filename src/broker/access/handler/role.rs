@@ -83,7 +83,8 @@ pub(super) enum SyncRole {
 /// The state that lasts as long as one [`SyncRole`].
 #[derive(Default)]
 pub(super) struct Session {
-    /// A random id. Two revisions (values of the user table's change counter) are comparable only if their ids match.
+    /// The session's random id. Two revisions (values of the user table's change counter) are comparable only if they
+    /// come from the same session.
     pub(super) id: i64,
     /// The role that the broker has during this session.
     pub(super) role: SyncRole,
@@ -99,7 +100,7 @@ impl UserService {
     /// Runs until the broker's actor has ended.
     pub(super) async fn run(self: Arc<UserService>) {
         tokio::select! {
-            () = self.follow_role() => {}
+            () = self.run_sessions() => {}
             () = self.retry_failed_writes() => {}
             () = self.env.tasks.cancelled() => {}
         }
@@ -119,7 +120,8 @@ impl UserService {
         }
     }
 
-    async fn follow_role(&self) {
+    /// Starts a new session whenever the broker's role changes, and does the work of that role.
+    async fn run_sessions(&self) {
         let mut sources = self.sources.clone();
         loop {
             let role = self.current_role();
@@ -154,8 +156,8 @@ impl UserService {
         } else if let Some(status) = &*self.sources.controller_mode_status.borrow() {
             id = status.id.unwrap_or(id);
         } else if let Some(Members(members)) = &*self.sources.members.borrow()
-            && let Some((smallest, acting_master)) = members.first_key_value()
-            && (BrokerId(1)..id).contains(smallest)
+            && let Some((smallest_id, acting_master)) = members.first_key_value()
+            && (BrokerId(1)..id).contains(smallest_id)
         {
             // The master (id 0) is down, so the live slave with the smallest id is the acting master.
             source = Some(acting_master.clone());
@@ -213,12 +215,12 @@ impl UserService {
         else {
             return false;
         };
-        let is_broker = |key: &str| {
+        let is_broker_key = |key: &str| {
             self.context.container_credentials.iter().chain([own_credentials]).any(|known| known.access_key == key)
         };
         self.is_collecting()
             && command.code != own::SYNC_USERS
-            && command.ext.get(ACCESS_KEY_FIELD).is_some_and(|key| !is_broker(key))
+            && command.ext.get(ACCESS_KEY_FIELD).is_some_and(|key| !is_broker_key(key))
     }
 
     pub(super) fn is_collecting(&self) -> bool {
@@ -245,6 +247,7 @@ impl UserService {
     }
 }
 
+/// Returns the error for a request that cannot be served because the broker is stopping.
 pub(super) fn stopping() -> Error {
     Error::Busy { reason: "the broker is stopping".to_owned() }
 }
@@ -262,8 +265,8 @@ pub(crate) fn group_view(core: &Core) -> GroupView {
         let sync_state_set = sync_state_set.into_iter().filter(|member| Some(*member) != id).collect();
         Mode::Controller { sync_state_set, is_fenced: ha.is_fenced(turn) }
     } else {
-        let may_degrade = turn.config.group.acting_master && options.auto_in_sync;
-        let replicas = if may_degrade { options.min_in_sync } else { options.in_sync } as usize;
+        let may_wait_for_fewer = turn.config.group.acting_master && options.auto_in_sync;
+        let replicas = if may_wait_for_fewer { options.min_in_sync } else { options.in_sync } as usize;
         let is_sync = turn.role == Role::SyncMaster;
         Mode::Static {
             required_slaves: if is_sync { replicas.saturating_sub(1) } else { 0 },

@@ -1,8 +1,8 @@
 //! The task with which a slave fetches metadata from its master.
 //!
-//! The task passes each fetched table to the slave's actor, the task that owns the broker's state. A watch is a long
-//! poll that the master completes when a table changes. Each watch also confirms to the master which tables the slave
-//! has. "Users" are ACL users and their policies, which another task replicates.
+//! The task passes each fetched table to the slave's actor, the task that owns the broker's state. A watch (unrelated
+//! to tokio's `watch` channels) is a long poll that the master completes when a table changes. Each watch also confirms
+//! to the master which tables the slave has. "Users" are ACL users and their policies, which another task replicates.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -92,8 +92,8 @@ impl SlaveSyncTask {
     pub(in crate::broker) async fn run(mut self) {
         let mailbox = self.actor_mailbox.clone();
         loop {
-            let reported = self.upstream.borrow_and_update().address.clone();
-            let address = reported.as_deref().filter(|address| *address != self.own_address);
+            let master_address = self.upstream.borrow_and_update().address.clone();
+            let address = master_address.as_deref().filter(|address| *address != self.own_address);
             if let Some(address) = address {
                 tracing::info!(broker = %self.broker_label, master = address, "syncing metadata from the master");
             }
@@ -101,7 +101,7 @@ impl SlaveSyncTask {
                 () = mailbox.closed() => return,
                 () = self.sync_tables(address) => return,
                 () = self.sync_request_modes(address) => return,
-                changed = wait_for_master_change(self.upstream.clone(), reported.as_ref()) => if !changed { return },
+                changed = wait_for_master_change(self.upstream.clone(), master_address.as_ref()) => if !changed { return },
             }
         }
     }
@@ -118,7 +118,7 @@ impl SlaveSyncTask {
                 && let Ok(response) = self.client.call(master, request, RESPONSE_TIMEOUT).await
                 && let Ok(table) = self
                     .compute_pool
-                    .run(Computation::new(entry_count(&response), move || {
+                    .run(Computation::new(estimated_entry_count(&response), move || {
                         ParsedRequestModes::parse(&response.body.to_bytes())
                     }))
                     .await
@@ -140,9 +140,9 @@ impl SlaveSyncTask {
         self.actor_mailbox.send(Inbound::AwaitMetadataSaved(done)).await.is_ok() && saved.await.is_ok()
     }
 
-    /// Waits until the slave has the master's users. The next watch lets the slave join the SyncStateSet and thus be
-    /// elected, and as master it would reject the requests of users that it lacks. The wait is limited, so that a slave
-    /// without the super user credentials to fetch users still gets topics.
+    /// Waits until the slave has the master's users. This must precede the next watch, which lets the slave join the
+    /// SyncStateSet and thus be elected. As master, it would reject the requests of users that it lacks. The wait is
+    /// limited, so that a slave without the super user credentials to fetch users still gets topics.
     async fn await_users(&self, master: &str) {
         if let Some(mut synced_with) = self.users_synced_with.clone() {
             let synced = synced_with.wait_for(|address| address.as_deref() == Some(master));
@@ -183,7 +183,7 @@ impl SlaveSyncTask {
         let id = self.log.borrow().controller_mode.map_or(self.id, |state| state.id);
         let mut plan = SyncPlan::new(id, self.clock.monotonic());
         let (mut watch, mut log, mut contacts_at_failure) = (None, self.log.clone(), 0);
-        let (mut is_acting, mut has_unsaved, mut has_awaited_users) = (self.is_acting.clone(), false, false);
+        let (mut is_acting, mut has_unsaved_tables, mut has_awaited_users) = (self.is_acting.clone(), false, false);
         is_acting.mark_unchanged();
         loop {
             if log.wait_for(|log| is_log_replicating(log, contacts_at_failure)).await.is_err() {
@@ -194,7 +194,7 @@ impl SlaveSyncTask {
                 if watch.is_none() {
                     // Save the tables first: the watch request confirms them, and the master acknowledges a new topic
                     // based on that confirmation.
-                    if std::mem::take(&mut has_unsaved) && !self.await_tables_saved().await {
+                    if std::mem::take(&mut has_unsaved_tables) && !self.await_tables_saved().await {
                         return;
                     }
                     if !has_awaited_users {
@@ -222,14 +222,14 @@ impl SlaveSyncTask {
             let response = self.client.call(master, request, RESPONSE_TIMEOUT).await;
             contacts_at_failure = contact_count_at_failure(&response, &log, contacts_at_failure);
             let response = response.map_err(|error| error.to_string());
-            let (now, items) = (self.clock.monotonic(), response.as_ref().map_or(0, entry_count));
+            let (now, items) = (self.clock.monotonic(), response.as_ref().map_or(0, estimated_entry_count));
             let parse = Computation::new(items, move || (plan.on_response(now, table, response), plan));
             let outcome;
             (outcome, plan) = self.compute_pool.run(parse).await;
             match outcome {
                 Outcome::Continue => {}
                 Outcome::Fetched(fetched) => {
-                    has_unsaved |= matches!(fetched, Fetched::Topics(_) | Fetched::Groups(_));
+                    has_unsaved_tables |= matches!(fetched, Fetched::Topics(_) | Fetched::Groups(_));
                     if self.pass_to_actor(fetched).await.is_none() {
                         return;
                     }
@@ -247,12 +247,13 @@ impl SlaveSyncTask {
 
 /// Estimates the number of table entries in a response. A compressed response counts as huge, because the master
 /// compresses only very large tables.
-fn entry_count(response: &Command) -> usize {
+fn estimated_entry_count(response: &Command) -> usize {
     if oversized::is_compressed(response) { usize::MAX } else { response.body.len() / ENTRY_BYTES }
 }
 
 /// Returns whether the local log matches the master's, and the replication link has been active since the last failed
-/// request. `contacts_at_failure` is the link's count of contacts with the master at that failure.
+/// request. The link counts its contacts with the master (connections, heartbeats and data), and `contacts_at_failure`
+/// is that count at the time of the failure.
 ///
 /// A failed request may mean that the master has restarted, possibly with an empty or different store. Its tables must
 /// not be adopted until the replication link shows that the logs still match. A DLedger member needs no such check,

@@ -44,8 +44,8 @@ impl Core {
         let (topic, config) = self.metadata.topic_or_light_queue(&self.turn, header.topic)?;
         let (group, _) = self.metadata.group_or_light_group(&self.turn, header.group)?;
         // A newly elected master may not yet have dispatched all messages of earlier masters to its consume queues. A
-        // reset to the end of a queue would then fail to skip those messages, so it is rejected. The POP state
-        // (`leases`) is loaded only after that dispatch, so its presence shows that the queues are complete.
+        // reset to the end of a queue would then fail to skip those messages, so it is rejected. POP loads its state
+        // only after that dispatch, so the queues are complete once `pop.leases()` is `Some`.
         if self.ha.may_have_incomplete_queues(&self.turn) && self.pop.leases().is_none() {
             return Err(Error::Busy { reason: "this broker has just been elected, try again".to_owned() });
         }
@@ -95,7 +95,7 @@ impl Core {
         // rejected, because it would skip messages of a new topic with the same name.
         let is_within_queue =
             |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&search.topic, *queue).max;
-        let checked = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
+        let validated_offsets = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
             self.metadata.topic_or_light_queue(&self.turn, &search.topic)?;
             self.metadata.group_or_light_group(&self.turn, &search.group)?;
             self.consumption.recent_changes.check_not_superseded(search)?;
@@ -107,7 +107,7 @@ impl Core {
             }
         });
         let target = search.time.map_or(ResetTarget::End, ResetTarget::Time);
-        match checked {
+        match validated_offsets {
             Ok(offsets) => self.apply_offset_reset(now, search, target, &offsets, actions),
             Err(error) => actions.push(Action::Reply { to: search.request_id, response: error.to_response() }),
         }

@@ -31,7 +31,7 @@ use crate::protocol::topic_name;
 /// The queue id with which a client pops all queues of a broker.
 const ALL_QUEUES: i32 = -1;
 
-/// Maximum number of queues of one topic, across all brokers, that are assigned.
+/// At most this many queues of a topic, counted across all brokers, are assigned to consumers.
 const QUEUES_MAX: usize = 1 << 16;
 
 /// The rule that selects a client's queues of a topic. It is applied once the topic's route is known.
@@ -109,8 +109,9 @@ impl ClientAssignment {
 }
 
 impl AllocationRule {
+    /// Returns the client's share of `queues` (broker name and queue id), or `None` to keep its current assignment.
     fn select(self, mut queues: Vec<(&str, i32)>) -> Option<Vec<(&str, i32)>> {
-        let count = queues.len();
+        let queue_count = queues.len();
         Some(match self {
             AllocationRule::KeepCurrent => return None,
             AllocationRule::NoQueues => Vec::new(),
@@ -120,14 +121,14 @@ impl AllocationRule {
                 queues.into_iter().map(|(broker, _)| (broker, ALL_QUEUES)).collect()
             }
             // Every POP consumer gets a queue, even if there are more consumers than queues.
-            AllocationRule::Subset { member_index, members, neighbours: 1.., .. } if members > count => {
-                vec![queues[member_index.checked_rem(count)?]]
+            AllocationRule::Subset { member_index, members, neighbours: 1.., .. } if members > queue_count => {
+                vec![queues[member_index.checked_rem(queue_count)?]]
             }
             AllocationRule::Subset { strategy, member_index, members, neighbours } => {
-                let is_own = |index| {
-                    (strategy.owner_index(index, count, members) + members - member_index) % members <= neighbours
+                let is_assigned = |index| {
+                    (strategy.owner_index(index, queue_count, members) + members - member_index) % members <= neighbours
                 };
-                (0..count).filter(|index| is_own(*index)).map(|index| queues[index]).collect()
+                (0..queue_count).filter(|index| is_assigned(*index)).map(|index| queues[index]).collect()
             }
         })
     }

@@ -19,9 +19,9 @@ pub struct Cursor {
     /// The committed offset that POP last saw. A different value in the offset table means that something else, such as
     /// a reset, changed it.
     pub committed: Option<QueueOffset>,
-    /// Set when a message of this queue is copied, for example to a retry topic: the number of the commit round after
-    /// which the copy is durable. Until that round has finished, offset commits of this queue wait for a round instead
-    /// of taking effect at once, so that the offset cannot pass a message whose copy may still be lost.
+    /// The number of the commit round after which the copies of this queue's messages, such as those in a retry topic,
+    /// are durable. The committed offset must not pass a message whose copy may still be lost. Until that round has
+    /// finished, the queue's offset is therefore committed only in commit rounds, never immediately.
     pub(super) durable_in_round: u64,
     leases: BTreeMap<QueueOffset, CheckpointId>,
     pinned: BTreeSet<QueueOffset>,
@@ -99,7 +99,9 @@ impl Cursor {
 pub struct LeaseTable {
     cursors: BTreeMap<GroupQueue, Cursor>,
     checkpoints: BTreeMap<CheckpointId, Box<Checkpoint>>,
+    /// The checkpoints whose messages are still invisible, ordered by expiry time.
     invisible: BTreeSet<(Moment, CheckpointId)>,
+    /// The checkpoints whose messages wait to be copied to their retry topics.
     expired: BTreeSet<CheckpointId>,
     by_revive_position: BTreeSet<(RevivePosition, CheckpointId)>,
     by_attempt_id: BTreeSet<(Arc<str>, CheckpointId)>,
@@ -130,14 +132,14 @@ impl LeaseTable {
     #[must_use]
     pub fn in_flight(&self, topic_group: &TopicGroup, committed: Option<&QueueOffsets>) -> BTreeMap<QueueId, InFlight> {
         let cursors = self.cursors_of(topic_group);
-        let popped =
+        let current_cursors =
             cursors.filter(|(queue, cursor)| committed.and_then(|all| all.get(&queue.id)) == cursor.committed.as_ref());
         let in_flight = |cursor: &Cursor| InFlight {
             oldest: cursor.leased().next().unwrap_or(cursor.next),
             messages: cursor.in_flight() as i64,
             next: cursor.next,
         };
-        popped.map(|(queue, cursor)| (queue.id, in_flight(cursor))).collect()
+        current_cursors.map(|(queue, cursor)| (queue.id, in_flight(cursor))).collect()
     }
 
     /// Returns the number of messages of a topic that a group has in flight and cannot pop again yet.
@@ -183,8 +185,8 @@ impl LeaseTable {
         &'a self,
         attempt_id: &'a Arc<str>,
     ) -> impl Iterator<Item = (CheckpointId, &'a Checkpoint)> {
-        let from = self.by_attempt_id.range((Arc::clone(attempt_id), CheckpointId::default())..);
-        from.take_while(move |(other, _)| other == attempt_id).filter_map(|(_, id)| Some((*id, self.get(*id)?)))
+        let candidates = self.by_attempt_id.range((Arc::clone(attempt_id), CheckpointId::default())..);
+        candidates.take_while(move |(other, _)| other == attempt_id).filter_map(|(_, id)| Some((*id, self.get(*id)?)))
     }
 
     /// Returns the invisible checkpoint that expires first, with its expiry time.

@@ -3,8 +3,8 @@
 //!
 //! The async runtime runs a newly woken task ahead of tasks that are already queued. If sixteen connections receive
 //! requests together, the first one's task wakes the actor, the actor stores one message, and so on: one write per
-//! message. So when many connections have been active and tasks are queued, the actor lets them run first. Otherwise it
-//! does not, because yielding wakes an idle thread, which costs more than it gains.
+//! message. So when many connections have been active and tasks are queued, the actor yields so that those tasks run
+//! first. Otherwise it does not yield, because yielding wakes an idle thread, which costs more than it gains.
 
 use crate::remoting::ConnectionId;
 

@@ -61,7 +61,8 @@ impl Host for ActorHost {
         self.low_load.take_event()
     }
 
-    /// In an action, `to` is the request to respond to or the recipient, and `then` says how the result is handled.
+    /// Carries out an action that the `Machine` does not handle itself. An action's `to` field names the request to
+    /// respond to, or the client or Raft member to send to. Its `then` field says how the result is handled.
     fn execute(&mut self, core: &Core, action: Action) {
         match action {
             Action::Reply { to, response } => self.reply(to, response),

@@ -138,10 +138,12 @@ impl Api {
         HttpResponse { status, content_type: HttpResponse::JSON, body: (body + "\n").into() }
     }
 
+    /// Returns the metrics snapshots of all brokers, from the cache if they are recent enough.
     async fn sample(&self) -> Arc<Collected<Sample>> {
         self.sample.get(&self.components.env, Sample::collect(&self.components)).await
     }
 
+    /// Encodes the page of `rows` that `query` selects. `is_complete` is false if some rows could not be collected.
     fn page<R: Row>(
         &self,
         query: &str,

@@ -124,12 +124,12 @@ impl Core {
         }
     }
 
-    /// Returns whether this broker currently accepts messages. A broker is fenced while Controller mode forbids it to
-    /// write.
+    /// Returns whether this broker currently accepts messages.
     pub(crate) fn accepts_messages(&self) -> bool {
         let leads = self.ha.log.raft_member.as_ref().map_or(!self.turn.is_slave(), Member::has_leader_lease);
         leads
             && !self.ha.group.is_pre_online()
+            // A broker is fenced while Controller mode forbids it to write.
             && !self.ha.is_fenced(&self.turn)
             && self.store_failure.is_none()
             && self.turn.view.has_disk_space()
@@ -151,6 +151,7 @@ impl Core {
 }
 
 impl HaState {
+    /// Records that this follower's link to its leader is established.
     fn on_following(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
         // `Dialect::Ours` is mqcontainer's replication protocol. Unlike Java's, it carries epochs.
         tracing::info!(broker = %turn.identity, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
@@ -213,7 +214,7 @@ impl HaState {
         followers
     }
 
-    /// Returns how many bytes each follower is behind, keyed by its `broker_id` or host.
+    /// Returns how many bytes each follower is behind, keyed by its broker id, DLedger member number or host.
     pub(crate) fn replica_lags(&self, turn: &Turn) -> BTreeMap<String, i64> {
         let (log_start, end) = turn.view.log_range();
         let name = |replica: Replica| match (&self.log.raft_member, dledger_member_id(replica)) {
@@ -230,6 +231,7 @@ impl HaState {
     /// Returns the expected number of followers: the configured number, or the number of known followers if that is
     /// higher.
     pub(crate) fn replicas_expected(&self, turn: &Turn) -> usize {
+        // `totalReplicas` includes the master, and does not apply to a DLedger group.
         let configured = turn.config.replication.total as usize;
         let configured = if self.log.raft_member.is_some() { 0 } else { configured.saturating_sub(1) };
         self.followers(turn).len().max(configured)
@@ -310,7 +312,8 @@ impl HaState {
         self.divergence.is_awaiting_members()
     }
 
-    /// Records the handshake of a slave that has connected to the HA port and is not replicating yet.
+    /// Checks whether the handshake of a slave that is not replicating yet shows that its log has diverged from this
+    /// master's. `end` is the offset from which the slave asks to replicate.
     pub(in crate::broker) fn check_handshake_for_divergence(
         &mut self,
         turn: &Turn,
@@ -369,9 +372,9 @@ impl From<QueueEndsEffect> for Action {
     }
 }
 
-/// Creates the divergence detector of a broker whose commit log ends at `end` at startup. Only a master that starts
-/// with no messages, no known slaves and no pre-online phase has to check whether other replicas hold older messages,
-/// as they would if it had lost its disk.
+/// Creates the divergence detector of a broker whose commit log ends at `end` at startup. A master that starts with no
+/// messages, no known slaves and no pre-online phase may have lost its disk. Only such a master has to check whether
+/// other replicas hold older messages.
 pub(crate) fn new_divergence_detector(config: &Broker, group: &GroupState, end: PhysicalOffset) -> DivergenceDetector {
     let is_master = config.dledger.is_none() && config.role != Role::Slave;
     DivergenceDetector::new(is_master && !group.is_pre_online() && end.0 == 0 && group.slaves.ids().next().is_none())

@@ -31,13 +31,13 @@ impl Core {
         match fetched {
             Fetched::Topics(table) => {
                 self.adopt_topics(now, &table, differences, actions);
-                free(Computation::new(table.topic_config_table.len(), move || drop(table)), actions);
+                run_or_offload_drop(Computation::new(table.topic_config_table.len(), move || drop(table)), actions);
             }
             Fetched::Groups(table) => {
                 self.adopt_groups(&table, differences);
-                free(Computation::new(table.subscription_group_table.len(), move || drop(table)), actions);
+                run_or_offload_drop(Computation::new(table.subscription_group_table.len(), move || drop(table)), actions);
             }
-            Fetched::RequestModes(table) => free(self.consumption.request_modes.adopt(table), actions),
+            Fetched::RequestModes(table) => run_or_offload_drop(self.consumption.request_modes.adopt(table), actions),
             // The consumer and delay offsets of a slave that acts as master are ahead of the master's. The master
             // fetches them when it returns, before it goes online.
             Fetched::ConsumerOffsets(_) | Fetched::DelayOffsets(_) if self.ha.group.is_acting() => {}
@@ -48,7 +48,7 @@ impl Core {
                 if self.consumption.offsets.is_missing_rewinds_from(&offsets) {
                     self.responses.metadata_writes.make_offsets_due(self.turn.time.steady, &self.turn.config);
                 }
-                free(self.consumption.offsets.sync_from_master(*offsets), actions);
+                run_or_offload_drop(self.consumption.offsets.sync_from_master(*offsets), actions);
             }
             // This broker is still delivering delayed messages itself, so it keeps its own delay offsets.
             Fetched::DelayOffsets(_) if !self.schedule.delays.is_idle() => {}
@@ -107,7 +107,7 @@ impl Core {
 }
 
 /// Runs a computation that drops a table: at once if the table is small, and otherwise outside the broker's actor.
-fn free(drop_table: Computation<()>, actions: &mut Vec<Action>) {
+fn run_or_offload_drop(drop_table: Computation<()>, actions: &mut Vec<Action>) {
     match drop_table.is_short() {
         true => drop_table.run(),
         false => actions.push(Action::DropOnComputePool(drop_table)),
@@ -115,8 +115,8 @@ fn free(drop_table: Computation<()>, actions: &mut Vec<Action>) {
 }
 
 /// Returns whether, in Controller mode, the master of `epoch` may lack a topic because it never learned of it, rather
-/// than because it was deleted. A deletion is certain only if the master is an mqcontainer broker and the local table,
-/// which has the topic, came from that master in the same epoch.
+/// than because it was deleted. A deletion is certain only if the master is an mqcontainer broker and the local table
+/// was copied from it in this same epoch, which proves that the master once had the topic.
 fn master_may_have_missed_topics(catalogue: &Catalogue, ha: &HaState, epoch: i64) -> bool {
     let is_new_epoch = epoch != catalogue.topics.version().state_version;
     ha.controller_replica().is_some_and(|replica| is_new_epoch || replica.replication_state().master_is_java)
