@@ -77,7 +77,7 @@ pub struct Explanation {
     pub source_ip: String,
 }
 
-/// The users of one broker, with the password if the broker reveals it.
+/// The users of one broker, each with its password if the broker reveals it.
 struct UsersOnBroker {
     broker: Broker,
     /// Whether the broker supports the replication of users.
@@ -120,9 +120,9 @@ impl User {
 }
 
 impl Target {
-    fn new(listed: &UsersOnBroker, name: &str) -> Target {
-        let (user, password) = listed.users.get(name).cloned().unzip();
-        Target { broker: listed.broker.clone(), copies_from_master: false, user, password: password.flatten() }
+    fn new(user_list: &UsersOnBroker, name: &str) -> Target {
+        let (user, password) = user_list.users.get(name).cloned().unzip();
+        Target { broker: user_list.broker.clone(), copies_from_master: false, user, password: password.flatten() }
     }
 
     /// Returns whether the user is known to have these settings.
@@ -140,7 +140,7 @@ impl Target {
     }
 
     fn missing_user_error(&self, name: &str) -> Error {
-        Error::Invalid(format!("user {name} does not exist on {}; create it there first", label(&self.broker)))
+        Error::Invalid(format!("user {name} does not exist on {}; create it there first", broker_label(&self.broker)))
     }
 }
 
@@ -151,7 +151,7 @@ fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
 }
 
 /// Names a master by its broker name, and a slave by its name and id.
-fn label(broker: &Broker) -> String {
+fn broker_label(broker: &Broker) -> String {
     if broker.is_master() { broker.name.clone() } else { format!("{}/{}", broker.name, broker.id) }
 }
 
@@ -183,7 +183,9 @@ fn decode_list<T: DeserializeOwned>(broker: &Broker, response: &Command) -> Resu
     decode_body(broker, response).map_err(|_| malformed(broker, "expected a list of users or policies"))
 }
 
-fn select_targets(brokers: &[UsersOnBroker], name: &str) -> Vec<Target> {
+/// Returns a target for each broker, with its version of the user `name`. `brokers` must be grouped by broker name,
+/// with the master first in each group.
+fn build_targets(brokers: &[UsersOnBroker], name: &str) -> Vec<Target> {
     let mut targets = Vec::new();
     for members in brokers.chunk_by(|a, b| a.broker.name == b.broker.name) {
         let has_syncing_master = members[0].broker.is_master() && members[0].supports_sync;
@@ -211,7 +213,7 @@ impl AdminClient {
         let mut variants: BTreeMap<User, Vec<String>> = BTreeMap::new();
         for UsersOnBroker { broker, users, .. } in brokers {
             for (user, _) in users.into_values() {
-                variants.entry(user).or_default().push(label(&broker));
+                variants.entry(user).or_default().push(broker_label(&broker));
             }
         }
         if let Some(name) = name.filter(|_| variants.is_empty()) {
@@ -232,8 +234,8 @@ impl AdminClient {
         if value.is_empty() {
             return not_found(errors, "broker", "");
         }
-        let leaderless = groups.iter().filter(|group| !group.primary.is_master());
-        errors.extend(leaderless.map(|group| Error::NoMaster { broker: group.primary.name.clone() }));
+        let masterless_groups = groups.iter().filter(|group| !group.primary.is_master());
+        errors.extend(masterless_groups.map(|group| Error::NoMaster { broker: group.primary.name.clone() }));
         Ok(Partial { value, errors })
     }
 
@@ -241,11 +243,11 @@ impl AdminClient {
         let list_users = command(request::AUTH_LIST_USER, |ext| ListUsersRequest { filter: name }.encode(ext));
         let filters = ListAclsRequest { subject_filter: name, resource_filter: None };
         let list_acls = command(request::AUTH_LIST_ACL, |ext| filters.encode(ext));
-        let (listed, acls) = tokio::try_join!(self.call(broker, list_users), self.call(broker, list_acls))?;
+        let (user_list, acls) = tokio::try_join!(self.call(broker, list_users), self.call(broker, list_acls))?;
         let acls: BTreeMap<String, Vec<PolicyInfo>> =
             decode_list::<AclInfo>(broker, &acls)?.into_iter().map(|acl| (acl.subject, acl.policies)).collect();
         let mut users = BTreeMap::new();
-        for info in decode_list::<UserInfo>(broker, &listed)? {
+        for info in decode_list::<UserInfo>(broker, &user_list)? {
             // Keep only the exact name, because the broker's filter also matches names that merely contain it.
             if name.is_none_or(|name| name == info.username) {
                 let user = User::new(&info, acls.get(&format!("User:{}", info.username)).map_or(&[], Vec::as_slice));
@@ -254,7 +256,7 @@ impl AdminClient {
         }
         Ok(UsersOnBroker {
             broker: broker.clone(),
-            supports_sync: listed.ext.get(SUPPORTS_SYNC_FIELD).is_some(),
+            supports_sync: user_list.ext.get(SUPPORTS_SYNC_FIELD).is_some(),
             users,
         })
     }
@@ -262,7 +264,7 @@ impl AdminClient {
     /// Returns each master and slave in `scope`, with its current version of the user `name`.
     async fn targets(&self, name: &str, scope: &Scope) -> Result<Partial<Vec<Target>>, Error> {
         let Partial { value, errors } = self.fetch_users_in_scope(Some(name), scope).await?;
-        Ok(Partial { value: select_targets(&value, name), errors })
+        Ok(Partial { value: build_targets(&value, name), errors })
     }
 
     /// Like `targets`, but fails unless at least one broker has the user.
@@ -273,8 +275,8 @@ impl AdminClient {
     }
 
     /// Sends `request` to each target for which `plan` returns a change. A slave that can copy its master's users is
-    /// checked afterwards, and gets the request only if it still lacks the change. That happens if the master does not
-    /// accept the slave's credentials.
+    /// checked afterwards, and gets the request only if it still lacks the change. A slave fails to copy the change if
+    /// the master does not accept the slave's credentials.
     async fn apply(
         &self,
         name: &str,
@@ -282,22 +284,22 @@ impl AdminClient {
         request: &Command,
         plan: impl Fn(&Target) -> Result<Change, Error>,
     ) -> Partial<Vec<Applied>> {
-        let (slaves, direct): (Vec<_>, Vec<_>) = targets.iter().partition(|target| target.copies_from_master);
-        let steps = direct.iter().map(|target| self.apply_to(&target.broker, request, plan(target)));
+        let (slaves, direct_targets): (Vec<_>, Vec<_>) = targets.iter().partition(|target| target.copies_from_master);
+        let steps = direct_targets.iter().map(|target| self.apply_to(&target.broker, request, plan(target)));
         let mut outcomes = successes(concurrently(steps.collect()).await, &mut errors);
         let slaves = slaves.iter().filter(|slave| outcomes.iter().any(|master| master.broker == slave.broker.name));
         let checks = slaves.map(|slave| async {
             // NO_PERMISSION counts as success. The slave accepted the caller's credentials a moment ago. If it rejects
             // them now, the change concerned the caller's own password or rights, and the slave has copied it.
             match none_if(response::NO_PERMISSION, self.fetch_broker_users(&slave.broker, Some(name)).await)? {
-                Some(listed) => {
-                    self.apply_to(&slave.broker, request, plan(&Target::new(&listed, name))).await.map(Some)
+                Some(user_list) => {
+                    self.apply_to(&slave.broker, request, plan(&Target::new(&user_list, name))).await.map(Some)
                 }
                 None => Ok(None),
             }
         });
-        let checked = successes(concurrently(checks.collect()).await, &mut errors);
-        outcomes.extend(checked.into_iter().flatten().filter(|applied| applied.change != Change::Unchanged));
+        let slave_outcomes = successes(concurrently(checks.collect()).await, &mut errors);
+        outcomes.extend(slave_outcomes.into_iter().flatten().filter(|applied| applied.change != Change::Unchanged));
         Partial { value: outcomes, errors }
     }
 
@@ -305,13 +307,13 @@ impl AdminClient {
         &self,
         broker: &Broker,
         request: &Command,
-        plan: Result<Change, Error>,
+        planned_change: Result<Change, Error>,
     ) -> Result<Applied, Error> {
-        let change = plan?;
+        let change = planned_change?;
         if change != Change::Unchanged {
             self.call(broker, request.clone()).await?;
         }
-        Ok(Applied { broker: label(broker), change })
+        Ok(Applied { broker: broker_label(broker), change })
     }
 
     /// Creates a user on the brokers in `scope` that do not have it.
@@ -330,7 +332,7 @@ impl AdminClient {
         let targets = self.targets(name, scope).await?;
         if let Some(other) = targets.value.iter().find(|target| target.user.is_some() && !target.has_settings(settings))
         {
-            let broker = label(&other.broker);
+            let broker = broker_label(&other.broker);
             return Err(Error::Invalid(format!("user {name} exists on {broker}; to change it, update it")));
         }
         let plan = |target: &Target| Ok(if target.user.is_some() { Change::Unchanged } else { Change::Created });
@@ -438,7 +440,7 @@ impl AdminClient {
             let response = self.call(broker, command(own::EXPLAIN_ACCESS, |ext| query.encode(ext))).await?;
             let ExplainResponse { is_allowed, reason, source_ip } =
                 ExplainResponse::decode(&response.ext).map_err(|error| malformed(broker, error))?;
-            Ok(Explanation { broker: label(broker), is_allowed, reason: reason.into(), source_ip: source_ip.into() })
+            Ok(Explanation { broker: broker_label(broker), is_allowed, reason: reason.into(), source_ip: source_ip.into() })
         };
         let results = concurrently(groups.iter().flat_map(ReplicaGroup::members).map(explain).collect()).await;
         let value = successes(results, &mut errors);
@@ -460,7 +462,7 @@ mod tests {
                 users: BTreeMap::new(),
             };
             let members: Vec<_> = members.iter().map(member).collect();
-            select_targets(&members, "u")
+            build_targets(&members, "u")
                 .iter()
                 .filter(|target| !target.copies_from_master)
                 .map(|target| target.broker.id)

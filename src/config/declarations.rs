@@ -23,6 +23,7 @@ const CREATE_FILE_HINT: &str =
 /// The locations at which the configuration declares its brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BrokerDeclarations {
+    /// The main configuration file.
     file: Arc<Path>,
     /// Location of `brokerConfigPaths`, if it is set.
     config_paths_location: Option<SourceLocation>,
@@ -162,13 +163,13 @@ impl Config {
             true => format!("its file from {CONFIG_PATHS_KEY}"),
             false => "the table [[broker]]".to_owned(),
         };
-        let messages = match self.store_root(broker) {
+        let messages_location = match self.store_root(broker) {
             declared_store if self.is_same_path(declared_store, store) => "it has now".to_owned(),
             declared_store => format!("in {}", declared_store.display()),
         };
         format!(
-            "only until the container's next start, which brings it back with the messages {messages}; to make it \
-             permanent, remove {removal} at {location}{}",
+            "only until the container's next start, which brings it back with the messages {messages_location}; to \
+             make it permanent, remove {removal} at {location}{}",
             if declarations.is_built_in() { CREATE_FILE_HINT } else { "" }
         )
     }

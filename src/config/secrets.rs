@@ -41,8 +41,8 @@ pub(super) fn load(mut values: Values, host_env: &HostEnv, diagnostics: &mut Dia
     (errors.0.len() == errors_before).then_some(values)
 }
 
-/// Returns whether a literal secret is probably a mistyped `file:` or `env:` reference. The reference itself would then
-/// be the secret, and would be easy to guess.
+/// Returns whether a literal secret is probably a mistyped `file:` or `env:` reference. Such a text is used as the
+/// secret itself, and is easy to guess.
 fn resembles_reference(text: &str, host_env: &HostEnv) -> bool {
     is_reference(&text.trim().to_ascii_lowercase()) || (text.contains('/') && (host_env.read)(Path::new(text)).is_ok())
 }

@@ -43,6 +43,7 @@ pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Locke
         _ => dir_error(error),
     })?;
     let mut content = read(disk, &file).map_err(dir_error)?;
+    // `config.id_of(config.me)` is this Controller's member id, such as `n0`.
     let (java_log_dir, imported_marker) =
         (config.store.join(format!("dledger-{}/data", config.id_of(config.me))), dir.join("imported"));
     if disk.exists(&java_log_dir) && !disk.exists(&imported_marker) {
@@ -69,7 +70,7 @@ pub(super) fn read(disk: &dyn Disk, file: &Path) -> io::Result<Option<Vec<u8>>> 
     }
 }
 
-/// Writes the changed keys to `configStorePath`, keeping its other lines.
+/// Writes the changed configuration keys to the file `configStorePath`, keeping the file's other lines.
 pub(super) fn persist_config_changes(disk: &dyn Disk, changes: &[config::Change]) -> io::Result<()> {
     let Some(file) = changes.first().and_then(|change| change.file.as_deref()) else { return Ok(()) };
     if let Some(old_content) = read(disk, file)? {

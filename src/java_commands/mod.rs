@@ -1,5 +1,5 @@
 //! Java's server commands as subcommands: `mqnamesrv`, `mqbroker`, `mqproxy`, `mqcontroller`, `mqbrokercontainer` and
-//! `mqshutdown`. The scripts in `deploy/bin` only call them.
+//! `mqshutdown`. The scripts of the same names in `deploy/bin` are thin wrappers around these subcommands.
 //!
 //! ```text
 //! arguments ----------+

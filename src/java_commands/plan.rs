@@ -46,25 +46,25 @@ impl Plan {
             broker_overrides: properties.broker_overrides(),
             host_name,
         };
-        let mut set = |key, value: Option<String>, source| {
+        let mut add_override = |key, value: Option<String>, source| {
             options.overrides.extend(value.map(|value| Override { key, value, source }));
         };
         let locate = |file| conf.locate(file).display().to_string();
         // Ignore `-n` for a NameServer or Controller. In Java, these servers also accept the option without using it.
         if !matches!(server, JavaServer::NameServer | JavaServer::Controller) {
-            set("namesrvAddr", arguments.value(NAMESRV).map(str::to_owned), "-n");
+            add_override("namesrvAddr", arguments.value(NAMESRV).map(str::to_owned), "-n");
         }
         let broker_files = arguments.value(BROKER_FILES).map(|files| files.split(':').filter(|it| !it.is_empty()));
-        set("brokerConfigPaths", broker_files.map(|files| files.map(locate).collect::<Vec<_>>().join(":")), "-b");
+        add_override("brokerConfigPaths", broker_files.map(|files| files.map(locate).collect::<Vec<_>>().join(":")), "-b");
         if options.server == JavaServer::Proxy {
             let mode = arguments.has(ENABLE_PROXY).then_some("local").or(arguments.value(PROXY_MODE));
-            set("proxyMode", mode.map(str::to_ascii_uppercase), "-pm");
-            set("brokerConfigPath", arguments.value(CONFIG).or(arguments.value(BROKER_CONFIG)).map(locate), "-bc");
-            let given = arguments.value(PROXY_CONFIG).or(properties.get(PROXY_CONFIG_PATH));
-            let own_proxy_home = proxy_home.filter(|dir| Some(dir) != home.as_ref());
-            options.file = given
+            add_override("proxyMode", mode.map(str::to_ascii_uppercase), "-pm");
+            add_override("brokerConfigPath", arguments.value(CONFIG).or(arguments.value(BROKER_CONFIG)).map(locate), "-bc");
+            let explicit_file = arguments.value(PROXY_CONFIG).or(properties.get(PROXY_CONFIG_PATH));
+            let separate_proxy_home = proxy_home.filter(|dir| Some(dir) != home.as_ref());
+            options.file = explicit_file
                 .map(|file| conf.locate(file))
-                .or(own_proxy_home.map(|dir| dir.join("conf/rmq-proxy.json")).filter(|file| directories.exists(file)))
+                .or(separate_proxy_home.map(|dir| dir.join("conf/rmq-proxy.json")).filter(|file| directories.exists(file)))
                 .or_else(|| conf.default_file(Path::new("rmq-proxy.json")));
         }
 
@@ -83,7 +83,7 @@ impl Plan {
     }
 }
 
-/// Returns `host_env` with ROCKETMQ_HOME set to the mount, if that holds the `conf/tools.yml` of `mqadmin`.
+/// Returns `host_env` with ROCKETMQ_HOME set to the mount, if the mount has the `conf/tools.yml` of `mqadmin`.
 pub(super) fn with_mounted_tools_file(
     host_env: HostEnv,
     directories: &dyn Directories,

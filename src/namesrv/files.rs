@@ -43,7 +43,7 @@ type Contents = [Option<Vec<u8>>; File::ALL.len()];
 /// The NameServer's files and their lock.
 pub(super) struct Files {
     /// The path of the key-value configuration (`kvConfigPath`). The other paths are derived from it.
-    key_values: PathBuf,
+    kv_config_path: PathBuf,
     disk: Arc<dyn Disk>,
     state: Mutex<LockState>,
 }
@@ -51,19 +51,20 @@ pub(super) struct Files {
 #[derive(Default)]
 struct LockState {
     lock: Option<Box<dyn LockGuard>>,
-    /// The contents at startup, kept while the lock is not held in order to detect changes.
+    /// The files' contents at startup. They are kept until the lock is acquired, to detect changes by another
+    /// NameServer.
     contents_at_startup: Contents,
 }
 
 impl Files {
-    pub(super) fn new(key_values: PathBuf, disk: Arc<dyn Disk>) -> Files {
-        Files { key_values, disk, state: Mutex::default() }
+    pub(super) fn new(kv_config_path: PathBuf, disk: Arc<dyn Disk>) -> Files {
+        Files { kv_config_path, disk, state: Mutex::default() }
     }
 
     pub(super) fn path(&self, file: File) -> PathBuf {
         match file {
-            File::KeyValues => self.key_values.clone(),
-            File::Unwritable => self.key_values.with_added_extension("unwritable"),
+            File::KeyValues => self.kv_config_path.clone(),
+            File::Unwritable => self.kv_config_path.with_added_extension("unwritable"),
         }
     }
 
@@ -71,38 +72,38 @@ impl Files {
     pub(super) fn read(&self) -> Result<(KvConfig, BTreeSet<String>), StartError> {
         let mut state = self.state();
         // If the directory is missing, there is no data to protect yet. The first write creates it and takes the lock.
-        if self.key_values.parent().is_none_or(|dir| self.disk.exists(dir)) {
+        if self.kv_config_path.parent().is_none_or(|dir| self.disk.exists(dir)) {
             match self.try_lock_files() {
                 Ok(lock) => state.lock = Some(lock),
                 Err(error) => {
-                    let path = self.key_values.display();
+                    let path = self.kv_config_path.display();
                     tracing::warn!(%path, %error, "changes of the key-value configuration will not be kept");
                 }
             }
         }
-        let read_error = |reason: String| StartError::KvConfig { path: self.key_values.clone(), reason };
-        let key_values = self.content(File::KeyValues).map_err(|error| read_error(error.to_string()))?;
-        let kv_config = key_values.as_deref().map_or_else(|| Ok(KvConfig::default()), json::from_java);
+        let read_error = |reason: String| StartError::KvConfig { path: self.kv_config_path.clone(), reason };
+        let kv_content = self.read_if_exists(File::KeyValues).map_err(|error| read_error(error.to_string()))?;
+        let kv_config = kv_content.as_deref().map_or_else(|| Ok(KvConfig::default()), json::from_java);
         let kv_config = kv_config.map_err(|error| read_error(error.to_string()))?;
         // Start even if this file is unreadable: a broker that becomes writable too early is better than no NameServer.
-        let unwritable = self.content(File::Unwritable).unwrap_or_else(|error| {
+        let unwritable_content = self.read_if_exists(File::Unwritable).unwrap_or_else(|error| {
             self.warn_cannot_load_unwritable_brokers(&error);
             None
         });
-        let names = unwritable.as_deref().map_or_else(|| Ok(BTreeSet::new()), json::from_java);
+        let names = unwritable_content.as_deref().map_or_else(|| Ok(BTreeSet::new()), json::from_java);
         let names = names.unwrap_or_else(|error| {
             self.warn_cannot_load_unwritable_brokers(&error);
             BTreeSet::new()
         });
         if state.lock.is_none() {
-            state.contents_at_startup = [key_values, unwritable];
+            state.contents_at_startup = [kv_content, unwritable_content];
         }
         Ok((kv_config, names))
     }
 
     /// Replaces a file. The previous key-value configuration is kept as `.bak`, as Java's `MixAll.string2File` does.
     pub(super) fn replace(&self, file: File, content: &[u8]) -> io::Result<()> {
-        if let Some(dir) = self.key_values.parent() {
+        if let Some(dir) = self.kv_config_path.parent() {
             self.disk.create_dir(dir)?;
         }
         self.ensure_locked()?;
@@ -119,7 +120,7 @@ impl Files {
         }
         let lock = self.try_lock_files()?;
         for (file, at_startup) in File::ALL.into_iter().zip(&state.contents_at_startup) {
-            if self.content(file)? != *at_startup {
+            if self.read_if_exists(file)? != *at_startup {
                 return Err(io::Error::other(CHANGED_MESSAGE));
             }
         }
@@ -128,14 +129,14 @@ impl Files {
     }
 
     fn try_lock_files(&self) -> io::Result<Box<dyn LockGuard>> {
-        let lock = self.disk.lock_file(&self.key_values.with_added_extension("lock"));
+        let lock = self.disk.lock_file(&self.kv_config_path.with_added_extension("lock"));
         lock.map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => io::Error::new(error.kind(), IN_USE_MESSAGE),
             _ => error,
         })
     }
 
-    fn content(&self, file: File) -> io::Result<Option<Vec<u8>>> {
+    fn read_if_exists(&self, file: File) -> io::Result<Option<Vec<u8>>> {
         match self.disk.read(&self.path(file)) {
             Ok(content) => Ok(Some(content)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -44,7 +44,8 @@ const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const BACKLOG: i32 = 128;
 
 /// Headers of every response. The content security policy lets the HTML status page load only its own files and call
-/// only its own server. It forbids inline code, framing, and every DOM function that parses a string as markup.
+/// only its own server. It forbids inline code, embedding in a frame, and every DOM function that parses a string as
+/// markup.
 const SECURITY_HEADERS: [(&str, &str); 4] = [
     (
         "content-security-policy",
@@ -149,12 +150,12 @@ fn percent_decode(text: &str) -> String {
     let mut rest = text.as_bytes();
     while let Some((first, others)) = rest.split_first() {
         let code = others.get(..2).filter(|_| *first == b'%').and_then(|code| std::str::from_utf8(code).ok());
-        let (byte, used) = match code.and_then(|code| u8::from_str_radix(code, 16).ok()) {
+        let (byte, hex_digit_count) = match code.and_then(|code| u8::from_str_radix(code, 16).ok()) {
             Some(byte) => (byte, 2),
             None => (if *first == b'+' { b' ' } else { *first }, 0),
         };
         bytes.push(byte);
-        rest = &others[used..];
+        rest = &others[hex_digit_count..];
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
@@ -266,9 +267,9 @@ where
         .header_read_timeout(HEADER_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
-    let ended = async {
-        if let Ok(ended) = tokio::time::timeout(CONNECTION_TIMEOUT, connection.as_mut()).await {
-            return ended;
+    let serve_with_time_limit = async {
+        if let Ok(result) = tokio::time::timeout(CONNECTION_TIMEOUT, connection.as_mut()).await {
+            return result;
         }
         connection.as_mut().graceful_shutdown();
         tokio::time::timeout(LAST_RESPONSE_TIMEOUT, connection).await.unwrap_or(Ok(()))
@@ -276,8 +277,8 @@ where
     // Errors are caused by the client, which disconnected or sent invalid HTTP, so log them only at debug level.
     tokio::select! {
         () = tasks.cancelled() => {}
-        ended = ended => {
-            if let Err(error) = ended {
+        result = serve_with_time_limit => {
+            if let Err(error) = result {
                 tracing::debug!(%error, "http connection ended");
             }
         }
@@ -308,17 +309,17 @@ async fn respond(routes: &dyn Routes, request: &Request<Incoming>, source: IpAdd
             body: "only GET and HEAD are supported\n".to_owned().into(),
         }
     };
-    let compressed =
+    let uses_gzip =
         matches!(route_response.body, Content::Chunks(_)) && quality(header(ACCEPT_ENCODING), "gzip") > 0.0;
     let location = if let Content::Redirect(location) = route_response.body { Some(location) } else { None };
-    let mut response = Response::new(Body::new(route_response.body, compressed));
+    let mut response = Response::new(Body::new(route_response.body, uses_gzip));
     for (name, value) in SECURITY_HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response.headers_mut().extend(location.map(|location| (LOCATION, HeaderValue::from_static(location))));
     *response.status_mut() = StatusCode::from_u16(route_response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(route_response.content_type));
-    if compressed {
+    if uses_gzip {
         response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
     if route_response.status == 401 {
@@ -342,13 +343,13 @@ struct Body {
 }
 
 impl Body {
-    fn new(content: Content, compressed: bool) -> Body {
+    fn new(content: Content, uses_gzip: bool) -> Body {
         let (chunks, remaining): (Chunks, _) = match content {
             Content::Whole(text) => {
                 let remaining = Some(text.len() as u64);
                 (Box::new(std::iter::once(Bytes::from(text))), remaining)
             }
-            Content::Chunks(chunks) if compressed => (Box::new(GzipChunks::new(chunks)), None),
+            Content::Chunks(chunks) if uses_gzip => (Box::new(GzipChunks::new(chunks)), None),
             Content::Chunks(chunks) => (chunks, None),
             Content::Redirect(_) => (Box::new(std::iter::empty()), Some(0)),
         };

@@ -35,7 +35,7 @@ pub(super) struct Routes {
     client: Client,
     clock: Arc<dyn Clock>,
     topics: Cache<Arc<Route>>,
-    cluster: Cache<Arc<Masters>>,
+    masters: Cache<Arc<Masters>>,
     /// The time until which `MAX_AGE_AFTER_FAILURE` applies, in seconds of the monotonic clock.
     fast_refresh_until: AtomicU64,
 }
@@ -79,7 +79,7 @@ impl Routes {
             client: client.clone(),
             clock: Arc::clone(clock),
             topics: Cache::default(),
-            cluster: Cache::default(),
+            masters: Cache::default(),
             fast_refresh_until: AtomicU64::new(0),
         }
     }
@@ -96,25 +96,25 @@ impl Routes {
 
     /// Returns all masters, with those of `preferred_cluster` first.
     pub(super) async fn masters(&self, preferred_cluster: &str) -> Result<Vec<Master>, Error> {
-        let cluster = self.cluster(Duration::ZERO).await?;
+        let masters = self.cached_masters(Duration::ZERO).await?;
         let (preferred, others): (Vec<_>, Vec<_>) =
-            cluster.values().partition(|(cluster, _)| cluster == preferred_cluster);
+            masters.values().partition(|(cluster, _)| cluster == preferred_cluster);
         Ok(preferred.into_iter().chain(others).map(|(_, master)| master.clone()).collect())
     }
 
     /// Returns all masters, refreshing a cached list that is at least `max_age` old.
     pub(super) async fn all_masters(&self, max_age: Duration) -> Result<Vec<Master>, Error> {
-        Ok(self.cluster(max_age).await?.values().map(|(_, master)| master.clone()).collect())
+        Ok(self.cached_masters(max_age).await?.values().map(|(_, master)| master.clone()).collect())
     }
 
     /// Returns the master of a broker name.
     pub(super) async fn master(&self, name: &str) -> Result<Master, Error> {
         // A name that is missing from the cache may belong to a new broker, so the second attempt normally forces a
         // refresh. Shortly after a broker failure, the name is more likely missing because a failover is in progress.
-        // The second attempt then uses the cache too, or every ack for that broker would query the NameServers.
+        // The second attempt then uses the cache too. Otherwise every ack for that broker would query the NameServers.
         let usual_max_age = self.max_age();
         for max_age in [usual_max_age, if usual_max_age == CACHE_MAX_AGE { Duration::ZERO } else { usual_max_age }] {
-            if let Some((_, master)) = self.cluster(max_age).await?.get(name) {
+            if let Some((_, master)) = self.cached_masters(max_age).await?.get(name) {
                 return Ok(master.clone());
             }
         }
@@ -179,7 +179,7 @@ impl Routes {
         }
     }
 
-    async fn cluster(&self, max_age: Duration) -> Result<Arc<Masters>, Error> {
+    async fn cached_masters(&self, max_age: Duration) -> Result<Arc<Masters>, Error> {
         let load = || async {
             let info: ClusterInfo =
                 decode_body(self.request_any_namesrv(command(request::GET_BROKER_CLUSTER_INFO, |_| ())).await?)?;
@@ -188,7 +188,7 @@ impl Routes {
             };
             Ok(Arc::new(info.broker_addr_table.into_iter().filter_map(with_master).collect()))
         };
-        self.cluster.get("the cluster", self.clock.monotonic(), max_age, || Box::pin(load())).await
+        self.masters.get("the cluster", self.clock.monotonic(), max_age, || Box::pin(load())).await
     }
 
     async fn load_route(&self, topic: &str) -> Result<Arc<Route>, Error> {
@@ -245,16 +245,19 @@ impl Route {
         self.brokers.iter().map(|queues| queues.master.clone()).collect()
     }
 
+    /// Returns the brokers that have readable queues.
     pub(super) fn readable(&self) -> impl Iterator<Item = &BrokerQueues> {
         self.brokers.iter().filter(|queues| queues.read_queues > 0)
     }
 
-    /// Returns the named broker if it has readable queues, otherwise the next readable broker in round-robin order.
+    /// Returns the master of the named broker if it has readable queues, otherwise that of the next readable broker in
+    /// round-robin order.
     pub(super) fn readable_master(&self, name: &str) -> Option<&Master> {
         let next = || self.readable().nth(self.round_robin.fetch_add(1, Relaxed).checked_rem(self.readable().count())?);
         self.readable().find(|queues| &*queues.master.name == name).or_else(next).map(|queues| &queues.master)
     }
 
+    /// Returns the brokers that have writable queues.
     pub(super) fn writable(&self) -> impl Iterator<Item = &BrokerQueues> + Clone {
         self.brokers.iter().filter(|queues| queues.write_queues > 0)
     }

@@ -21,6 +21,7 @@ pub(super) struct LocalPorts {
 /// matters if the advertised address works only from outside, for example through a port mapping.
 pub(crate) struct PortAlias {
     transport: Arc<Transport>,
+    /// The address at which this process reaches the port.
     target: SocketAddr,
 }
 
@@ -56,14 +57,14 @@ pub(super) struct PortRegistration {
 impl PortRegistration {
     pub(super) fn new(port: &Port) -> PortRegistration {
         let registration = PortRegistration { transport: Arc::clone(&port.transport), address: port.local };
-        registration.transport.local_ports.lock().insert(port.local, port.clone());
+        registration.transport.local_ports.open_ports().insert(port.local, port.clone());
         registration
     }
 }
 
 impl Drop for PortRegistration {
     fn drop(&mut self) {
-        let port = self.transport.local_ports.lock().remove(&self.address);
+        let port = self.transport.local_ports.open_ports().remove(&self.address);
         // Drop the port after unlocking, because this may drop its service, which may use the registry.
         drop(port);
     }
@@ -73,9 +74,9 @@ impl LocalPorts {
     /// Calls `connect` with the port that a socket would reach at `address`, if it belongs to this process. The port
     /// cannot close during the call.
     pub(super) fn with_port<T>(&self, address: SocketAddr, connect: impl FnOnce(&Port) -> T) -> Option<T> {
-        let open = self.lock();
+        let open = self.open_ports();
         let wildcard_port = || {
-            let port = open.get(&SocketAddr::new(unspecified(address.ip()), address.port()));
+            let port = open.get(&SocketAddr::new(wildcard_address(address.ip()), address.port()));
             port.filter(|_| is_local_address(address.ip()))
         };
         open.get(&address).or_else(wildcard_port).map(connect)
@@ -90,19 +91,19 @@ impl LocalPorts {
         self.aliases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<SocketAddr, Port>> {
+    fn open_ports(&self) -> MutexGuard<'_, HashMap<SocketAddr, Port>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl fmt::Debug for LocalPorts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.lock().keys()).finish()
+        f.debug_set().entries(self.open_ports().keys()).finish()
     }
 }
 
 /// Returns the wildcard address of the same address family.
-fn unspecified(ip: IpAddr) -> IpAddr {
+fn wildcard_address(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -114,7 +115,7 @@ fn unspecified(ip: IpAddr) -> IpAddr {
 /// result is `false` and the caller uses a real socket.
 fn is_local_address(ip: IpAddr) -> bool {
     let source_ip = || {
-        let socket = UdpSocket::bind((unspecified(ip), 0))?;
+        let socket = UdpSocket::bind((wildcard_address(ip), 0))?;
         // Any port would do. 9 is that of the discard service.
         socket.connect((ip, 9))?;
         Ok::<IpAddr, io::Error>(socket.local_addr()?.ip())

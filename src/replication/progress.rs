@@ -1,6 +1,6 @@
-//! Replication progress of a leader's followers, and the offsets that enough of them hold. Leader and follower mean
-//! master and slave. A link is one replication connection, and a session is the leader's record of it. This module does
-//! no I/O.
+//! Replication progress of a leader's followers, and the offset that a given number of them have reached. Leader and
+//! follower mean master and slave. A link is one replication connection, and a session is the leader's record of it.
+//! This module does no I/O.
 //!
 //! ```text
 //!   links (sessions)        replicas                 result
@@ -15,8 +15,8 @@
 //! - A link's acknowledged offset never decreases. A replica's offset can decrease when one of its links opens or
 //!   closes.
 //!
-//! A mqcontainer replica sends its broker id. A Java slave does not, so only its host identifies it. All Java slaves on
-//! one host therefore count as one replica, represented by the newest link.
+//! An mqcontainer replica sends its broker id. A Java slave does not, so only its host identifies it. All Java slaves
+//! on one host therefore count as one replica, represented by the newest link.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -65,7 +65,7 @@ pub struct Session {
     pub start_offset: PhysicalOffset,
     /// The highest offset that the follower has reported.
     pub acknowledged: PhysicalOffset,
-    /// The term of the link; `None` with a static master and slave.
+    /// The term of the link; `None` if the configuration fixes the master and slave roles.
     pub term: Option<Term>,
 }
 
@@ -122,16 +122,16 @@ impl Progress {
     pub fn replica_offsets(&self) -> Vec<PhysicalOffset> {
         let mut replicas: BTreeMap<Replica, PhysicalOffset> = BTreeMap::new();
         for session in self.sessions.values() {
-            let held = replicas.entry(session.replica).or_insert(session.acknowledged);
-            *held = match session.replica {
-                Replica::Broker(_) | Replica::Learner(_) => session.acknowledged.max(*held),
+            let offset = replicas.entry(session.replica).or_insert(session.acknowledged);
+            *offset = match session.replica {
+                Replica::Broker(_) | Replica::Learner(_) => session.acknowledged.max(*offset),
                 // Only a host's newest link is known to belong to a live slave, and it comes last in the iteration.
                 Replica::Host(_) => session.acknowledged,
             };
         }
-        let mut held: Vec<PhysicalOffset> = replicas.into_values().collect();
-        held.sort_unstable_by(|a, b| b.cmp(a));
-        held
+        let mut offsets: Vec<PhysicalOffset> = replicas.into_values().collect();
+        offsets.sort_unstable_by(|a, b| b.cmp(a));
+        offsets
     }
 
     /// Returns the offset that at least `replicas` followers have reached, not counting the leader. Returns `None` if
@@ -156,7 +156,7 @@ impl Progress {
     /// Returns the number of followers that are less than `gap_max` bytes behind `end` (Java: `inSyncSlaveNums`).
     #[must_use]
     pub fn in_sync_count(&self, end: PhysicalOffset, gap_max: i64) -> usize {
-        self.replica_offsets().into_iter().filter(|held| end - *held < gap_max).count()
+        self.replica_offsets().into_iter().filter(|offset| end - *offset < gap_max).count()
     }
 }
 
@@ -184,21 +184,21 @@ mod tests {
         progress
     }
 
-    /// Asserts that `held` lists the acknowledged offset of each replica, highest first.
-    fn check(progress: &Progress, held: &[i64]) {
-        let actual: Vec<i64> = progress.replica_offsets().into_iter().map(|held| held.0).collect();
-        assert_eq!(actual, held);
-        for (index, held) in held.iter().enumerate() {
-            assert_eq!(progress.offset_held_by(index + 1), Some(PhysicalOffset(*held)));
+    /// Asserts that `offsets` lists the acknowledged offset of each replica, highest first.
+    fn check(progress: &Progress, offsets: &[i64]) {
+        let actual: Vec<i64> = progress.replica_offsets().into_iter().map(|offset| offset.0).collect();
+        assert_eq!(actual, offsets);
+        for (index, offset) in offsets.iter().enumerate() {
+            assert_eq!(progress.offset_held_by(index + 1), Some(PhysicalOffset(*offset)));
         }
-        assert_eq!(progress.offset_held_by(held.len() + 1), None);
+        assert_eq!(progress.offset_held_by(offsets.len() + 1), None);
         assert_eq!(progress.offset_held_by(0), Some(PhysicalOffset(i64::MAX)));
     }
 
     #[test]
     fn a_broker_counts_once_however_many_links_it_has() {
-        let one = Replica::Broker(BrokerId(1));
-        let mut progress = progress(&[(7, one, 900), (9, one, 950), (8, Replica::Broker(BrokerId(2)), 400)]);
+        let broker_1 = Replica::Broker(BrokerId(1));
+        let mut progress = progress(&[(7, broker_1, 900), (9, broker_1, 950), (8, Replica::Broker(BrokerId(2)), 400)]);
         check(&progress, &[950, 400]);
         progress.on_report(SessionId(8), PhysicalOffset(960));
         progress.on_report(SessionId(9), PhysicalOffset(940));

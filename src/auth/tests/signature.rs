@@ -24,7 +24,7 @@ fn verify(command: &Command) -> Result<(), AuthenticationError> {
     Signature::from_command(command)?.verify(Some(&alice().secret_key))
 }
 
-fn signed(fields: &str, body: &str) -> Command {
+fn signed_request(fields: &str, body: &str) -> Command {
     let mut request = command(310, fields, body);
     alice().sign(&mut request);
     request
@@ -38,7 +38,7 @@ fn the_signed_content_is_the_header_values_sorted_by_name_followed_by_the_body()
     assert_eq!(request.ext.get("Signature"), Some("kiUHuxN6YyaLkXseUApasUVtrHc="));
     assert_eq!(verify(&request), Ok(()));
 
-    // A stock client sends no tag.
+    // RocketMQ's own clients send no tag.
     request.ext.remove(CODE_FIELD);
     request.ext.set_text("Signature", "voOyKiDgqBT+qTolzJQhTKY1RqY=");
     assert_eq!(verify(&request), Ok(()));
@@ -46,7 +46,7 @@ fn the_signed_content_is_the_header_values_sorted_by_name_followed_by_the_body()
 
 #[test]
 fn a_signature_stays_bound_to_its_code_when_the_tag_is_split_across_fields() {
-    let original = signed("topic=t", "");
+    let original = signed_request("topic=t", "");
     let signature = original.ext.get("Signature").unwrap();
     // Only the concatenated values are signed. Each list spreads the same tag over different header fields.
     let tag_splits: [&[(&str, &str)]; 4] = [
@@ -77,7 +77,7 @@ fn a_signature_stays_bound_to_its_code_when_the_tag_is_split_across_fields() {
 
 #[test]
 fn signing_a_forwarded_request_binds_it_to_its_current_code() {
-    let mut request = Command { code: 10, ..signed("topic=t", "") };
+    let mut request = Command { code: 10, ..signed_request("topic=t", "") };
     request.ext.set_text("!", "would precede the tag");
     alice().sign(&mut request);
     assert_eq!(verify(&request), Ok(()));
@@ -87,14 +87,14 @@ fn signing_a_forwarded_request_binds_it_to_its_current_code() {
 #[test]
 fn only_the_fields_that_clients_add_after_signing_may_be_unsigned() {
     let accepts_unsigned = |name: &str, language_name: &str| {
-        let mut request = signed("topic=t", "");
+        let mut request = signed_request("topic=t", "");
         request.ext.set_text(name, "true");
         request.language = language::number(language_name);
         verify(&request).is_ok()
     };
     for name in ["_UNIQUE_KEY_QUERY", "__ZONE_NAME", "__ZONE_MODE"] {
         assert!(accepts_unsigned(name, "JAVA"));
-        assert_eq!(verify(&signed(&format!("topic=t {name}=true"), "")), Ok(()));
+        assert_eq!(verify(&signed_request(&format!("topic=t {name}=true"), "")), Ok(()));
     }
     assert_eq!(["GO", "JAVA"].map(|language| accepts_unsigned("SecurityToken", language)), [true, false]);
     assert!(!accepts_unsigned("b", "GO"));
@@ -163,14 +163,14 @@ proptest! {
         changed in any::<prop::sample::Index>(),
     ) {
         let text: Vec<_> = fields.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        let request = signed(&text.join(" "), &body);
+        let request = signed_request(&text.join(" "), &body);
         prop_assert_eq!(verify(&request), Ok(()));
         let (name, value) = fields.iter().nth(changed.index(fields.len())).unwrap();
-        let mut other = request.clone();
-        other.ext.set(name, format_args!("{value}x"));
-        prop_assert_eq!(verify(&other), Err(WrongSignature));
-        let other = Command { body: format!("{body}x").into_bytes().into(), ..request };
-        prop_assert_eq!(verify(&other), Err(WrongSignature));
+        let mut tampered = request.clone();
+        tampered.ext.set(name, format_args!("{value}x"));
+        prop_assert_eq!(verify(&tampered), Err(WrongSignature));
+        let tampered = Command { body: format!("{body}x").into_bytes().into(), ..request };
+        prop_assert_eq!(verify(&tampered), Err(WrongSignature));
     }
 
     #[test]

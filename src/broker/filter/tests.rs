@@ -1,5 +1,5 @@
 //! Tests that SQL92 filtering is divided into short steps. They count reads and turns (batches of requests) instead of
-//! measuring time.
+//! measuring time. The filter budget limits how much filtering one store read may do.
 //!
 //! Each message has a property `shop`, and the filters compare it with `SHOPS` different values.
 
@@ -75,10 +75,10 @@ fn a_long_expression_is_evaluated_in_many_short_reads() {
         // A held request is a long poll that was suspended before the messages arrived.
         for is_held in [false, true] {
             let mut broker = broker_with_sql_enabled();
-            let held: Option<RequestId> = is_held.then(|| broker.send(consume_request(code, 0, &shops_expression(0))));
+            let held_request: Option<RequestId> = is_held.then(|| broker.send(consume_request(code, 0, &shops_expression(0))));
             let reads_before = broker.reads;
             produce(&mut broker, std::iter::repeat_n("other", NON_MATCHING_MESSAGES).chain(["s2999"]));
-            let id = held.unwrap_or_else(|| broker.send(consume_request(code, 0, &shops_expression(0))));
+            let id = held_request.unwrap_or_else(|| broker.send(consume_request(code, 0, &shops_expression(0))));
 
             let response = broker.take_response(id).expect("the last message matches");
             match code {
@@ -122,9 +122,9 @@ fn a_single_message_that_exceeds_the_filter_budget_is_evaluated_on_the_io_pool()
         FilterBudget::new(ReadMode::CacheOnly).evaluate_and_charge(&filter, &record),
         Err(ReadError::WouldBlock)
     ));
-    let mut on_pool = FilterBudget::new(ReadMode::Blocking);
-    assert!(!on_pool.evaluate_and_charge(&filter, &record).unwrap());
-    assert!(on_pool.is_spent());
+    let mut io_pool_budget = FilterBudget::new(ReadMode::Blocking);
+    assert!(!io_pool_budget.evaluate_and_charge(&filter, &record).unwrap());
+    assert!(io_pool_budget.is_spent());
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn turn_parses_one_long_expression_and_defers_other_requests_in_order() {
         let invalid: Vec<_> =
             (0..REQUESTS).map(|first| consume_request(code, 0, &(shops_expression(first) + " OR"))).collect();
         broker.send_together(&invalid, ALLOW_FAST_PATH);
-        assert_eq!(broker.yields, REQUESTS);
+        assert_eq!(broker.yields, REQUESTS, "the actor yields to other tasks after parsing each expression");
         assert_eq!(
             broker.replies.iter().map(|(_, response)| response.code).collect::<Vec<_>>(),
             [SUBSCRIPTION_PARSE_FAILED; REQUESTS]

@@ -76,8 +76,10 @@ pub struct Lite {
     /// The number of store reads in progress that list the queues for a wildcard group (a group that receives all lite
     /// topics of its parent topic).
     running_listings: usize,
-    /// The number of queues examined for polls since the broker began to serve.
+    /// How many times polls have checked a queue for messages since the broker began to serve. It is used to limit the
+    /// number of these checks per turn.
     examined_queues: usize,
+    /// The schedule of the periodic search for expired lite topics.
     sweeps: expiry::SweepSchedule,
 }
 
@@ -96,15 +98,16 @@ impl Lite {
         if self.journal.is_replayed() && self.subscriptions.has_woken_consumers() {
             return Some(Moment(0));
         }
-        let poll = self.polls.next_deadline().map(|until| until.plus(self.poll_grace_millis()));
-        [poll, self.leases.next_deadline(), self.journal.next_deadline()].into_iter().flatten().min()
+        let poll_deadline = self.polls.next_deadline().map(|until| until.plus(self.poll_grace_millis()));
+        [poll_deadline, self.leases.next_deadline(), self.journal.next_deadline()].into_iter().flatten().min()
     }
 
     /// Discards the in-memory state and increments `generation`. Called when the broker starts or stops serving
     /// consumers.
     fn begin_generation(&mut self, context: &mut LiteContext<'_>, is_serving: bool) {
         self.release_requests(context, None);
-        // Keep the clock that issues pop times, and advance it, so that new receipt handles differ from all old ones.
+        // A receipt handle contains a pop time from this clock. Keep the clock and advance it, so that new receipt
+        // handles differ from all old ones.
         let mut clock = self.leases.clock;
         clock.tick();
         *self = Lite { generation: self.generation + 1, is_serving, ..Lite::default() };

@@ -61,7 +61,7 @@ impl Handle {
         while !names.is_empty() {
             let chunk = names.split_off(names.len().saturating_sub(CHUNK_SIZE_MAX));
             for mut topic in self.inspect(env, move |core| topic_entries(core, chunk)).await? {
-                // A topic may have many queues, so they are read here and not in the actor.
+                // A topic may have many queues, so their offsets are read in the caller's task and not in the actor.
                 let queues = 0..topic.config.read_queue_nums.max(topic.config.write_queue_nums);
                 let ranges = queues.map(|queue| view.queue_range(&topic.name, QueueId(queue)));
                 topic.retained_messages = ranges.map(|range| range.max - range.min).sum();

@@ -1,7 +1,7 @@
 //! Store reads for transactions, which run outside the broker's actor.
 //!
-//! There are three kinds: a chunk of the commit log for the replay that finds the open transactions after a start or a
-//! role change, the half message that a request names, and the half messages that are due for a check-back. A
+//! A read fetches the half message that a request names, the half messages that are due for a check-back, or a chunk of
+//! the commit log for the replay. The *replay* finds the open transactions after a start or a role change. A
 //! transaction is *given up* after too many check-backs. A *fingerprint* is a hash that all copies of a half message
 //! share.
 
@@ -20,7 +20,7 @@ use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{sys_flag, topic_name};
 use crate::store::{KeyQuery, NewMessage, ReadError, ReadMode, View};
 
-/// A read for a check round stops once the message bodies reach this total size.
+/// A read of the half messages that are due for a check-back stops once the message bodies reach this total size.
 const DUE_BYTES_MAX: usize = 1 << 20;
 
 /// A half message to read.
@@ -47,7 +47,8 @@ pub struct TransactionReadResult {
     pub(super) payload: ReadPayload,
 }
 
-/// The half messages read for a check round. An entry is `None` if the commit log no longer has the message.
+/// The half messages that are due for a check-back, each with its offset in the half topic. An entry is `None` if the
+/// commit log no longer has the message.
 pub(super) type DueHalves = Vec<(QueueOffset, Option<StoredHalf>)>;
 
 #[derive(Debug)]
@@ -149,12 +150,12 @@ fn read_half(view: &View, lookup: HalfLookup, read_mode: ReadMode) -> Result<Opt
         offset: record.queue_offset,
         message: NewMessage::from_record(&record, &bytes),
         fingerprint: Fingerprint::from_record(&record, topic),
-        outcome: if lookup.needs_outcome { outcome(view, &record, topic)? } else { TransactionOutcome::Unknown },
+        outcome: if lookup.needs_outcome { look_up_outcome(view, &record, topic)? } else { TransactionOutcome::Unknown },
     }))
 }
 
 /// Looks up the outcome of a half message's transaction in the key index.
-fn outcome(view: &View, half: &RecordView<'_>, real_topic: &str) -> Result<TransactionOutcome, ReadError> {
+fn look_up_outcome(view: &View, half: &RecordView<'_>, real_topic: &str) -> Result<TransactionOutcome, ReadError> {
     let Some(id) = half.property(key::UNIQ_KEY) else { return Ok(TransactionOutcome::Unknown) };
     let fingerprint = Fingerprint::from_record(half, real_topic);
     let find = |topic: &str, key: &str| {

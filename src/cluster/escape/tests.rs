@@ -67,8 +67,8 @@ fn writable_masters_are_chosen_from_a_route() {
 #[test]
 fn candidates_are_rotated_round_robin() {
     let check = |names: &[&str], rotation, expected: &[&str]| {
-        let all = |names: &[&str]| names.iter().map(|name| candidate(name, None)).collect::<Vec<_>>();
-        assert_eq!(round_robin(all(names), rotation), all(expected));
+        let candidates = |names: &[&str]| names.iter().map(|name| candidate(name, None)).collect::<Vec<_>>();
+        assert_eq!(round_robin(candidates(names), rotation), candidates(expected));
     };
     check(&[], 3, &[]);
     check(&["a", "b", "c"], 0, &["a", "b", "c"]);
@@ -95,7 +95,8 @@ fn the_send_request_preserves_the_fields_delay_and_retry_state_of_the_message() 
         // Request code 310 is SEND_MESSAGE_V2.
         assert_eq!((command.code, actual, command.body.to_bytes()), (310, expected, message.body));
     };
-    let sent = SendRequest {
+    // The request for the sample that `message` builds, which is in queue 2 and has been retried three times.
+    let base_request = SendRequest {
         producer_group: "InnerProducerGroup_a_1",
         topic: "T",
         default_topic: "TBW102",
@@ -111,26 +112,26 @@ fn the_send_request_preserves_the_fields_delay_and_retry_state_of_the_message() 
         batch: false,
         broker_name: None,
     };
-    let properties = |text| SendRequest { properties: Some(text), ..sent.clone() };
-    check(message("T", &[]), sent.clone());
-    check(message("T", &[("KEYS", "k"), ("WAIT", "false")]), properties("KEYS\u{1}k\u{2}"));
+    let with_properties = |text| SendRequest { properties: Some(text), ..base_request.clone() };
+    check(message("T", &[]), base_request.clone());
+    check(message("T", &[("KEYS", "k"), ("WAIT", "false")]), with_properties("KEYS\u{1}k\u{2}"));
     // The message's delay has elapsed, so its delay properties are removed.
-    let delayed = [("DELAY", "3"), ("REAL_TOPIC", "T"), ("REAL_QID", "2"), ("TIMER_DELAY_SEC", "9")];
+    let elapsed_delay_properties = [("DELAY", "3"), ("REAL_TOPIC", "T"), ("REAL_QID", "2"), ("TIMER_DELAY_SEC", "9")];
     let remaining_properties = "REAL_TOPIC\u{1}T\u{2}REAL_QID\u{1}2\u{2}";
-    check(message("T", &delayed), properties(remaining_properties));
+    check(message("T", &elapsed_delay_properties), with_properties(remaining_properties));
     // The message has yet to be delayed, so it goes to its real topic and keeps its delay level.
-    let schedule = [("DELAY", "3"), ("REAL_TOPIC", "U"), ("REAL_QID", "5")];
+    let schedule_properties = [("DELAY", "3"), ("REAL_TOPIC", "U"), ("REAL_QID", "5")];
     let text = "DELAY\u{1}3\u{2}REAL_TOPIC\u{1}U\u{2}REAL_QID\u{1}5\u{2}";
-    let delayed_request = SendRequest { topic: "U", queue_id: QueueId(5), ..properties(text) };
-    check(message("SCHEDULE_TOPIC_XXXX", &schedule), delayed_request);
+    let delayed_request = SendRequest { topic: "U", queue_id: QueueId(5), ..with_properties(text) };
+    check(message("SCHEDULE_TOPIC_XXXX", &schedule_properties), delayed_request);
     // The message was sent back three times. The request sets the retry limit to 3, so that the master does not turn it
     // into a dead letter.
-    let retry_request = SendRequest { topic: "%RETRY%g", max_reconsume_times: Some(3), ..sent.clone() };
+    let retry_request = SendRequest { topic: "%RETRY%g", max_reconsume_times: Some(3), ..base_request.clone() };
     check(message("%RETRY%g", &[]), retry_request);
     // A dead letter is sent to the retry topic with a limit below its three retries, so that the master itself moves it
     // to the dead letter topic.
-    let dead_letter_request = SendRequest { topic: "%RETRY%g", max_reconsume_times: Some(2), ..sent.clone() };
+    let dead_letter_request = SendRequest { topic: "%RETRY%g", max_reconsume_times: Some(2), ..base_request.clone() };
     check(message("%DLQ%g", &[]), dead_letter_request);
-    let group = SendRequest { producer_group: "p", ..properties("PGROUP\u{1}p\u{2}") };
-    check(message("T", &[("PGROUP", "p")]), group);
+    let request_with_group = SendRequest { producer_group: "p", ..with_properties("PGROUP\u{1}p\u{2}") };
+    check(message("T", &[("PGROUP", "p")]), request_with_group);
 }

@@ -228,8 +228,7 @@ pub struct Key {
     pub doc: &'static str,
     /// Whether an out-of-range number is clamped to the nearest bound, as in Java.
     pub clamped: bool,
-    /// Set if the key is idle: it is accepted but has no effect in mqcontainer although Java uses it. The text gives
-    /// the reason.
+    /// For a Java key that mqcontainer accepts but ignores, the reason why it has no effect. `None` for other keys.
     pub idle: Option<&'static str>,
 }
 
@@ -396,7 +395,8 @@ impl Kind {
 }
 
 const PORT: Kind = Kind::Int { min: 1, max: 65535 };
-/// The range of `listenPort`. It leaves room for the fast (VIP) port at `listenPort` - 2.
+/// The range of `listenPort`. It leaves room for the fast (VIP) port at `listenPort` - 2 and the HA port at
+/// `listenPort` + 1.
 const MAIN_PORT: Kind = Kind::Int { min: 3, max: 65534 };
 const I32_MAX: i64 = i32::MAX as i64;
 

@@ -35,7 +35,7 @@ pub enum Event {
     Failed,
 }
 
-/// The action that the task that supervises the broker takes after an event.
+/// What the broker's supervisor must do after an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// No action is needed.
@@ -53,8 +53,8 @@ impl RestartBackoff {
                 Action::None
             }
             Event::Failed => {
-                let served = self.serving_since.take().map(|since| now.saturating_sub(since));
-                if served.is_some_and(|served| served >= HEALTHY_UPTIME) {
+                let uptime = self.serving_since.take().map(|since| now.saturating_sub(since));
+                if uptime.is_some_and(|uptime| uptime >= HEALTHY_UPTIME) {
                     self.failures = 0;
                 }
                 let delay = BACKOFF_MIN.saturating_mul(1 << self.failures.min(6)).min(BACKOFF_MAX);

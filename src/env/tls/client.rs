@@ -37,11 +37,11 @@ impl TlsClient {
             return Err(TlsError::Options("host names can be verified only with trusted certificates".to_owned()));
         }
         let config = Arc::new(Mutex::new(None));
-        let apply = {
+        let rebuild_config = {
             let (options, config) = (options.clone(), Arc::clone(&config));
             move |contents: &Contents| build_config(&options, contents).map(|built| *locked(&config) = Some(built))
         };
-        let files = TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(apply))?;
+        let files = TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(rebuild_config))?;
         Ok(TlsClient { config, files })
     }
 
@@ -82,6 +82,7 @@ fn build_config(options: &TlsClientOptions, contents: &Contents) -> Result<Arc<C
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
     };
+    // Session resumption gains little for long-lived connections, and would skip the certificate check.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }

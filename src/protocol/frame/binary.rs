@@ -68,7 +68,8 @@ fn read_fields(mut reader: Reader<'_>) -> Result<ExtFields, FrameError> {
 /// A cursor over the unread header bytes. The `field` argument of its methods names the value in errors.
 struct Reader<'h> {
     bytes: &'h [u8],
-    /// Whether text that is not UTF-8 is repaired, which can triple its size, instead of rejected.
+    /// Whether text that is not UTF-8 is repaired instead of rejected. The repair replaces invalid bytes with U+FFFD,
+    /// which can triple the size of the text.
     repairs_text: bool,
 }
 

@@ -1,5 +1,7 @@
 //! Headers of the requests that manage users and policies (codes 3001 to 3010), and of the requests and fields that
 //! only mqcontainer's access control uses.
+//!
+//! In `header!`, `=> "name"` is a field's name on the wire, and `or` gives the value of an absent field.
 
 use super::header;
 use crate::protocol::ids::BrokerId;

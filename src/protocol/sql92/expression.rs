@@ -158,7 +158,7 @@ impl Expression {
                 Ok(value.and_then(|value| if let Value::Boolean(value) = value { Some(value) } else { None }))
             }
             Expression::Condition(property) => Ok(properties[*property].map(|_| false)),
-            Expression::Not(condition) => Ok(condition.evaluate(properties)?.map(|holds| !holds)),
+            Expression::Not(condition) => Ok(condition.evaluate(properties)?.map(|is_true| !is_true)),
             Expression::And(conditions) => {
                 short_circuit(false, conditions.iter().map(|item| item.evaluate(properties)))
             }
@@ -180,8 +180,8 @@ impl Expression {
             Expression::Substring { position, operand, pattern, negated } => {
                 // If the property is absent, substring conditions are false, whereas most other conditions are unknown.
                 // With an empty pattern, a substring condition is always false, even with NOT.
-                let found = if pattern.is_empty() { None } else { operand.value(properties)? };
-                Ok(Some(matches!(found, Some(Value::Text(text)) if position.matches(text, pattern) != *negated)))
+                let operand_value = if pattern.is_empty() { None } else { operand.value(properties)? };
+                Ok(Some(matches!(operand_value, Some(Value::Text(text)) if position.matches(text, pattern) != *negated)))
             }
         }
     }
@@ -193,7 +193,7 @@ fn short_circuit(decisive: bool, results: impl Iterator<Item = ConditionResult>)
     let mut result_so_far = Some(!decisive);
     for result in results {
         match result? {
-            Some(holds) if holds == decisive => return Ok(Some(decisive)),
+            Some(is_true) if is_true == decisive => return Ok(Some(decisive)),
             Some(_) => {}
             None => result_so_far = None,
         }
@@ -230,5 +230,6 @@ fn between<'a>([value, low, high]: &'a [Expression; 3], negated: bool, propertie
         [ComparisonOp::GreaterOrEqual, ComparisonOp::LessOrEqual]
     };
     let bounds = ops.into_iter().zip([low, high]);
+    // BETWEEN is the AND of its two comparisons, and NOT BETWEEN is the OR, so `negated` is the decisive value.
     short_circuit(negated, bounds.map(|(op, bound)| evaluate_comparison(op, value, bound, properties)))
 }

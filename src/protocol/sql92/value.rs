@@ -50,7 +50,7 @@ pub(super) fn compare(left: Value<&str>, right: Value<&str>) -> Result<Ordering,
     Ok(match (left, right) {
         (Value::Text(left), Value::Text(right)) => left.cmp(right),
         (Value::Text(text), Value::Boolean(right)) => text.eq_ignore_ascii_case("true").cmp(&right),
-        // This reproduces a Java bug: `TRUE = a` fails although `a = TRUE` works.
+        // This reproduces a Java bug: for a property `a`, `TRUE = a` fails although `a = TRUE` works.
         (Value::Boolean(_), Value::Text(_)) => return Err(Incomparable),
         (Value::Text(text), number) => compare(parse_as_type_of(number, text)?, number)?,
         (number, Value::Text(text)) => compare(number, parse_as_type_of(number, text)?)?,

@@ -33,15 +33,17 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const CALLS_MAX: u32 = 256;
 
 /// When a client has more requests in flight than this, each of its polls first waits for space in the client's
-/// response buffer. Up to this number, no wait is needed, because the buffer can hold as many responses of 4 MiB each.
+/// response buffer. Up to this number, no wait is needed, because the buffer can hold this many responses of 4 MiB
+/// each.
 const BACKPRESSURE_THRESHOLD: usize = 8;
 
 /// How long a poll may hold the client's read permit while its broker is slow. The client's polls to other brokers wait
 /// for that permit, so this bounds their delay.
 const READ_PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// Replaces `READ_PERMIT_HOLD_MAX` for a poll that keeps the client's signature. The Proxy cannot edit such a poll to
-/// return at once, so a late response usually means that the broker is holding the poll for lack of messages.
+/// Replaces `READ_PERMIT_HOLD_MAX` for a poll that keeps the client's signature. The Proxy cannot change such a poll
+/// into one that returns at once, because that would invalidate the signature. A late response therefore usually means
+/// that the broker is holding the poll for lack of messages.
 const SIGNED_POLL_HOLD_MAX: Duration = Duration::from_millis(20);
 
 /// A client request that is waiting to be forwarded to a broker.
@@ -159,24 +161,24 @@ impl Link {
         };
         let relay = Arc::clone(&self.relay);
         self.relay.spawn_in_order(async move {
-            let (shared, failed) = (&relay.shared, |error: CallError| failure_response(&relay, &error));
+            let (shared, to_failure_response) = (&relay.shared, |error: CallError| failure_response(&relay, &error));
             let response = match poll_time {
                 Some(poll_time) => {
                     let in_flight = relay.client.in_flight();
                     let poll = forward_long_poll(&connection, command, &signing, poll_time, &mut reply, in_flight);
                     let outcome = tokio::select! {
                         biased;
-                        response = poll => Ok(response.unwrap_or_else(failed)),
+                        response = poll => Ok(response.unwrap_or_else(to_failure_response)),
                         refusal = shared.access.wait_until_revoked(&requester, Some(&master)) => Err(refusal),
                     };
-                    // A right may have been revoked just before the messages arrived.
+                    // An access right may have been revoked just before the messages arrived.
                     let outcome = match outcome {
                         Ok(response) => check_access(shared, &requester, &master).await.map(|()| response),
                         refused => refused,
                     };
                     outcome.unwrap_or_else(|error| access::refusal(shared, &error))
                 }
-                None => connection.call(signing.apply(command), RESPONSE_TIMEOUT).await.unwrap_or_else(failed),
+                None => connection.call(signing.apply(command), RESPONSE_TIMEOUT).await.unwrap_or_else(to_failure_response),
             };
             charges.charge(&response);
             reply.respond(response);
@@ -227,17 +229,17 @@ async fn forward_long_poll(
     in_flight: usize,
 ) -> Result<Command, CallError> {
     if in_flight > BACKPRESSURE_THRESHOLD
-        && let Some(immediate) = destination::to_immediate_poll(&command)
+        && let Some(immediate_poll) = destination::to_immediate_poll(&command)
     {
         if !reply.acquire_read_permit().await {
             return Err(CallError::Closed(CloseReason::Peer));
         }
         if !signing.allows_changes(&command) {
             let call = broker.call(command, RESPONSE_TIMEOUT + poll_time);
-            return holding_read_permit(call, reply, SIGNED_POLL_HOLD_MAX).await;
+            return await_with_read_permit(call, reply, SIGNED_POLL_HOLD_MAX).await;
         }
-        let call = broker.call(signing.apply(immediate), RESPONSE_TIMEOUT);
-        let response = holding_read_permit(call, reply, READ_PERMIT_HOLD_MAX).await?;
+        let call = broker.call(signing.apply(immediate_poll), RESPONSE_TIMEOUT);
+        let response = await_with_read_permit(call, reply, READ_PERMIT_HOLD_MAX).await?;
         if !matches!(response.code, response::PULL_NOT_FOUND | response::POLLING_TIMEOUT) {
             return Ok(response);
         }
@@ -247,7 +249,7 @@ async fn forward_long_poll(
 }
 
 /// Waits for `call`, and gives up the client's read permit if that takes longer than `hold_max`.
-async fn holding_read_permit<T>(call: impl Future<Output = T>, reply: &mut ReplySlot, hold_max: Duration) -> T {
+async fn await_with_read_permit<T>(call: impl Future<Output = T>, reply: &mut ReplySlot, hold_max: Duration) -> T {
     let mut call = pin!(call);
     match tokio::time::timeout(hold_max, &mut call).await {
         Ok(response) => response,

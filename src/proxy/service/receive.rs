@@ -77,14 +77,16 @@ struct ReceivePoll<'a> {
     poll_time: Duration,
     invisible_time: i64,
     batch_size: i32,
+    /// Whether the Proxy renews the invisible time. Push consumers request this, and simple consumers do not.
     auto_renew: bool,
     attempt_id: Option<String>,
     _permits: [SemaphorePermit<'a>; 2],
 }
 
-/// A broker's response to a pop that found messages.
+/// The master at which a pop found messages, and its response.
 type PopResult<'a> = (&'a Master, Command);
 
+/// A popped message, and the data needed to acknowledge or release it.
 type PoppedDelivery<'a> = (RecordView<'a>, Delivery<'a>);
 
 pub(in crate::proxy) async fn receive(Call { caller, requests, responses }: &mut Call) -> Result<Code, GrpcFailure> {
@@ -149,14 +151,14 @@ impl<'a> ReceivePoll<'a> {
         session.observe_topic(Some(group_name), is_lite, &subscription);
         let mut poll_time = choose_poll_time(&shared.options, request.long_polling_timeout, caller.time_left())?;
         if is_lite && !request.auto_renew {
-            // Lite simple consumers always name the first broker, but their lite topics may be on any, so the polls
-            // rotate over all brokers.
-            let brokers = route.readable().count();
+            // A simple consumer of lite topics always names the first broker. Its lite topics may be on any broker, so
+            // the polls rotate over all brokers.
+            let broker_count = route.readable().count();
             master = route
                 .readable()
-                .nth(session.next_round_robin() % brokers)
+                .nth(session.next_round_robin() % broker_count)
                 .map_or(master, |broker_queues| &broker_queues.master);
-            poll_time /= brokers as u32;
+            poll_time /= broker_count as u32;
         }
         let others =
             route.readable().map(|broker_queues| &broker_queues.master).filter(|other| other.name != master.name);
@@ -252,9 +254,9 @@ impl<'a> ReceivePoll<'a> {
             }
             other => other,
         };
-        // The broker rejects a pop that arrives after `born_time + poll_time`, which with a poll time of 0 could be any
-        // pop. Such a pop is therefore sent with a `born_time` of 0, which means the current time on the broker's
-        // clock. A lite pop still carries the real time, because Java brokers do not treat 0 specially in lite pops.
+        // The broker rejects a pop that arrives after `born_time + poll_time`. A pop with a poll time of 0 could always
+        // be too late, so it is sent with a `born_time` of 0, which the broker replaces with its current time. A lite
+        // pop still carries the real time, because Java brokers do not treat 0 specially in lite pops.
         let omits_born_time = poll_time.is_zero() && self.group.lite_parent().is_none();
         let mut born_time = if omits_born_time { 0 } else { self.caller.shared().wall_now().0 };
         loop {
@@ -384,21 +386,21 @@ impl<'a> ReceivePoll<'a> {
             Ok(deliveries) => deliveries,
             Err(error) => return respond_with_error(shared, responses, error).await,
         };
-        // A right may have been revoked just before the messages arrived.
+        // An access right may have been revoked just before the messages arrived.
         if let Err(refusal) = shared.access.check(&self.caller.requester, response.0).await {
             self.release_messages(&deliveries).await;
             return respond_with_error(shared, responses, refusal).await;
         }
         let deliveries = self.filter_deliverable(deliveries).await;
         let (count, encoded) = self.encode(&deliveries, &body);
-        let (fitting, others) = deliveries.split_at(count);
-        self.release_messages(others).await;
+        let (encoded_deliveries, excess_deliveries) = deliveries.split_at(count);
+        self.release_messages(excess_deliveries).await;
         let outcome = match encoded {
             Ok(frames) => responses.write(frames).await.map(|()| Code::Ok),
             Err(error) => respond_with_error(shared, responses, error).await,
         };
         if outcome.is_err() {
-            self.release_messages(fitting).await;
+            self.release_messages(encoded_deliveries).await;
         }
         outcome
     }
@@ -406,7 +408,7 @@ impl<'a> ReceivePoll<'a> {
     /// Returns the messages to deliver. Messages whose tag does not match are acknowledged, and those that have used up
     /// their attempts go to the dead-letter queue.
     async fn filter_deliverable<'t>(&self, deliveries: Vec<PoppedDelivery<'t>>) -> Vec<PoppedDelivery<'t>> {
-        let (shared, mut kept) = (self.caller.shared(), Vec::with_capacity(deliveries.len()));
+        let (shared, mut deliverable) = (self.caller.shared(), Vec::with_capacity(deliveries.len()));
         // A dead letter keeps its exhausted attempt count. Ignore the count when a group reads a dead-letter queue, or
         // the message would be dead-lettered again instead of delivered.
         let limits_attempts = !topic_name::is_dlq(&self.topic.name);
@@ -416,10 +418,10 @@ impl<'a> ReceivePoll<'a> {
             } else if limits_attempts && record.reconsume_times >= self.group.max_attempts() {
                 log_if_failed(delivery.dead_letter(shared, &message::message_id(&record)).await.err());
             } else {
-                kept.push((record, delivery));
+                deliverable.push((record, delivery));
             }
         }
-        kept
+        deliverable
     }
 
     /// Encodes as many messages as fit into the connection's memory budget. Returns their number and all response

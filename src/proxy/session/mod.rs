@@ -80,6 +80,7 @@ struct State {
     liveness_check: Option<liveness::LivenessCheck>,
     has_ended: bool,
     outboxes: Vec<Weak<TelemetryOutbox>>,
+    /// The brokers' requests that were relayed to the client and await its response.
     pending_requests: Vec<relay::PendingRequest>,
     /// The client's consumer group and topics. The topics are sorted by name.
     profile: ClientProfile,
@@ -186,7 +187,8 @@ impl Session {
         StreamGuard(self)
     }
 
-    /// Creates the outbox of a new telemetry stream. Commands for the client go to this outbox from now on.
+    /// Creates the outbox of a new telemetry stream. Commands for the client go to this outbox from now on. `account`
+    /// tracks the memory use of the stream's connection.
     pub(super) fn open_outbox(&self, account: &Arc<Account>) -> Arc<TelemetryOutbox> {
         let (outbox, mut state) = (Arc::new(TelemetryOutbox::new(account)), self.state());
         state.outboxes.retain(|outbox| outbox.strong_count() > 0);
@@ -200,8 +202,8 @@ impl Session {
         self.state().outbox().is_some()
     }
 
-    /// Starts a lease, which tracks a delivered message until the client reports its outcome. Returns `false` if the
-    /// session has ended.
+    /// Starts a lease, which tracks a delivered message until the client reports its outcome. `delivered_via` is the
+    /// peer address of the connection that carries the message. Returns `false` if the session has ended.
     pub(super) fn add_lease(&self, delivery: &Delivery<'_>, delivered_via: SocketAddr, now: Duration) -> bool {
         let mut state = self.state();
         state.leases.add(delivery, delivered_via, now);
@@ -241,8 +243,8 @@ impl State {
 }
 
 impl StreamGuard<'_> {
-    /// Marks the stream as aborted. When the session's last stream ends, its links are then closed, so that brokers
-    /// hold no polls for a departed client.
+    /// Marks the stream as aborted. The session's links will be closed when its last stream ends, so that brokers hold
+    /// no polls for a departed client.
     pub(super) fn abort(self) {
         self.0.state().has_aborted_stream = true;
     }

@@ -54,7 +54,7 @@ struct Shared {
     /// The client's address from a PROXY protocol header, set before the first request.
     proxy_source: OnceLock<SocketAddr>,
     local: SocketAddr,
-    /// Whether the peer's requests show a RocketMQ version before 4.9.4, which does not know the language code `RUST`.
+    /// Whether the peer's requests carry a RocketMQ version before 4.9.4, which does not know the language code `RUST`.
     /// Requests to such a peer name `JAVA` instead.
     peer_lacks_rust_language_code: AtomicBool,
     push_filter: OnceLock<Arc<dyn PushFilter>>,
@@ -85,6 +85,7 @@ struct Outbox {
     /// The socket, stored here while the task is parked. Boxed, because local connections have none.
     socket: Option<Box<BufferedSocket>>,
     throttle: ReadThrottle,
+    /// The calls that await a response, by opaque (request id).
     calls: HashMap<i32, oneshot::Sender<Result<Command, CallError>>>,
     next_opaque: i32,
 }
@@ -115,7 +116,7 @@ pub(super) struct OutboxWork {
     pub(super) draining: bool,
     /// Whether the connection is draining and has no requests in flight and nothing to write.
     pub(super) drained: bool,
-    /// Store reads that may now begin; the task notifies them after unlocking the outbox.
+    /// The waiters whose store reads may now begin. The task notifies them after unlocking the outbox.
     pub(super) granted_reads: Vec<oneshot::Sender<()>>,
 }
 
@@ -230,7 +231,7 @@ impl Connection {
     }
 }
 
-/// Methods for the connection's task, the timeout sweep and reply slots.
+/// Methods that are called by the connection's task, by the periodic check for timeouts and by `ReplySlot`.
 impl Connection {
     pub(super) fn activity(&self) -> &Activity {
         &self.shared.activity
@@ -265,7 +266,8 @@ impl Connection {
         self.in_flight() > 0
     }
 
-    /// Returns whether another request may be read. The polls in flight do not count against the limit.
+    /// Returns whether another request may be read. Requests that may be held as long polls do not count against the
+    /// limit on requests in flight.
     pub(super) fn has_request_capacity(&self) -> bool {
         let limit = self.shared.transport.limits().inflight_per_connection as usize;
         self.in_flight() < limit + self.polls_in_flight()
@@ -282,8 +284,8 @@ impl Connection {
     pub(super) fn end_request(&self, bytes: usize, response: Option<Outgoing>, is_throttled: bool, writer: Writer) {
         self.shared.transport.request_budget.release(bytes);
         let mut outbox = self.outbox();
-        let before = self.shared.inflight.fetch_sub(1, Ordering::SeqCst);
-        assert!(before > 0, "a request ended that had not begun");
+        let in_flight_before = self.shared.inflight.fetch_sub(1, Ordering::SeqCst);
+        assert!(in_flight_before > 0, "a request ended that had not begun");
         if is_throttled {
             outbox.throttle.end(response.as_ref().map(Outgoing::charged_bytes), &self.shared.transport.outbound_budget);
         }
@@ -329,8 +331,9 @@ impl Connection {
         wake_to_write(self.outbox());
     }
 
-    /// Whether the peer must be closed for not reading its responses. A push can be rejected when the outbox is full,
-    /// but a response must be queued, so only closing the connection bounds its memory.
+    /// Returns whether the connection must be closed because the peer does not read its responses. A push can be
+    /// rejected when the outbox is full, but a response must be queued, so only closing the connection bounds its
+    /// memory.
     fn is_slow_peer(&self, outbox: &Outbox) -> bool {
         let transport = &self.shared.transport;
         let limits = transport.limits();
@@ -392,8 +395,8 @@ impl Connection {
         wake(waker);
     }
 
-    /// Called by the task on each iteration. Returns the `written` bytes to the budget, takes the socket back if `park`
-    /// left it in the outbox, and takes the queued commands if all earlier ones have been written.
+    /// Called by the task on each iteration. Releases the `written` bytes from the outbound budget, takes the socket
+    /// back if `park` left it in the outbox, and takes the queued commands if all earlier ones have been written.
     pub(super) fn take_work(&self, written: usize, socket: &mut Option<Box<BufferedSocket>>) -> OutboxWork {
         let mut outbox = self.outbox();
         self.release_written(&mut outbox, written);
@@ -420,13 +423,13 @@ impl Connection {
     pub(super) fn park(&self, waker: &Waker, park: ParkRequest, socket: &mut Option<Box<BufferedSocket>>) -> bool {
         let mut outbox = self.outbox();
         self.release_written(&mut outbox, park.written);
-        let ready = outbox.closing.is_some()
+        let has_work = outbox.closing.is_some()
             || outbox.draining != park.draining
             || (park.wake_on_commands && !outbox.commands.is_empty())
             || (park.wake_on_capacity && !park.draining && self.has_request_capacity())
             || self.is_drained(&outbox)
             || self.can_grant_read(&outbox, waker);
-        if ready {
+        if has_work {
             return false;
         }
         outbox.socket = socket.take();
@@ -509,8 +512,8 @@ impl Outbox {
         self.next_opaque
     }
 
-    /// Takes the waker of the parked task if `should_wake` accepts the task or the connection is closing. The caller
-    /// must wake it after unlocking the outbox.
+    /// Takes the waker of the parked task if `should_wake` returns true or the connection is closing. The caller must
+    /// wake the task after unlocking the outbox.
     fn take_waker_if(&mut self, should_wake: impl FnOnce(&ParkedTask) -> bool) -> Option<Waker> {
         if self.parked.as_ref().is_some_and(should_wake) || (self.closing.is_some() && self.parked.is_some()) {
             self.parked.take().map(|parked| parked.waker)

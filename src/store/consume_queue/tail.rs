@@ -1,6 +1,6 @@
-//! The in-memory tail of a consume queue: its newest entries (units), which are not yet in a file. Small tails share
-//! large allocations, called slabs. A full tail moves to a piece that is four times as large. The diagram shows the
-//! pieces that the queues a, b and c have taken from one slab:
+//! The in-memory tail of a consume queue: its newest entries (units), which are not yet in a file. Each small tail
+//! occupies a piece of a large shared allocation, called a slab. When its piece is full, the tail moves to a new piece
+//! that is four times as large. The diagram shows the pieces that the queues a, b and c have taken from one slab:
 //!
 //! ```text
 //!  slab   |4 entries of a|4 of b|16 of a|4 of c|16 of b|64 of a| free ...
@@ -21,7 +21,7 @@ const SLAB_BYTES: usize = 256 << 10;
 /// Capacity of the smallest tail, in entries. Each growth step within the slabs quadruples it.
 const UNITS_MIN: usize = 4;
 /// Capacity of the largest tail in a slab, in entries. Larger tails get their own allocation. They belong to the few
-/// busy queues and are written soon.
+/// busy queues and are soon written to their files.
 const SLAB_UNITS_MAX: usize = 64;
 
 /// Allocator for the tails of a store. A slab is freed when no tail uses it, at the latest once all tails are written.

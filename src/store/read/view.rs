@@ -38,7 +38,7 @@ pub struct View {
 /// Sizes and positions for reports and metrics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Usage {
-    /// The oldest byte of the log.
+    /// The offset of the oldest byte of the log.
     pub log_start: PhysicalOffset,
     /// The end of the log.
     pub written: PhysicalOffset,
@@ -74,15 +74,15 @@ pub struct Usage {
 pub struct KeyQuery<'a> {
     /// The topic to search.
     pub topic: &'a str,
-    /// A word of `KEYS`, a `UNIQ_KEY`, or a tag if `is_tag` is set.
+    /// One of the space-separated keys in `KEYS`, a `UNIQ_KEY`, or a tag if `is_tag` is set.
     pub key: &'a str,
     /// Whether `key` is a tag (`indexType` `T` in RocketMQ 5.5).
     pub is_tag: bool,
     /// Maximum number of records, capped at 64.
     pub max: usize,
-    /// Oldest store time.
+    /// The earliest store time to match.
     pub begin: Millis,
-    /// Newest store time.
+    /// The latest store time to match.
     pub end: Millis,
 }
 
@@ -205,8 +205,8 @@ impl View {
         read_mode: ReadMode,
     ) -> Result<Option<Bytes>, ReadError> {
         let log = &self.shared.log;
-        let (first, written) = self.log_range();
-        if max_bytes == 0 || from < first || from >= written {
+        let (log_start, written) = self.log_range();
+        if max_bytes == 0 || from < log_start || from >= written {
             return Ok(None);
         }
         log.read_up_to(from, written, max_bytes, read_mode)
@@ -322,8 +322,8 @@ impl View {
         topics
     }
 
-    /// Returns the max offsets ("ends") of all queues that ever had a message, and the log position up to which they
-    /// account for all records.
+    /// Returns the max offsets ("ends") of all queues that ever had a message, and a commit log offset. The max offsets
+    /// include at least all records before that commit log offset.
     #[must_use]
     pub fn queue_ends(&self) -> QueueEnds {
         // Read the position first, so that the offsets cover at least all records before it.
@@ -349,15 +349,15 @@ impl View {
     /// # Errors
     /// As [`View::record_at`].
     pub fn earliest_store_time(&self, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
-        let (first, written) = self.log_range();
+        let (log_start, written) = self.log_range();
         // An empty replica has no commit log file yet.
-        if first == written {
+        if log_start == written {
             return Ok(None);
         }
         Ok(self
             .shared
             .log
-            .read_up_to(first, written, STORE_TIME_END_BYTES, read_mode)?
+            .read_up_to(log_start, written, STORE_TIME_END_BYTES, read_mode)?
             .as_deref()
             .and_then(store_time_of))
     }
@@ -370,17 +370,17 @@ impl View {
         let dispatched = self.shared.dispatched();
         let flushed = self.shared.flushed();
         let written = log.written();
-        let first = log.start();
-        let segments = (written.0 - first.0 + log.segment_bytes() - 1) / log.segment_bytes();
+        let log_start = log.start();
+        let segments = (written.0 - log_start.0 + log.segment_bytes() - 1) / log.segment_bytes();
         let disks = self.shared.disks();
         Usage {
-            log_start: first,
+            log_start,
             written,
             flushed,
             dispatched,
             flush_behind_bytes: (written - flushed).max(0),
             dispatch_behind_bytes: (written - dispatched).max(0),
-            log_bytes: (written - first).max(0),
+            log_bytes: (written - log_start).max(0),
             segments,
             disk_used_ratio: disks.log.used_ratio(),
             disk: disks.log,

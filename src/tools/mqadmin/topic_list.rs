@@ -20,6 +20,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     if !arguments.shows_groups {
         return topics.iter().try_for_each(|topic| out.line(topic));
     }
+    // The `primary` of a replica group is its master or, if there is none, the slave with the smallest id.
     let brokers: Vec<_> = admin.replica_groups().await?.into_iter().map(|group| group.primary).collect();
     // A broker that was unreachable once is skipped from then on, because it would otherwise cost one timeout per
     // topic.
@@ -41,6 +42,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
             }
         }
         if groups.is_empty() {
+            // A topic without consumer groups still gets one row.
             groups.insert(String::new());
         }
         let cluster = route.broker_datas.first().map_or("", |data| &data.cluster);

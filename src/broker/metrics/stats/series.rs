@@ -1,8 +1,9 @@
 //! A counter with Java's minute, hour and day windows (`StatsItem`).
 //!
-//! The three windows are sampled every 10 s, 10 min and 1 h. A window's value is the difference between its newest and
-//! its oldest sample, so the windows keep 7, 7 and 25 samples. As in Java, a window starts with a zero sample one
-//! period before its first real one. `avgpt` is Java's name for the average value per event.
+//! The minute window is sampled every 10 s, the hour window every 10 min and the day window every hour. A window's
+//! value is the difference between its newest and its oldest sample, so the windows keep 7, 7 and 25 samples. As in
+//! Java, a window starts with a zero sample one period before its first real one. `avgpt` is Java's name for the
+//! average value per event.
 
 use std::collections::VecDeque;
 

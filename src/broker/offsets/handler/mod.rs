@@ -71,8 +71,9 @@ pub(crate) fn update_consumer_offset(
     }
 }
 
-/// Returns the response to a commit that the table ignored. If the queue has an offset, the cause is a pending reset,
-/// because a full table refuses only new topic-group pairs.
+/// Returns the response to a commit that the offset table ignored, either because an offset reset is pending or because
+/// the table is full. A full table refuses only new topic-group pairs, so if the group already has an offset for the
+/// queue, the cause is a reset.
 fn ignored_commit_response(
     offsets: &ConsumerOffsets,
     topic: &str,
@@ -105,14 +106,14 @@ pub(crate) fn queue_ends(
     command: &Command,
 ) -> Computation<Command> {
     let page_bytes = command.ext.get(PAGE_BYTES_FIELD).and_then(|text| text.parse::<usize>().ok());
-    let (view, after) = (turn.view.clone(), command.ext.get(AFTER_TOPIC_FIELD).unwrap_or_default().to_owned());
+    let (view, after_topic) = (turn.view.clone(), command.ext.get(AFTER_TOPIC_FIELD).unwrap_or_default().to_owned());
     // The first argument estimates the amount of work. Light message queues are not in the topic table, so their number
     // is approximated by the number of topic-group pairs that have consumer offsets.
     Computation::new(catalogue.topics.len() + consumption.offsets.pair_count(), move || {
         let Some(page_bytes) = page_bytes else { return ok_json(&view.queue_ends()) };
-        let (page, next_after) = view.queue_ends_page(&after, page_bytes.min(PAGE_BYTES_MAX));
+        let (page, next_after_topic) = view.queue_ends_page(&after_topic, page_bytes.min(PAGE_BYTES_MAX));
         let mut response = ok_json(&page);
-        response.ext.set_some(AFTER_TOPIC_FIELD, next_after);
+        response.ext.set_some(AFTER_TOPIC_FIELD, next_after_topic);
         response
     })
 }

@@ -1,11 +1,12 @@
 //! Tests of ordered POP consumption.
 //!
-//! Expected results list message bodies, and each apostrophe marks one earlier delivery. The flag of
+//! Expected results list message bodies, and each apostrophe marks one earlier delivery. The boolean argument of
 //! `restart_keeping_offsets_if` says whether the saved consumer offsets survive. Response code 208 is NO_MESSAGE, which
 //! rejects a stale receipt handle.
 
 use super::*;
 
+/// The header fields of an ordered pop of at most two messages.
 const ORDERED_TWO: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "2")];
 
 #[test]
@@ -14,11 +15,11 @@ fn a_queue_unblocks_when_all_earlier_messages_are_acked() {
     let popped = pop(test_broker, ORDERED_TWO);
     test_broker.produce("t", 1, "other", "");
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_TWO)), "other");
-    let waiting = poll(test_broker, ORDERED_TWO);
+    let waiting_poll = poll(test_broker, ORDERED_TWO);
     ack(test_broker, &popped[1]);
-    assert_eq!((poll_result(test_broker, waiting), consumer_offset(test_broker)), (None, Some(0)));
+    assert_eq!((poll_result(test_broker, waiting_poll), consumer_offset(test_broker)), (None, Some(0)));
     ack(test_broker, &popped[0]);
-    assert_eq!((poll_result(test_broker, waiting).as_deref(), consumer_offset(test_broker)), (Some("c"), Some(2)));
+    assert_eq!((poll_result(test_broker, waiting_poll).as_deref(), consumer_offset(test_broker)), (Some("c"), Some(2)));
 }
 
 #[test]
@@ -27,11 +28,11 @@ fn unacked_message_is_redelivered_first_and_its_old_handle_is_stale() {
     let popped = pop(test_broker, ORDERED_TWO);
     ack(test_broker, &popped[0]);
     assert_eq!(change_invisible_time(test_broker, &popped[1], 15_000, &[]), 0);
-    let waiting = poll(test_broker, ORDERED_TWO);
+    let waiting_poll = poll(test_broker, ORDERED_TWO);
     test_broker.advance_millis(14_999);
-    assert_eq!(poll_result(test_broker, waiting), None);
+    assert_eq!(poll_result(test_broker, waiting_poll), None);
     test_broker.advance_millis(1);
-    assert_eq!(poll_result(test_broker, waiting).as_deref(), Some("b' c"));
+    assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("b' c"));
     ack(test_broker, &popped[1]);
     restart_keeping_offsets_if(test_broker, false);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_TWO)), "");
@@ -41,15 +42,15 @@ fn unacked_message_is_redelivered_first_and_its_old_handle_is_stale() {
 
 #[test]
 fn offset_reset_unblocks_the_queue_and_late_acks_do_not_move_the_offset() {
-    for (to, expected) in [("0", "a b"), ("3", "d")] {
+    for (reset_offset, expected) in [("0", "a b"), ("3", "d")] {
         let test_broker = &mut broker("", &["a", "b", "c", "d"]);
         let popped = pop(test_broker, ORDERED_TWO);
-        let waiting = poll(test_broker, ORDERED_TWO);
+        let waiting_poll = poll(test_broker, ORDERED_TWO);
         test_broker.advance_millis(1);
-        reset(test_broker, to);
-        assert_eq!(poll_result(test_broker, waiting).as_deref(), Some(expected));
+        reset(test_broker, reset_offset);
+        assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some(expected));
         popped.iter().for_each(|popped| ack(test_broker, popped));
-        assert_eq!(consumer_offset(test_broker), to.parse().ok());
+        assert_eq!(consumer_offset(test_broker), reset_offset.parse().ok());
     }
 }
 
@@ -68,7 +69,7 @@ const ORDERED_ONE: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "1")];
 /// Returns a broker that has delivered `a b c` but not `d`, with `b` and `c` acknowledged. Their acks are *deferred*:
 /// they take effect only once `a`, the *head* of the queue, is acknowledged. In `consumerOrderInfo.json` they appear as
 /// the bit mask `"cm":6`.
-fn with_unacked_head() -> (TestBroker, Vec<ReceivedMessage>) {
+fn broker_with_unacked_head() -> (TestBroker, Vec<ReceivedMessage>) {
     let mut test_broker = broker("", &["a", "b", "c"]);
     let popped = pop(&mut test_broker, ORDERED_ALL);
     test_broker.produce("t", 0, "d", "");
@@ -79,15 +80,15 @@ fn with_unacked_head() -> (TestBroker, Vec<ReceivedMessage>) {
 #[test]
 fn the_whole_batch_is_redelivered_when_its_first_message_is_unacked() {
     for restarts in [false, true] {
-        let (broker, _) = &mut with_unacked_head();
+        let (broker, _) = &mut broker_with_unacked_head();
         if restarts {
             restart_keeping_offsets_if(broker, true);
         }
         assert_eq!(bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), "");
         wait(broker, INVISIBLE_MILLIS + 250);
-        let again = pop(broker, ORDERED_ALL);
-        assert_eq!((&*bodies_with_retry_marks(&again), consumer_offset(broker)), ("a' b' c'", Some(0)));
-        ack(broker, &again[0]);
+        let redelivered = pop(broker, ORDERED_ALL);
+        assert_eq!((&*bodies_with_retry_marks(&redelivered), consumer_offset(broker)), ("a' b' c'", Some(0)));
+        ack(broker, &redelivered[0]);
         assert_eq!(
             (&*bodies_with_retry_marks(&pop(broker, ORDERED_ALL)), consumer_offset(broker)),
             ("", Some(1)),
@@ -98,7 +99,7 @@ fn the_whole_batch_is_redelivered_when_its_first_message_is_unacked() {
 
 #[test]
 fn out_of_order_acks_apply_once_the_head_is_acked_even_after_a_restart() {
-    let (broker, popped) = &mut with_unacked_head();
+    let (broker, popped) = &mut broker_with_unacked_head();
     restart_keeping_offsets_if(broker, false);
     ack(broker, &popped[0]);
     wait(broker, 3 * INVISIBLE_MILLIS);
@@ -110,15 +111,15 @@ fn expired_message_is_redelivered_once_the_rest_of_its_batch_is_acked() {
     let test_broker = &mut broker("", &["a", "b"]);
     let popped = pop(test_broker, ORDERED_ALL);
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 0);
-    let waiting = poll(test_broker, ORDERED_ALL);
-    assert_eq!(poll_result(test_broker, waiting), None);
+    let waiting_poll = poll(test_broker, ORDERED_ALL);
+    assert_eq!(poll_result(test_broker, waiting_poll), None);
     ack(test_broker, &popped[1]);
-    assert_eq!(poll_result(test_broker, waiting).as_deref(), Some("a' b'"));
+    assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("a' b'"));
 }
 
 #[test]
 fn expired_batch_is_redelivered_in_order_to_single_message_pops() {
-    let (broker, _) = &mut with_unacked_head();
+    let (broker, _) = &mut broker_with_unacked_head();
     wait(broker, INVISIBLE_MILLIS);
     for expected in ["a'", "b'", "c'", "d"] {
         let popped = pop(broker, ORDERED_ONE);
@@ -140,18 +141,18 @@ fn batch_handles_are_stale_once_the_first_message_is_redelivered() {
 
 #[test]
 fn deferred_ack_makes_the_handle_stale_and_is_counted_once_in_metrics() {
-    let (broker, popped) = &mut with_unacked_head();
-    let log = broker.machine.store.view().log_range();
+    let (broker, popped) = &mut broker_with_unacked_head();
+    let log_range_before = broker.machine.store.view().log_range();
     ack(broker, &popped[1]);
     assert_eq!(change_invisible_time(broker, &popped[1], 60_000, &[]), 208);
-    assert_eq!((broker.machine.store.view().log_range(), checkpoint_and_ack_counts(broker)), (log, (1, 0)));
+    assert_eq!((broker.machine.store.view().log_range(), checkpoint_and_ack_counts(broker)), (log_range_before, (1, 0)));
     popped.iter().chain(&*popped).for_each(|popped| ack(broker, popped));
     assert_eq!(checkpoint_and_ack_counts(broker), (1, 3));
 }
 
 #[test]
 fn the_order_file_keeps_deferred_acks() {
-    let (test_broker, popped) = &mut with_unacked_head();
+    let (test_broker, popped) = &mut broker_with_unacked_head();
     let file = test_broker.machine.core.pop.export_order_info(test_broker.now.wall).unwrap();
     assert!(String::from_utf8_lossy(&file).contains(r#""cm":6"#));
     let importing_broker = &mut broker("", &["a", "b", "c", "d"]);

@@ -13,10 +13,10 @@ use super::*;
 use crate::broker::testing::send_fields;
 use crate::protocol::topic_name::REVIVE_GROUP;
 
-/// An invisible time long enough that the checkpoint is also sent through a timer.
+/// An invisible time long enough that the checkpoint is also written as a timer message.
 const LONG_INVISIBLE_MILLIS: i64 = 130_000;
 
-fn pop_long(broker: &mut TestBroker) -> Vec<ReceivedMessage> {
+fn pop_with_long_invisible_time(broker: &mut TestBroker) -> Vec<ReceivedMessage> {
     pop(broker, &[("invisibleTime", &LONG_INVISIBLE_MILLIS.to_string())])
 }
 
@@ -25,7 +25,8 @@ fn send_timers(broker: &mut TestBroker, count: usize, millis: i64) {
     broker.create_topic("other");
     let properties = format!("TIMER_DELIVER_MS\u{1}{}", broker.now.wall.plus(millis));
     let send = command(request::SEND_MESSAGE_V2, &send_fields("other", "0", &properties), "x");
-    broker.send_together(&vec![send; count], true);
+    let use_fast_path = true;
+    broker.send_together(&vec![send; count], use_fast_path);
     assert!(broker.replies.drain(..).all(|(_, response)| response.code == 0));
 }
 
@@ -35,15 +36,15 @@ fn an_ack_that_overtakes_its_timer_checkpoint_still_applies() {
     // Put a burst of timers into the slot of the checkpoint's timer, so that the ack's timer, which is in a later slot,
     // is delivered first.
     send_timers(test_broker, 4_200, LONG_INVISIBLE_MILLIS - 1_000);
-    let popped = pop_long(test_broker);
+    let popped = pop_with_long_invisible_time(test_broker);
     ack(test_broker, &popped[0]);
     wait(test_broker, 2_000);
     test_broker.now = test_broker.now.plus(LONG_INVISIBLE_MILLIS);
     restart_keeping_offsets_if(test_broker, true);
     wait(test_broker, 3_000);
-    let again = pop(test_broker, &[]);
-    assert_eq!(bodies_with_retry_marks(&again), "unacked'");
-    ack(test_broker, &again[0]);
+    let redelivered = pop(test_broker, &[]);
+    assert_eq!(bodies_with_retry_marks(&redelivered), "unacked'");
+    ack(test_broker, &redelivered[0]);
     wait(test_broker, 3 * INVISIBLE_MILLIS);
     let revive_offset = test_broker.machine.core.consumption.offsets.get(REVIVE_TOPIC, REVIVE_GROUP, QueueId(0));
     assert_eq!(
@@ -62,7 +63,7 @@ fn a_congested_slot_accepts_the_ack_of_a_timer_checkpoint() {
     send_timers(test_broker, 30, LONG_INVISIBLE_MILLIS + 5_000);
     wait(test_broker, 5_000);
     assert!(!test_broker.machine.store.view().timer_metrics().unwrap().congested_slots.is_empty());
-    let popped = pop_long(test_broker);
+    let popped = pop_with_long_invisible_time(test_broker);
     ack(test_broker, &popped[0]);
     test_broker.advance_millis(1);
     restart_keeping_offsets_if(test_broker, true);
@@ -75,7 +76,7 @@ fn a_congested_slot_accepts_the_ack_of_a_timer_checkpoint() {
 fn a_timer_checkpoint_does_not_put_an_acked_message_in_flight_again() {
     let test_broker = &mut broker("", &["a"]);
     test_broker.advance_millis(1_000);
-    let popped = pop_long(test_broker);
+    let popped = pop_with_long_invisible_time(test_broker);
     ack(test_broker, &popped[0]);
     test_broker.advance_millis(LONG_INVISIBLE_MILLIS - 500);
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
@@ -96,32 +97,33 @@ fn an_ack_from_before_a_restart_is_final_while_other_timers_wait() {
     test_broker.advance_millis(1);
     restart_keeping_offsets_if(test_broker, true);
     wait(test_broker, 5_000);
-    let log = test_broker.machine.store.view().log_range();
+    let log_range_before = test_broker.machine.store.view().log_range();
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
     ack(test_broker, &popped[0]);
-    assert_eq!(test_broker.machine.store.view().log_range(), log);
+    assert_eq!(test_broker.machine.store.view().log_range(), log_range_before);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");
 }
 
 #[test]
 fn an_ack_after_a_restart_is_final_and_counts_once() {
     let test_broker = &mut broker("", &["a"]);
-    let popped = pop_long(test_broker);
+    let popped = pop_with_long_invisible_time(test_broker);
     test_broker.advance_millis(1);
     restart_keeping_offsets_if(test_broker, true);
     ack(test_broker, &popped[0]);
-    let log = test_broker.machine.store.view().log_range();
+    let log_range_before = test_broker.machine.store.view().log_range();
     ack(test_broker, &popped[0]);
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
-    assert_eq!((test_broker.machine.store.view().log_range(), checkpoint_and_ack_counts(test_broker)), (log, (0, 1)));
+    assert_eq!((test_broker.machine.store.view().log_range(), checkpoint_and_ack_counts(test_broker)), (log_range_before, (0, 1)));
 }
 
 #[test]
 fn a_handle_from_before_a_restart_does_not_undo_a_reset() {
     let test_broker = &mut broker("", &["a"]);
-    let popped = pop_long(test_broker);
+    let popped = pop_with_long_invisible_time(test_broker);
     test_broker.advance_millis(1);
     restart_keeping_offsets_if(test_broker, true);
+    // Reset the consumer offset to 1, which skips the popped message.
     reset(test_broker, "1");
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
     wait(test_broker, 5_000);
@@ -131,7 +133,7 @@ fn a_handle_from_before_a_restart_does_not_undo_a_reset() {
 #[test]
 fn a_timer_checkpoint_from_before_a_restart_does_not_undo_an_ack() {
     let test_broker = &mut broker("", &["a"]);
-    let popped = pop_long(test_broker);
+    let popped = pop_with_long_invisible_time(test_broker);
     test_broker.advance_millis(1);
     restart_keeping_offsets_if(test_broker, true);
     ack(test_broker, &popped[0]);

@@ -9,7 +9,7 @@
 //!
 //! A broker that is being drained (its write permission was removed) rejects retries, which clients then send to
 //! another broker. It still stores dead letters. An ordered consumer cannot advance past a message until its dead
-//! letter is stored, so rejecting those would keep the broker's queues from ever being consumed to the end.
+//! letter is stored, so the broker could never be drained if it rejected dead letters.
 //!
 //! `turn` is the context that all handlers share (time, configuration and role), `catalogue` holds the topic and group
 //! tables, and `ha` is the broker's replication state.
@@ -98,7 +98,7 @@ impl Core {
     /// Checks a send-back and looks the message up.
     pub(in crate::broker) fn send_back(
         &mut self,
-        to: RequestId,
+        request_id: RequestId,
         command: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
@@ -108,12 +108,14 @@ impl Core {
         if self.turn.serves_lmq_group(&group) && topic_name::check_group(&group).is_err() {
             return Err(Error::GroupIllegal { group: group.to_string() });
         }
+        // A group without retry queues gets no retries. A negative delay level requests a dead letter, which needs no
+        // retry queue.
         if settings.retry_queue_nums <= 0 && header.delay_level >= 0 {
-            actions.push(Action::Reply { to, response: crate::broker::engine::request::ok() });
+            actions.push(Action::Reply { to: request_id, response: crate::broker::engine::request::ok() });
             return Ok(());
         }
         let send_back = SendBack {
-            request_id: to,
+            request_id,
             physical_offset: header.offset,
             scope: RecordScope::new(command, header.origin_topic),
             group,
@@ -167,7 +169,8 @@ pub(in crate::broker) fn on_send_back_record(
     let not_found = || Error::MessageNotFound { offset: send_back.physical_offset };
     let record = record.ok_or_else(not_found)?;
     let message = RecordView::parse(&record, BodyCrc::Trust).map_err(|_| not_found())?;
-    // Drop the retry if its topic was deleted, or it would appear to belong to a new topic of the same name.
+    // Drop the retry if the message's topic has since been deleted. Otherwise the retry would appear to belong to a new
+    // topic of the same name.
     let is_deleted = |topic| turn.view.is_deleted_after(topic, message.physical_offset) == Some(true);
     let retried_topic = message.property(key::RETRY_TOPIC).filter(|_| topic_name::is_retry(message.topic));
     if is_deleted(retried_topic.unwrap_or(message.topic)) {

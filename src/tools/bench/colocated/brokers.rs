@@ -84,6 +84,7 @@ pub(super) struct DeploymentPlan<'a> {
 /// Running brokers. On drop, the processes end before their directory is removed.
 pub(super) struct Brokers {
     env: Env,
+    /// The NameServer's address.
     pub(super) namesrv: String,
     /// The address of each broker, `broker-0` first.
     pub(super) addresses: Vec<String>,
@@ -134,7 +135,6 @@ impl Brokers {
             addresses.push(format!("127.0.0.1:{port}"));
         }
         let brokers_per_process = if plan.kind == DeploymentKind::ProcessPerBroker { 1 } else { plan.brokers };
-        // Wait for the NameServer first, so that its startup is not part of `startup_time`.
         let mut brokers = Brokers {
             env: env.clone(),
             namesrv,
@@ -144,6 +144,8 @@ impl Brokers {
             startup_time: Duration::ZERO,
             _dir: dir,
         };
+        // Waiting for zero brokers ends as soon as the NameServer responds. This keeps the NameServer's startup out of
+        // `startup_time`.
         brokers.wait_for_registration(0).await?;
         let started_at = env.clock.monotonic();
         for (number, confs) in confs.chunks(brokers_per_process).enumerate() {
@@ -211,8 +213,8 @@ impl Brokers {
                 servers.chain([&mut self.namesrv_process]).find_map(|process| process.has_exited().then_some(process))
             {
                 let output = process.output();
-                let last = output.lines().rev().take(3).collect::<Vec<_>>().join("; ");
-                return Err(Error::Start(std::io::Error::other(format!("a server has exited: {last}"))));
+                let last_lines = output.lines().rev().take(3).collect::<Vec<_>>().join("; ");
+                return Err(Error::Start(std::io::Error::other(format!("a server has exited: {last_lines}"))));
             }
             if self.env.clock.monotonic().saturating_sub(started_at) >= READY_TIMEOUT {
                 let text = format!("not all of {brokers} brokers are registered after {READY_TIMEOUT:?}");

@@ -37,7 +37,7 @@ use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, MemberList, Response}
 /// - `lead` and `online`: the steps of those names.
 fn check(own_id: i64, events: &[(Event, &str)]) {
     let mut pre_online = PreOnline::new(BrokerId(own_id), AwaitedSlaves::default());
-    let (mut now, mut member_list, mut links, mut log) = (Moment(0), None, &[][..], PhysicalOffset(100));
+    let (mut now, mut member_list, mut links, mut log_end) = (Moment(0), None, &[][..], PhysicalOffset(100));
     for (event, expected) in events {
         match event {
             At(at) => now = Moment(*at),
@@ -45,11 +45,11 @@ fn check(own_id: i64, events: &[(Event, &str)]) {
             Linked(ids) => links = ids,
             Response => pre_online.on_response(now, Ok(None)),
             LongerLog(end) => pre_online.on_response(now, Ok(Some(PhysicalOffset(*end)))),
-            LogEnd(end) => log = PhysicalOffset(*end),
+            LogEnd(end) => log_end = PhysicalOffset(*end),
             Leads => pre_online.on_started_leading(),
             Failure => pre_online.on_response(now, Err("refused".to_owned())),
         }
-        let step = pre_online.step(now, member_list.as_ref(), log, |id, _| links.contains(&id.0));
+        let step = pre_online.step(now, member_list.as_ref(), log_end, |id, _| links.contains(&id.0));
         let actual = match step {
             Step::Query { member, address, query } => format!("{query:?} {member} {address}"),
             Step::Wait { until, waits_for } => format!("{} {waits_for}", until.map_or(-1, |until| until.0)),
@@ -146,51 +146,52 @@ fn step_at(pre_online: &mut PreOnline, now: i64, end: i64) -> String {
 #[test]
 fn a_master_without_a_member_list_waits_for_known_slaves_until_the_deadline() {
     let step = |pre_online: &mut PreOnline, now| step_at(pre_online, now, 100);
-    let mut connected = master_with_slaves_file("1\n2\n");
-    assert_eq!(step(&mut connected, 0), "Some(5000)");
-    connected.on_handshake(BrokerId(1), Some("h1".to_owned()));
-    assert_eq!(step(&mut connected, 10), "Log 1");
-    connected.on_response(Moment(20), Ok(None));
-    assert_eq!(step(&mut connected, 20), "Some(5000)");
-    connected.on_handshake(BrokerId(2), None);
-    assert_eq!(step(&mut connected, 30), "Lead");
-    connected.on_started_leading();
+    let mut with_connecting_slaves = master_with_slaves_file("1\n2\n");
+    assert_eq!(step(&mut with_connecting_slaves, 0), "Some(5000)");
+    with_connecting_slaves.on_handshake(BrokerId(1), Some("h1".to_owned()));
+    assert_eq!(step(&mut with_connecting_slaves, 10), "Log 1");
+    with_connecting_slaves.on_response(Moment(20), Ok(None));
+    assert_eq!(step(&mut with_connecting_slaves, 20), "Some(5000)");
+    // Slave 2 reports no address, so it cannot be queried and the master stops waiting for it.
+    with_connecting_slaves.on_handshake(BrokerId(2), None);
+    assert_eq!(step(&mut with_connecting_slaves, 30), "Lead");
+    with_connecting_slaves.on_started_leading();
     for query in ["Topics 1", "Groups 1", "DelayOffsets 1", "ConsumerOffsets 1"] {
-        assert_eq!(step(&mut connected, 40), query);
-        connected.on_response(Moment(40), Ok(None));
+        assert_eq!(step(&mut with_connecting_slaves, 40), query);
+        with_connecting_slaves.on_response(Moment(40), Ok(None));
     }
-    assert_eq!(step(&mut connected, 50), "Online");
+    assert_eq!(step(&mut with_connecting_slaves, 50), "Online");
 
     // The slave never connects.
-    let mut alone = master_with_slaves_file("1\n");
+    let mut with_absent_slave = master_with_slaves_file("1\n");
     assert_eq!(
-        [step(&mut alone, 0), step(&mut alone, 4_999), step(&mut alone, 5_000)],
+        [step(&mut with_absent_slave, 0), step(&mut with_absent_slave, 4_999), step(&mut with_absent_slave, 5_000)],
         ["Some(5000)", "Some(5000)", "Lead"]
     );
 
     // The slave connects, but the query to it fails.
-    let mut gone = master_with_slaves_file("1\n");
-    gone.on_handshake(BrokerId(1), Some("h1".to_owned()));
-    assert_eq!(step(&mut gone, 0), "Log 1");
-    gone.on_response(Moment(5_000), Err("refused".to_owned()));
-    assert_eq!(step(&mut gone, 5_000), "Lead");
+    let mut with_failing_slave = master_with_slaves_file("1\n");
+    with_failing_slave.on_handshake(BrokerId(1), Some("h1".to_owned()));
+    assert_eq!(step(&mut with_failing_slave, 0), "Log 1");
+    with_failing_slave.on_response(Moment(5_000), Err("refused".to_owned()));
+    assert_eq!(step(&mut with_failing_slave, 5_000), "Lead");
 
     // The first slave has a longer log, but replication from it stalls, as it does if that log starts after the end of
     // the master's log. The second slave must still be queried.
-    let mut stalled = master_with_slaves_file("1\n2\n");
+    let mut with_stalled_slave = master_with_slaves_file("1\n2\n");
     for slave in [1, 2] {
-        stalled.on_handshake(BrokerId(slave), Some(format!("h{slave}")));
+        with_stalled_slave.on_handshake(BrokerId(slave), Some(format!("h{slave}")));
     }
-    assert_eq!(step(&mut stalled, 0), "Log 1");
-    stalled.on_response(Moment(0), Ok(Some(PhysicalOffset(300))));
-    assert_eq!(step(&mut stalled, 0), "Some(10000)");
-    assert_eq!(step(&mut stalled, 10_000), "Some(11000)");
-    assert_eq!(step(&mut stalled, 11_000), "Log 2");
+    assert_eq!(step(&mut with_stalled_slave, 0), "Log 1");
+    with_stalled_slave.on_response(Moment(0), Ok(Some(PhysicalOffset(300))));
+    assert_eq!(step(&mut with_stalled_slave, 0), "Some(10000)");
+    assert_eq!(step(&mut with_stalled_slave, 10_000), "Some(11000)");
+    assert_eq!(step(&mut with_stalled_slave, 11_000), "Log 2");
 }
 
 #[test]
 fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
-    let longer = |end| Ok(Some(PhysicalOffset(end)));
+    let longer_log = |end| Ok(Some(PhysicalOffset(end)));
     let address = |id: i64| Some(format!("h{id}"));
 
     // The master has discarded its log. The log of slave 1 is empty too, and replication from slave 2 keeps stalling.
@@ -199,21 +200,21 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     pre_online.on_handshake(BrokerId(1), address(1));
     pre_online.on_handshake(BrokerId(2), address(2));
     assert_eq!(step_at(&mut pre_online, 60_000, 0), "Log 1");
-    assert!(pre_online.needs_source_log());
+    assert!(pre_online.needs_source_log(), "slave 1 may become the source, so its log must not be empty");
     pre_online.on_response(Moment(60_000), Err("it has nothing".to_owned()));
     assert_eq!(step_at(&mut pre_online, 61_000, 0), "Log 2");
-    pre_online.on_response(Moment(61_000), longer(900));
+    pre_online.on_response(Moment(61_000), longer_log(900));
     let mut now = 61_000;
     for _ in 0..5 {
         assert_eq!(step_at(&mut pre_online, now, 400), format!("Some({})", now + 10_000));
         assert_eq!(step_at(&mut pre_online, now + 10_000, 400), format!("Some({})", now + 11_000));
         now += 11_000;
         if step_at(&mut pre_online, now, 400) == "Log 1" {
-            assert!(!pre_online.needs_source_log());
+            assert!(!pre_online.needs_source_log(), "slave 2 is the source, so the log of slave 1 may be empty");
             pre_online.on_response(Moment(now), Ok(None));
             assert_eq!(step_at(&mut pre_online, now, 400), "Log 2");
         }
-        pre_online.on_response(Moment(now), longer(900));
+        pre_online.on_response(Moment(now), longer_log(900));
     }
     assert_eq!(pre_online.resync_source(), Some(BrokerId(2)));
 
@@ -228,7 +229,7 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     assert_eq!(step_at(&mut restarted, 60_000, 400), "None");
     restarted.on_handshake(BrokerId(2), address(2));
     assert_eq!(step_at(&mut restarted, 60_000, 400), "Log 2");
-    restarted.on_response(Moment(60_000), longer(900));
+    restarted.on_response(Moment(60_000), longer_log(900));
     assert_eq!([step_at(&mut restarted, 60_000, 899), step_at(&mut restarted, 60_000, 900)], ["Some(70000)", "Lead"]);
 }
 
@@ -246,9 +247,9 @@ fn progress_resets_the_stall_count() {
         assert!(matches!(step(&mut pre_online, now, end), Step::Query { query: PreOnlineQuery::Log, .. }), "{round}");
         pre_online.on_response(Moment(now), Ok(Some(PhysicalOffset(100))));
         let _wait_step = step(&mut pre_online, now, end);
-        let grown = if round < 3 { end + 1 } else { end };
-        let _wait_step = step(&mut pre_online, now, grown);
-        let _step_after_stall = step(&mut pre_online, now + LINK_TIMEOUT_MILLIS, grown);
+        let new_end = if round < 3 { end + 1 } else { end };
+        let _wait_step = step(&mut pre_online, now, new_end);
+        let _step_after_stall = step(&mut pre_online, now + LINK_TIMEOUT_MILLIS, new_end);
         now += LINK_TIMEOUT_MILLIS + RETRY_MILLIS;
     }
     assert_eq!(step(&mut pre_online, now, 40), Step::Lead);

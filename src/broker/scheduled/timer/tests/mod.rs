@@ -24,14 +24,14 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::store::ReadMode;
 
-const SLAVE: &str = "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true";
+const SLAVE_CONFIG: &str = "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true";
 const REVIVE_TOPIC: &str = "rmq_sys_REVIVE_LOG_c";
 const DAY_MILLIS: i64 = 86_400_000;
 
 /// Adds a timer to the slave's commit log as if it were replicated from the master.
 fn replicate_timer(slave: &mut TestBroker, topic: &str, delay: i64, extra_properties: &[(&str, &str)]) {
-    let slot = START.plus(delay).to_string();
-    let timer_properties = [(key::REAL_TOPIC, topic), (key::REAL_QUEUE_ID, "0"), (key::TIMER_OUT_MS, &slot)];
+    let due_time = START.plus(delay).to_string();
+    let timer_properties = [(key::REAL_TOPIC, topic), (key::REAL_QUEUE_ID, "0"), (key::TIMER_OUT_MS, &due_time)];
     let timer_properties = properties::from_pairs(timer_properties.into_iter().chain(extra_properties.iter().copied()));
     slave.append_as_replicated(system_message(
         WHEEL_TIMER,
@@ -66,22 +66,24 @@ fn java_accepts_checkpoint(slave: &mut TestBroker, delivered_until_millis: i64) 
     on_checkpoint_response(&mut slave.machine.core.schedule, &command(0, &[], java_checkpoint.encode()));
     (0..3).for_each(|_| slave.advance_millis(10_000));
     let response = slave.call(request::GET_TIMER_CHECK_POINT, &[], "").body.to_bytes();
+    // A Java master adopts a checkpoint whose version is at least that of its own.
     java_checkpoint.version <= TimerCheckpoint::decode(&response).unwrap().0.version
 }
 
 #[test]
 fn slave_steps_down_once_its_checkpoint_covers_all_deliveries() {
-    let mut slave = TestBroker::with_config(SLAVE);
+    let mut slave = TestBroker::with_config(SLAVE_CONFIG);
     [1_000, 3_000].into_iter().for_each(|delay| replicate_timer(&mut slave, "t", delay, &[]));
     slave.handle_event(Event::MembersUpdated(Members([(BrokerId(1), "127.0.0.1:10911".to_owned())].into())));
     // Advances time and returns the continuation (`then`) of each escape that began. `Event::Escaped` completes one.
-    let escapes = |slave: &mut TestBroker, seconds| {
+    let advance_and_take_escapes = |slave: &mut TestBroker, seconds| {
         (0..seconds).for_each(|_| slave.advance_millis(1_000));
-        let then = |action| if let Action::Escape { then, .. } = action { Some(then) } else { None };
-        std::mem::take(&mut slave.recorded_actions).into_iter().filter_map(then).collect::<Vec<_>>()
+        let continuation = |action| if let Action::Escape { then, .. } = action { Some(then) } else { None };
+        std::mem::take(&mut slave.recorded_actions).into_iter().filter_map(continuation).collect::<Vec<_>>()
     };
-    let then = escapes(&mut slave, 2).remove(0);
+    let then = advance_and_take_escapes(&mut slave, 2).remove(0);
     assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 2, "an escape is in flight");
+    // Hold back the store's jobs, so that the timer wheel cannot record the delivery.
     slave.store_jobs_enabled = false;
     slave.handle_event(Event::Escaped { then, result: Ok(()) });
     assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 2, "the timer wheel has not received the progress yet");
@@ -89,7 +91,7 @@ fn slave_steps_down_once_its_checkpoint_covers_all_deliveries() {
     slave.advance_millis(0);
     assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 0);
     // The slave leaves the second timer to its master, but resumes delivery when no master has appeared after 10 s.
-    assert_eq!([9, 3].map(|seconds| escapes(&mut slave, seconds).len()), [0, 1], "the slave pauses, then resumes");
+    assert_eq!([9, 3].map(|seconds| advance_and_take_escapes(&mut slave, seconds).len()), [0, 1], "the slave pauses, then resumes");
 }
 
 #[test]
@@ -103,7 +105,7 @@ fn java_ignores_checkpoint_of_a_replica_that_may_lack_pending_timers() {
         master.produce("t", 1, &"x".repeat(2_000), "");
     }
     master.produce("t", 0, "seen", "TIMER_DELAY_SEC\u{1}3");
-    let (mut slave, mut at) = (TestBroker::with_config(SLAVE), second_file);
+    let (mut slave, mut at) = (TestBroker::with_config(SLAVE_CONFIG), second_file);
     slave.machine.store.follow_master();
     while let Some(record) = master.machine.store.view().record_at(at, ReadMode::Blocking).unwrap() {
         at = slave.machine.store.append_raw(at, record, START).unwrap();
@@ -120,7 +122,7 @@ fn java_ignores_checkpoint_of_a_replica_that_may_lack_pending_timers() {
 #[test]
 fn java_master_adopts_checkpoint_only_after_delivering_the_timers_that_the_slave_skipped() {
     for (topic, expected) in [("t", [true; 3]), (REVIVE_TOPIC, [false, false, true])] {
-        let mut slave = TestBroker::with_config(SLAVE);
+        let mut slave = TestBroker::with_config(SLAVE_CONFIG);
         replicate_timer(&mut slave, topic, 2_000, &[]);
         replicate_timer(&mut slave, "t", DAY_MILLIS, &[]);
         act_as_master(&mut slave);
@@ -130,7 +132,7 @@ fn java_master_adopts_checkpoint_only_after_delivering_the_timers_that_the_slave
 
 #[test]
 fn promoted_slave_delivers_skipped_timers_without_duplicates() {
-    let mut slave = TestBroker::with_config(SLAVE);
+    let mut slave = TestBroker::with_config(SLAVE_CONFIG);
     for (topic, delay) in
         [("t", 1_000), (REVIVE_TOPIC, 2_000), ("t", 2_000), ("t", 3_000), (REVIVE_TOPIC, 4_000), ("u", 12_000)]
     {
@@ -147,15 +149,16 @@ fn promoted_slave_delivers_skipped_timers_without_duplicates() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the test reads a file as Java does")]
 fn timer_rolled_by_java_has_one_pending_timer_log_unit() {
-    let mut slave = TestBroker::with_config(&format!("{SLAVE}\nmappedFileSizeTimerLog = 1024"));
+    let mut slave = TestBroker::with_config(&format!("{SLAVE_CONFIG}\nmappedFileSizeTimerLog = 1024"));
     // Java *rolls* a timer that is beyond the range of its wheel: it stores the message again with a higher
     // TIMER_ROLL_TIMES. Each tuple is (message id, roll count), and gets one unit (entry) in Java's timer log.
-    for (id, rolled) in [("a", None), ("b", None), ("a", Some("1")), ("a", Some("2")), ("a", None)] {
+    for (id, roll_count) in [("a", None), ("b", None), ("a", Some("1")), ("a", Some("2")), ("a", None)] {
         let extra_properties: Vec<_> =
-            rolled.map(|times| ("TIMER_ROLL_TIMES", times)).into_iter().chain([("UNIQ_KEY", id)]).collect();
+            roll_count.map(|times| ("TIMER_ROLL_TIMES", times)).into_iter().chain([("UNIQ_KEY", id)]).collect();
         replicate_timer(&mut slave, "t", DAY_MILLIS, &extra_properties);
     }
     slave.advance_millis(1_000);
+    // Shut the store down, so that Java's timer log is on disk.
     drop(slave.machine.store.create_final_job(slave.now).run(&SystemDisk));
     let units = std::fs::read(slave.machine.core.turn.config.store.root.join("timerlog/00000000000000000000")).unwrap();
     // A unit has 52 bytes. Byte 15 is the low byte of its `magic` field, where 1 marks a timer that Java will deliver.
@@ -166,7 +169,7 @@ fn timer_rolled_by_java_has_one_pending_timer_log_unit() {
 
 #[test]
 fn timer_counts_by_topic_are_collected_in_chunks() {
-    let mut slave = TestBroker::with_config(SLAVE);
+    let mut slave = TestBroker::with_config(SLAVE_CONFIG);
     let topics: Vec<String> = (0..=CHUNK_SIZE_MAX).map(|number| format!("t{number:04}")).collect();
     for topic in &topics {
         slave.machine.core.metadata.topics.get_or_create(START, topic, 1, false, 0);
