@@ -10,7 +10,7 @@
 //! `namesrv`, `remoting` and `bench`: code that uses them keeps compiling with later releases. The other modules are
 //! public only for tests and benchmarks. They are hidden from this documentation and may change at any time.
 //!
-//! The path of one message, which is also the order of the modules in `lib.rs`:
+//! The modules on the path of one message:
 //!
 //! ```text
 //! socket -> remoting (bytes -> frames, many per read)
@@ -26,7 +26,7 @@
 //!
 //! ARCHITECTURE.md lists the dependencies that are allowed between modules.
 
-// On other systems the library is empty, so that the message in main.rs is the only error of a build.
+// On systems other than Linux, the library is empty, so that a build fails only with the explanation in main.rs.
 #![cfg(target_os = "linux")]
 
 pub mod cli;

@@ -25,6 +25,7 @@ pub struct GroupSettings {
 }
 
 impl GroupSettings {
+    /// Returns a copy of `config` with these settings applied.
     fn applied_to(&self, config: &SubscriptionGroupConfig) -> SubscriptionGroupConfig {
         SubscriptionGroupConfig {
             retry_max_times: self.max_retries.unwrap_or(config.retry_max_times),
@@ -47,6 +48,7 @@ impl AdminClient {
     /// The request fails.
     pub async fn group_configs(&self, broker: &Broker) -> Result<BTreeMap<String, SubscriptionGroupConfig>, Error> {
         let mut query = command(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, |_| ());
+        // Allow a compressed response, because the table may be too large for one frame.
         oversized::accept_compression(&mut query);
         Ok(self.call_json::<SubscriptionGroupTable>(broker, query).await?.subscription_group_table)
     }

@@ -94,6 +94,7 @@ pub struct TopicSettings {
 }
 
 impl TopicSettings {
+    /// Returns a copy of `config` with these settings applied.
     fn applied_to(&self, config: &TopicConfig) -> TopicConfig {
         let mut attributes = config.attributes.clone();
         attributes.extend(self.attributes.clone());
@@ -181,7 +182,8 @@ fn new_topic(name: String, brokers: Vec<TopicOnBroker>) -> Topic {
 }
 
 impl AdminClient {
-    /// Returns all topics, sorted by name. System, retry and dead letter topics are included only on request.
+    /// Returns all topics, sorted by name. System, retry and dead letter topics are included only with
+    /// `include_internal`.
     ///
     /// # Errors
     /// No NameServer responds, no broker is registered, or the query fails on every broker.
@@ -205,7 +207,7 @@ impl AdminClient {
         configs.retain(|name, _| include_internal || !is_internal(name, broker));
         let topics = configs.into_iter().map(|(name, config)| async move {
             // The topic may have been deleted since it was listed.
-            let on_broker = none_if(response::TOPIC_NOT_EXIST, self.describe(broker, config).await)?;
+            let on_broker = none_if(response::TOPIC_NOT_EXIST, self.describe_topic_on(broker, config).await)?;
             Ok(on_broker.map(|on_broker| (name, on_broker)))
         });
         Ok(try_concurrently(topics.collect()).await?.into_iter().flatten().collect())
@@ -217,7 +219,7 @@ impl AdminClient {
     /// No NameServer responds, or the topic does not exist.
     pub async fn topic(&self, topic: &str) -> Result<Partial<Topic>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, &Scope::default()).await?;
-        let describe = |broker| async move { self.describe(broker, self.topic_config(broker, topic).await?).await };
+        let describe = |broker| async move { self.describe_topic_on(broker, self.topic_config(broker, topic).await?).await };
         let brokers = successes(concurrently(brokers.iter().map(describe).collect()).await, &mut errors);
         Ok(Partial { value: new_topic(topic.to_owned(), brokers), errors })
     }
@@ -248,6 +250,7 @@ impl AdminClient {
     /// No NameServer responds.
     pub async fn topic_names(&self) -> Result<BTreeSet<String>, Error> {
         let query = command(request::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, |_| ());
+        // If the NameServers disagree, use the longest list.
         Ok(self.query_namesrvs(&query, |list: &TopicList| list.topic_list.len()).await?.topic_list)
     }
 
@@ -267,7 +270,7 @@ impl AdminClient {
         self.call_json(broker, command(request::GET_TOPIC_CONFIG, |ext| TopicRequest { topic }.encode(ext))).await
     }
 
-    async fn describe(&self, broker: &Broker, config: TopicConfig) -> Result<TopicOnBroker, Error> {
+    async fn describe_topic_on(&self, broker: &Broker, config: TopicConfig) -> Result<TopicOnBroker, Error> {
         let (queues, put_rate) = self.queue_ranges(broker, &config.topic_name).await?;
         Ok(TopicOnBroker {
             broker: broker.name.clone(),
@@ -394,7 +397,8 @@ impl AdminClient {
                     queues.broker_name == applied.broker
                         && settings.read_queues.is_none_or(|count| count == queues.read_queue_nums)
                         && settings.write_queues.is_none_or(|count| count == queues.write_queue_nums)
-                        // A broker whose own permission is restricted registers its topics with fewer permissions.
+                        // Accept a subset of the requested permissions, because a broker removes those that its
+                        // `brokerPermission` lacks when it registers a topic.
                         && settings.permission.is_none_or(|permission| queues.perm & !permission == 0)
                 })
             })

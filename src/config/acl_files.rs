@@ -26,16 +26,16 @@ impl BrokerAccess {
     }
 }
 
-/// Adds the YAML files below `dir` to `found`, recursively. `seen` counts the directory entries visited so far.
-fn find_yaml_files(disk: &dyn Disk, dir: &Path, found: &mut Vec<PathBuf>, seen: &mut usize) -> Result<(), String> {
+/// Adds the YAML files below `dir` to `found`, recursively. `entry_count` counts the directory entries visited so far.
+fn find_yaml_files(disk: &dyn Disk, dir: &Path, found: &mut Vec<PathBuf>, entry_count: &mut usize) -> Result<(), String> {
     for entry in disk.list(dir).map_err(|error| format!("{} cannot be listed: {error}", dir.display()))? {
-        *seen += 1;
-        if *seen > ENTRIES_MAX {
+        *entry_count += 1;
+        if *entry_count > ENTRIES_MAX {
             return Err(format!("acl.directory has more than {ENTRIES_MAX} entries"));
         }
         let path = dir.join(&entry.name);
         if entry.is_dir {
-            find_yaml_files(disk, &path, found, seen)?;
+            find_yaml_files(disk, &path, found, entry_count)?;
         } else if path.extension().is_some_and(|extension| extension == "yml" || extension == "yaml") {
             found.push(path);
         }

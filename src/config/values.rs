@@ -91,7 +91,7 @@ impl Values {
         shown.map(|(key, entry)| ((*key).to_owned(), entry.value.to_string())).collect()
     }
 
-    /// Returns the location of `key`, or that of the table if the key is not set.
+    /// Returns where `key` is set in the configuration, or where the table starts if the key is not set.
     pub fn location(&self, key: &str) -> SourceLocation {
         let entry = self.entries.get(key).and_then(|entry| entry.location.as_ref());
         entry.unwrap_or(&self.location).clone()
@@ -217,8 +217,8 @@ impl Values {
         }
     }
 
-    /// Panics because the key table and the code that reads it disagree. A test guards against this by reading every
-    /// key at its bounds.
+    /// Panics because the key's definition in `config/keys` and the code that reads the key disagree about its type. A
+    /// test guards against this by reading every key with its smallest and largest value.
     fn panic_wrong_kind(&self, key: &str, value: &Value) -> ! {
         panic!("{key} of {} is {value:?}", self.section.title());
     }

@@ -25,7 +25,7 @@ pub enum OpenError {
     /// The Controller's state file is corrupt.
     #[error("{} is corrupt ({reason}): delete it, and the Controller copies the state from the other members of its group", path.display())]
     Corrupt {
-        /// The file.
+        /// The state file.
         path: PathBuf,
         /// A description of the corruption.
         reason: String,
@@ -43,7 +43,7 @@ pub enum OpenError {
     #[error("{} belongs to a group of {members}: controllerDLegerPeers may give them other addresses, but not name \
          other members", path.display())]
     MembershipMismatch {
-        /// The file.
+        /// The state file.
         path: PathBuf,
         /// The members recorded in the file.
         members: String,

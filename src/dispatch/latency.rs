@@ -16,16 +16,16 @@ pub const LATENCY_BOUNDS_MICROS: [u64; 15] = [
     3_000_000,
 ];
 
-/// Maps response codes to the reason label of a rejected send; any other code maps to [`OTHER_REFUSAL`]. A send that
-/// was stored but not flushed or replicated in time does not count as rejected.
-const REFUSALS: [(&str, &[i32]); 5] = [
+/// Maps response codes to the reason label of a rejected send; any other code maps to [`OTHER_REJECTION_REASON`]. A
+/// send that was stored but not flushed or replicated in time does not count as rejected.
+const REJECTION_REASONS: [(&str, &[i32]); 5] = [
     ("busy", &[response::SYSTEM_BUSY]),
     ("not_available", &[response::SERVICE_NOT_AVAILABLE]),
     ("not_permitted", &[response::NO_PERMISSION]),
     ("illegal", &[response::MESSAGE_ILLEGAL, response::INVALID_PARAMETER]),
     ("no_topic", &[response::TOPIC_NOT_EXIST]),
 ];
-const OTHER_REFUSAL: &str = "failed";
+const OTHER_REJECTION_REASON: &str = "failed";
 /// The response codes of a send whose message was stored.
 const STORED_CODES: [i32; 4] =
     [response::SUCCESS, response::FLUSH_DISK_TIMEOUT, response::SLAVE_NOT_AVAILABLE, response::FLUSH_SLAVE_TIMEOUT];
@@ -134,24 +134,24 @@ pub struct Latencies {
 }
 
 impl Latencies {
-    pub(super) fn record(&self, rpc: RpcLabels, latency: Duration) {
-        if let Some(histogram) = self.histograms.read().unwrap_or_else(PoisonError::into_inner).get(&rpc) {
+    pub(super) fn record(&self, labels: RpcLabels, latency: Duration) {
+        if let Some(histogram) = self.histograms.read().unwrap_or_else(PoisonError::into_inner).get(&labels) {
             return histogram.record(latency);
         }
-        self.histograms.write().unwrap_or_else(PoisonError::into_inner).entry(rpc).or_default().record(latency);
+        self.histograms.write().unwrap_or_else(PoisonError::into_inner).entry(labels).or_default().record(latency);
     }
 
     /// Returns the number of rejected sends by reason.
     #[must_use]
     pub fn refused_sends(&self) -> BTreeMap<&'static str, u64> {
-        let mut refused: BTreeMap<_, _> = REFUSALS.into_iter().map(|(reason, _)| (reason, 0)).collect();
-        refused.insert(OTHER_REFUSAL, 0);
-        for (rpc, histogram) in self.all() {
+        let mut refused: BTreeMap<_, _> = REJECTION_REASONS.into_iter().map(|(reason, _)| (reason, 0)).collect();
+        refused.insert(OTHER_REJECTION_REASON, 0);
+        for (labels, histogram) in self.all() {
             // Sends are the requests that need a writable broker.
-            let is_send = Port::Broker.policy(rpc.request).is_some_and(|policy| policy.needs == Requirement::Write);
-            if is_send && !STORED_CODES.contains(&rpc.response) {
-                let reason = REFUSALS.into_iter().find(|(_, codes)| codes.contains(&rpc.response));
-                *refused.entry(reason.map_or(OTHER_REFUSAL, |(reason, _)| reason)).or_default() +=
+            let is_send = Port::Broker.policy(labels.request).is_some_and(|policy| policy.needs == Requirement::Write);
+            if is_send && !STORED_CODES.contains(&labels.response) {
+                let reason = REJECTION_REASONS.into_iter().find(|(_, codes)| codes.contains(&labels.response));
+                *refused.entry(reason.map_or(OTHER_REJECTION_REASON, |(reason, _)| reason)).or_default() +=
                     histogram.counts().iter().sum::<u64>();
             }
         }
@@ -162,7 +162,7 @@ impl Latencies {
     #[must_use]
     pub fn all(&self) -> Vec<(RpcLabels, Arc<LatencyHistogram>)> {
         let histograms = self.histograms.read().unwrap_or_else(PoisonError::into_inner);
-        histograms.iter().map(|(rpc, histogram)| (*rpc, Arc::clone(histogram))).collect()
+        histograms.iter().map(|(labels, histogram)| (*labels, Arc::clone(histogram))).collect()
     }
 }
 
@@ -184,9 +184,9 @@ mod tests {
         let actual: Vec<_> = latencies
             .all()
             .into_iter()
-            .map(|(rpc, histogram)| {
+            .map(|(labels, histogram)| {
                 (
-                    (rpc.request_name(), rpc.response_name(), rpc.result.label(), rpc.long_polling),
+                    (labels.request_name(), labels.response_name(), labels.result.label(), labels.long_polling),
                     histogram.counts(),
                     histogram.sum_micros(),
                 )
@@ -203,9 +203,9 @@ mod tests {
         check(10, SUCCEEDED, Duration::from_micros(1_001), ("SEND_MESSAGE", "SUCCESS", "success", false), 3);
         let oneway = RequestOutcome { oneway: true, ..SUCCEEDED };
         check(15, oneway, Duration::from_millis(50), ("UPDATE_CONSUMER_OFFSET", "SUCCESS", "oneway", false), 8);
-        let given_up = RequestOutcome { response: 1, given_up: true, ..SUCCEEDED };
+        let dropped = RequestOutcome { response: 1, given_up: true, ..SUCCEEDED };
         let failed = ("SEND_MESSAGE", "SYSTEM_ERROR", "process_request_failed", false);
-        check(10, given_up, Duration::from_secs(3), failed, 14);
+        check(10, dropped, Duration::from_secs(3), failed, 14);
         let long_poll = RequestOutcome { response: 19, suspended: true, ..SUCCEEDED };
         check(11, long_poll, Duration::from_secs(15), ("PULL_MESSAGE", "PULL_NOT_FOUND", "success", true), 15);
         check(

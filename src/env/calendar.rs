@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, Datelike, Local, TimeZone, Timelike};
 
-fn local(millis: i64) -> Option<DateTime<Local>> {
+fn local_time(millis: i64) -> Option<DateTime<Local>> {
     Local.timestamp_millis_opt(millis).single()
 }
 
@@ -10,17 +10,17 @@ fn local(millis: i64) -> Option<DateTime<Local>> {
 /// midnight.
 #[must_use]
 pub fn local_day(millis: i64) -> i64 {
-    local(millis).map_or(0, |time| i64::from(time.num_days_from_ce()))
+    local_time(millis).map_or(0, |time| i64::from(time.num_days_from_ce()))
 }
 
 /// Returns the local hour of the day, 0 to 23, at `millis` since the Unix epoch.
 #[must_use]
 pub fn local_hour(millis: i64) -> u32 {
-    local(millis).map_or(0, |time| time.hour())
+    local_time(millis).map_or(0, |time| time.hour())
 }
 
 /// Formats `millis` since the Unix epoch as local time, in Java's pattern `yyyyMMddHHmmssSSS`.
 #[must_use]
 pub fn local_timestamp(millis: i64) -> String {
-    local(millis).map_or_else(|| format!("{millis:017}"), |time| time.format("%Y%m%d%H%M%S%3f").to_string())
+    local_time(millis).map_or_else(|| format!("{millis:017}"), |time| time.format("%Y%m%d%H%M%S%3f").to_string())
 }

@@ -54,7 +54,7 @@ impl NetworkAddresses {
         Ok(NetworkAddresses(addresses))
     }
 
-    /// Parses the form in which a registration carries the addresses, which is the one that `Display` writes.
+    /// Parses the addresses in the header of a registration. `Display` writes the same format.
     ///
     /// # Errors
     /// See [`NetworkError`].

@@ -12,8 +12,8 @@ use super::Error;
 /// The number of bytes that a connection may always hold, even if the budget is exhausted.
 const GUARANTEED_BYTES: usize = 64 * 1024;
 
-/// How many small streamed responses a connection may have queued without being charged for them. This lets a
-/// transaction check-back through while large messages fill the connection's account.
+/// How many small streamed responses a connection may have queued without being charged for them. A transaction check
+/// can thus reach a producer even while large messages fill the connection's account.
 const SMALL_RESPONSES_MAX: usize = 32;
 
 /// A byte limit shared by all connections, and the bytes that they hold in total. `limit_name` is the configuration key
@@ -21,13 +21,13 @@ const SMALL_RESPONSES_MAX: usize = 32;
 pub(super) struct Budget {
     limit_name: &'static str,
     limit: usize,
-    held: AtomicUsize,
+    held_bytes: AtomicUsize,
 }
 
 /// One connection's usage of a `Budget`.
 pub(super) struct Account {
     budget: Arc<Budget>,
-    held: AtomicUsize,
+    held_bytes: AtomicUsize,
     uncharged_small_buffers: AtomicUsize,
 }
 
@@ -39,19 +39,19 @@ pub(super) struct Charge {
 
 impl Budget {
     pub(super) fn new(limit_name: &'static str, limit: usize) -> Arc<Budget> {
-        Arc::new(Budget { limit_name, limit, held: AtomicUsize::new(0) })
+        Arc::new(Budget { limit_name, limit, held_bytes: AtomicUsize::new(0) })
     }
 
     pub(super) fn new_account(self: &Arc<Self>) -> Arc<Account> {
         Arc::new(Account {
             budget: Arc::clone(self),
-            held: AtomicUsize::new(0),
+            held_bytes: AtomicUsize::new(0),
             uncharged_small_buffers: AtomicUsize::new(0),
         })
     }
 
     pub(super) fn held(&self) -> usize {
-        self.held.load(Relaxed)
+        self.held_bytes.load(Relaxed)
     }
 }
 
@@ -71,37 +71,38 @@ impl Account {
     pub(super) fn charge_small_buffer(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
         match self
             .uncharged_small_buffers
-            .fetch_update(Relaxed, Relaxed, |small| (small < SMALL_RESPONSES_MAX).then_some(small + 1))
+            .fetch_update(Relaxed, Relaxed, |count| (count < SMALL_RESPONSES_MAX).then_some(count + 1))
         {
-            Ok(_) => Ok(Bytes::from_owner(SmallBuffer { content, account: Arc::clone(self) })),
+            Ok(_) => Ok(Bytes::from_owner(UnchargedBuffer { content, account: Arc::clone(self) })),
             Err(_) => self.charge_buffer(content),
         }
     }
 
     pub(super) fn held(&self) -> usize {
-        self.held.load(Relaxed)
+        self.held_bytes.load(Relaxed)
     }
 }
 
 impl Charge {
+    /// Adds `bytes` to the charge. Fails if the account would exceed its part of the budget.
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
-        let Account { budget, held, .. } = &*self.account;
-        let (account_total, budget_total) = (held.load(Relaxed) + bytes, budget.held());
+        let Account { budget, held_bytes, .. } = &*self.account;
+        let (account_total, budget_total) = (held_bytes.load(Relaxed) + bytes, budget.held());
         // A message larger than the limit is accepted when nothing else is held. Otherwise it could never be delivered,
         // and would block the messages behind it in its queue forever.
         if budget_total > 0 && account_total > GUARANTEED_BYTES.max(budget.limit.saturating_sub(budget_total)) {
             return Err(Error::Busy(budget.limit_name));
         }
-        held.fetch_add(bytes, Relaxed);
-        budget.held.fetch_add(bytes, Relaxed);
+        held_bytes.fetch_add(bytes, Relaxed);
+        budget.held_bytes.fetch_add(bytes, Relaxed);
         self.bytes += bytes;
         Ok(())
     }
 
     pub(super) fn clear(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
-        self.account.held.fetch_sub(bytes, Relaxed);
-        self.account.budget.held.fetch_sub(bytes, Relaxed);
+        self.account.held_bytes.fetch_sub(bytes, Relaxed);
+        self.account.budget.held_bytes.fetch_sub(bytes, Relaxed);
     }
 
     /// Ties the charge to `content`, so that it is released when the returned buffer is dropped.
@@ -127,18 +128,18 @@ impl AsRef<[u8]> for ChargedBuffer {
     }
 }
 
-struct SmallBuffer {
+struct UnchargedBuffer {
     content: Vec<u8>,
     account: Arc<Account>,
 }
 
-impl AsRef<[u8]> for SmallBuffer {
+impl AsRef<[u8]> for UnchargedBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.content
     }
 }
 
-impl Drop for SmallBuffer {
+impl Drop for UnchargedBuffer {
     fn drop(&mut self) {
         self.account.uncharged_small_buffers.fetch_sub(1, Relaxed);
     }
@@ -151,14 +152,14 @@ mod tests {
     #[test]
     fn a_connection_may_hold_only_as_much_as_it_leaves_free() {
         let budget = Budget::new("the limit", 16 * GUARANTEED_BYTES);
-        let take_all = |_| {
+        let fill_new_account = |_| {
             let account = budget.new_account();
             std::iter::from_fn(|| account.charge_buffer(vec![0; GUARANTEED_BYTES]).ok()).collect()
         };
-        let taken: [Vec<Bytes>; 6] = std::array::from_fn(take_all);
+        let buffers_by_account: [Vec<Bytes>; 6] = std::array::from_fn(fill_new_account);
         // Each connection gets half of what is left, and at least its one guaranteed buffer.
-        assert_eq!(taken.each_ref().map(Vec::len), [8, 4, 2, 1, 1, 1]);
-        drop(taken);
+        assert_eq!(buffers_by_account.each_ref().map(Vec::len), [8, 4, 2, 1, 1, 1]);
+        drop(buffers_by_account);
         assert_eq!(budget.held(), 0);
     }
 

@@ -17,8 +17,9 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 /// Maximum number of messages waiting for the hard state to be saved. A group has fewer members than this.
 const AWAITING_SAVE_MAX: usize = 64;
 
-/// For how long after its start a member with an empty log needs the pre-votes of all voters instead of a majority (see
-/// `bootstrap_until`), as a multiple of the maximum election timeout.
+/// The length of the bootstrap period after a member's start, as a multiple of the maximum election timeout. During
+/// this period, a member with an empty log needs the pre-votes of all voters, not just a majority (see
+/// `bootstrap_until`).
 const BOOTSTRAP_ELECTION_TIMEOUTS: i64 = 5;
 
 /// Highest term that is accepted from a peer. The limit keeps `Term::next` from overflowing.
@@ -49,7 +50,7 @@ pub struct Raft {
     pub(super) me: MemberId,
     /// The current hard state, which the member obeys even before it is saved.
     pub(super) hard_state: HardState,
-    /// The hard state on disk. The member makes a promise only once the state behind it is saved here. The saved
+    /// The hard state on disk. The member makes a promise only once the state on which it depends is saved. The saved
     /// membership is the one in effect.
     pub(super) saved_hard_state: HardState,
     /// The hard state that is being written, if a save is in progress.
@@ -77,8 +78,8 @@ pub struct Raft {
     /// Progress in recovering from a suspected loss of acknowledged log data (`log_loss.rs`).
     pub(super) recovery: LogLossRecovery,
     pub(super) has_disk_failed: bool,
-    /// Whether the disk has space for more log data. The member reports this to the leader, which uses it to choose a
-    /// successor.
+    /// Whether the disk has space for more log data. The member reports this to the leader, which uses it to choose the
+    /// target of a leadership transfer.
     pub(super) has_disk_space: bool,
     pub(super) rng: SplitMix64,
     reported_role: ReportedRole,
@@ -110,9 +111,9 @@ impl Raft {
             false => rng.between(options.election_min_millis, options.election_max_millis),
         };
         let bootstrap_until = now.plus(BOOTSTRAP_ELECTION_TIMEOUTS * options.election_max_millis);
-        // A member whose data directory is new or was emptied may have forgotten its votes. It may have voted for a
-        // newer leader, so it ignores all heartbeats at first. Otherwise its acknowledgements could help a deposed
-        // leader to keep a majority.
+        // A member whose data directory is new or was emptied may have forgotten its votes. It therefore ignores all
+        // heartbeats during the bootstrap period. Otherwise its acknowledgements could help a deposed leader to keep a
+        // majority, although the member has already voted for a newer leader.
         let has_lost_state = hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
             && hard_state.membership.id.term == Term(0);
         let ignore_leaders_until = has_lost_state.then_some(bootstrap_until);
@@ -298,20 +299,18 @@ impl Raft {
             Message::PreVote { term, log: candidate_log, membership } => {
                 self.on_pre_vote(now, from, term, (candidate_log, log), membership)
             }
-            // `asked` is the term for which the pre-vote was requested.
-            Message::PreVoteAnswer { term, asked, granted, membership } => {
-                self.on_pre_vote_response(now, from, (term, asked, granted), membership, log);
+            Message::PreVoteAnswer { term, asked: requested_term, granted, membership } => {
+                self.on_pre_vote_response(now, from, (term, requested_term, granted), membership, log);
             }
-            // `takes_over` is set if the election is part of a leadership transfer.
-            Message::Vote { term, log: candidate_log, membership, takes_over } => {
-                self.on_vote_request(now, from, (term, takes_over), (candidate_log, log), membership);
+            Message::Vote { term, log: candidate_log, membership, takes_over: is_leadership_transfer } => {
+                self.on_vote_request(now, from, (term, is_leadership_transfer), (candidate_log, log), membership);
             }
             Message::VoteAnswer { term, granted } => self.on_vote_response(now, from, term, granted),
-            Message::Heartbeat { term, sent, committed, membership } => {
-                self.on_heartbeat(now, from, (term, sent, committed), membership);
+            Message::Heartbeat { term, sent: sent_at, committed, membership } => {
+                self.on_heartbeat(now, from, (term, sent_at, committed), membership);
             }
-            Message::HeartbeatAnswer { term, sent, membership, has_room: has_disk_space } => {
-                self.on_heartbeat_response(now, from, (term, sent), (membership, has_disk_space))
+            Message::HeartbeatAnswer { term, sent: sent_at, membership, has_room: has_disk_space } => {
+                self.on_heartbeat_response(now, from, (term, sent_at), (membership, has_disk_space))
             }
             Message::TakeOver { term } => self.on_take_over(now, from, term, log),
         }
@@ -367,7 +366,8 @@ impl Raft {
         self.outbox.push((to, message));
     }
 
-    /// Sends a message that makes a promise, as soon as the current hard state is on disk.
+    /// Sends a message that makes a promise, as soon as the current hard state is on disk. The message replaces a
+    /// waiting one of the same kind to the same member.
     pub(super) fn send_after_save(&mut self, to: MemberId, message: Message) {
         if self.hard_state == self.saved_hard_state {
             return self.send(to, message);

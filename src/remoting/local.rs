@@ -36,8 +36,8 @@ pub(super) struct Endpoint {
     service: Arc<dyn Service>,
     /// Commands taken from this end's outbox for which the other end has no capacity yet.
     pending: VecDeque<Outgoing>,
-    /// The bytes of the commands delivered to the other end since the last `poll_outbox`. Its next call releases these
-    /// bytes from the memory budget.
+    /// The bytes of the commands delivered to the other end since the last `poll_outbox`. The next `poll_outbox`
+    /// releases these bytes from the memory budget.
     delivered_bytes: usize,
     /// Whether this end has stopped accepting commands, because it is shutting down.
     draining: bool,
@@ -81,8 +81,8 @@ impl LocalConnection {
             if !(caller.poll_outbox(context) && port.poll_outbox(context)) {
                 return Poll::Ready(());
             }
-            let (to_port, to_caller) = (port.receive_from(caller, context), caller.receive_from(port, context));
-            if !to_port && !to_caller {
+            let (has_delivered_to_port, has_delivered_to_caller) = (port.receive_from(caller, context), caller.receive_from(port, context));
+            if !has_delivered_to_port && !has_delivered_to_caller {
                 return Poll::Pending;
             }
         }
@@ -112,7 +112,8 @@ impl Endpoint {
         }
     }
 
-    /// Takes the work from this end's outbox. Returns `false` if this end has closed.
+    /// Moves the commands in this end's outbox to `pending`, and handles granted reads and shutdown. Returns `false` if
+    /// this end has closed.
     fn poll_outbox(&mut self, context: &Context<'_>) -> bool {
         let delivered_bytes = std::mem::take(&mut self.delivered_bytes);
         let work = self.connection.poll_local(delivered_bytes, self.pending.is_empty(), context.waker());
@@ -121,6 +122,7 @@ impl Endpoint {
             // grant lets one such read begin. The send fails only if the process is stopping.
             let _send_result = grant.send(());
         }
+        // This end is shutting down and has nothing left in flight.
         if work.drained {
             self.connection.close_with_reason(CloseReason::Stopped);
         }
@@ -175,7 +177,7 @@ impl Endpoint {
 
 impl Drop for Endpoint {
     fn drop(&mut self) {
-        // A close reason that this end has already recorded takes precedence.
+        // A close reason that this end has already recorded takes precedence over this one.
         let reason = if self.is_serving { CloseReason::Panicked } else { CloseReason::Peer };
         finish_connection(&self.connection, &*self.service, reason);
     }

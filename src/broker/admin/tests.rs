@@ -20,14 +20,14 @@ use crate::protocol::json;
 
 /// Sends a request without a body and asserts the response code and remark.
 fn check(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)], expected: (i32, &str)) {
-    let (got, remark, _) = response_parts(&broker.call(code, fields, ""));
-    assert_eq!((got, remark.as_str()), expected, "{code} {fields:?}");
+    let (response_code, remark, _) = response_parts(&broker.call(code, fields, ""));
+    assert_eq!((response_code, remark.as_str()), expected, "{code} {fields:?}");
 }
 
 /// Sends a request, asserts that it succeeds, and returns the response body.
-fn body(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)]) -> String {
-    let (got, remark, body) = response_parts(&broker.call(code, fields, ""));
-    assert_eq!(got, 0, "{remark}");
+fn successful_body(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)]) -> String {
+    let (response_code, remark, body) = response_parts(&broker.call(code, fields, ""));
+    assert_eq!(response_code, 0, "{remark}");
     body
 }
 
@@ -58,7 +58,7 @@ fn topics_are_validated_as_in_java() {
     check("t", &[("perm", "x")], 1, r#"CreateTopicRequestHeader: the field perm is "x", expected a 32-bit number"#);
     assert!(broker.machine.core.metadata.topics.get("u").is_none());
     let expected = r#"{"attributes":{"message.type":"FIFO"},"order":false,"perm":6,"readQueueNums":2,"topicFilterType":"SINGLE_TAG","topicName":"t","topicSysFlag":0,"writeQueueNums":2}"#;
-    assert_eq!(body(&mut broker, GET_TOPIC_CONFIG, &[("topic", "t")]), expected);
+    assert_eq!(successful_body(&mut broker, GET_TOPIC_CONFIG, &[("topic", "t")]), expected);
 }
 
 #[test]
@@ -101,9 +101,9 @@ fn creation_latency_includes_the_wait_for_the_file_write() {
     broker.metadata_writes_succeed = false;
     broker.call(UPDATE_AND_CREATE_TOPIC_LIST, &[], r#"{"topicConfigList":[{"topicName":"u"}]}"#);
     broker.metadata_writes_succeed = true;
-    let late = broker.send(command(UPDATE_AND_CREATE_TOPIC, &topic_fields("v"), ""));
+    let delayed_request = broker.send(command(UPDATE_AND_CREATE_TOPIC, &topic_fields("v"), ""));
     broker.advance_millis(1_001);
-    assert_eq!(broker.take_response(late).unwrap().code, 0);
+    assert_eq!(broker.take_response(delayed_request).unwrap().code, 0);
     // Each expected row is (what was created, whether it succeeded, latency histogram). `immediate` builds the
     // histogram of creations that took no time.
     let immediate = |buckets| CreationHistogram { buckets, sum_millis: 0 };
@@ -125,12 +125,12 @@ fn deleting_a_topic_removes_its_queues_offsets_and_stats() {
     broker.create_group("g");
     broker.produce("t", 0, "one", "");
     broker.commit_offset("t", "g", 1);
-    assert_eq!(body(&mut broker, QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")]), r#"{"groupList":["g"]}"#);
+    assert_eq!(successful_body(&mut broker, QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")]), r#"{"groupList":["g"]}"#);
     check(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", " ")], (29, "The specified topic is blank."));
     check(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", "b")], (29, "The topic[b] is conflict with system topic."));
     check(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", "t")], (0, ""));
     check(&mut broker, DELETE_TOPIC_IN_BROKER, &[("topic", "t")], (0, ""));
-    assert_eq!(body(&mut broker, QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")]), r#"{"groupList":[]}"#);
+    assert_eq!(successful_body(&mut broker, QUERY_TOPIC_CONSUME_BY_WHO, &[("topic", "t")]), r#"{"groupList":[]}"#);
     assert_eq!(broker.call(GET_TOPIC_STATS_INFO, &[("topic", "t")], "").code, 17);
     assert_eq!(broker.machine.core.turn.view.queue_range("t", QueueId(0)).max, QueueOffset(0));
     assert_eq!(broker.call(VIEW_BROKER_STATS_DATA, &[("statsName", "TOPIC_PUT_NUMS"), ("statsKey", "t")], "").code, 1);
@@ -181,16 +181,16 @@ fn groups_are_validated_queried_and_deleted() {
             "a rejected group must not exist"
         );
     }
-    assert!(body(&mut broker, GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "g")]).contains(r#""retryMaxTimes":3"#));
+    assert!(successful_body(&mut broker, GET_SUBSCRIPTIONGROUP_CONFIG, &[("group", "g")]).contains(r#""retryMaxTimes":3"#));
     broker.create_topic("t");
     broker.commit_offset("t", "g", 1);
     check(&mut broker, DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], (0, ""));
     assert_eq!(
-        body(&mut broker, QUERY_TOPICS_BY_CONSUMER, &[("group", "g")]),
+        successful_body(&mut broker, QUERY_TOPICS_BY_CONSUMER, &[("group", "g")]),
         r#"{"brokerAddr":"127.0.0.1:10911","topicList":["t"]}"#
     );
     check(&mut broker, DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g"), ("cleanOffset", "true")], (0, ""));
-    assert!(body(&mut broker, QUERY_TOPICS_BY_CONSUMER, &[("group", "g")]).ends_with(r#""topicList":[]}"#));
+    assert!(successful_body(&mut broker, QUERY_TOPICS_BY_CONSUMER, &[("group", "g")]).ends_with(r#""topicList":[]}"#));
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn a_group_can_be_forbidden_to_read_a_topic() {
     broker.create_group("g");
     let mut check = |readable: &[(&str, &str)], expected: &str| {
         let fields = [&[("group", "g"), ("topic", "t")], readable].concat();
-        assert_eq!(body(&mut broker, UPDATE_AND_GET_GROUP_FORBIDDEN, &fields), expected);
+        assert_eq!(successful_body(&mut broker, UPDATE_AND_GET_GROUP_FORBIDDEN, &fields), expected);
     };
     let expected_body = |readable: bool| format!(r#"{{"group":"g","readable":{readable},"topic":"t"}}"#);
     check(&[], &expected_body(true));
@@ -230,9 +230,9 @@ fn consume_stats_include_store_timestamps() {
     let ends: Vec<_> =
         stats.offset_table.values().map(|end| (end.min_offset, end.max_offset, end.last_update_timestamp)).collect();
     assert_eq!(ends, [(0, 3, START.0 + 3_000), (0, 0, 0)]);
-    let all = body(&mut broker, GET_BROKER_CONSUME_STATS, &[("isOrder", "false")]);
+    let all = successful_body(&mut broker, GET_BROKER_CONSUME_STATS, &[("isOrder", "false")]);
     assert!(all.contains(r#""totalDiff":1"#), "{all}");
-    let span = body(&mut broker, QUERY_CONSUME_TIME_SPAN, &[("topic", "t"), ("group", "g")]);
+    let span = successful_body(&mut broker, QUERY_CONSUME_TIME_SPAN, &[("topic", "t"), ("group", "g")]);
     assert!(span.contains(&format!(r#""consumeTimeStamp":{}"#, START.0 + 2_000)), "{span}");
 }
 
@@ -244,8 +244,10 @@ fn group_offsets_can_be_cloned_and_correction_offsets_queried() {
     broker.commit_offset("t", "h", 5);
     check(&mut broker, CLONE_GROUP_OFFSET, &[("srcGroup", "g"), ("destGroup", "i")], (0, ""));
     assert_eq!(broker.machine.core.consumption.offsets.get("t", "i", QueueId(0)), Some(QueueOffset(2)));
-    let query_correction = |broker: &mut TestBroker, filtered: &str, compared: &str| {
-        body(broker, QUERY_CORRECTION_OFFSET, &[("topic", "t"), ("filterGroups", filtered), ("compareGroup", compared)])
+    // Queries the smallest offset among the groups that are not excluded. The result is `i64::MAX` if the compared
+    // group is behind that offset.
+    let query_correction = |broker: &mut TestBroker, excluded_groups: &str, compared_group: &str| {
+        successful_body(broker, QUERY_CORRECTION_OFFSET, &[("topic", "t"), ("filterGroups", excluded_groups), ("compareGroup", compared_group)])
     };
     assert_eq!(query_correction(&mut broker, "g,i", "x"), r#"{"correctionOffsets":{"0":5}}"#);
     assert_eq!(query_correction(&mut broker, "g,i", "g"), format!(r#"{{"correctionOffsets":{{"0":{}}}}}"#, i64::MAX));
@@ -263,7 +265,7 @@ fn consume_queue_entries_can_be_queried() {
     broker.create_topic("t");
     broker.produce("t", 1, "one", "");
     let fields = [("topic", "t"), ("queueId", "1"), ("index", "-1"), ("count", "5"), ("consumerGroup", "g")];
-    let response_body = body(&mut broker, QUERY_CONSUME_QUEUE, &fields);
+    let response_body = successful_body(&mut broker, QUERY_CONSUME_QUEUE, &fields);
     assert!(
         response_body.starts_with(
             r#"{"filterData":"g@t is not online!","maxQueueIndex":1,"minQueueIndex":0,"queueData":[{"physicOffset":0,"#
@@ -347,9 +349,9 @@ fn runtime_info_has_every_key_that_admin_tools_read() {
 #[test]
 fn broker_config_updates_are_validated_and_applied() {
     let mut broker = TestBroker::new();
-    let before = body(&mut broker, GET_BROKER_CONFIG, &[]);
+    let before = successful_body(&mut broker, GET_BROKER_CONFIG, &[]);
     assert!(before.contains("\nbrokerPermission=6\n"), "{before}");
-    assert_eq!(body(&mut broker, GET_BROKER_CONFIG, &[]), before, "reading the configuration must not change it");
+    assert_eq!(successful_body(&mut broker, GET_BROKER_CONFIG, &[]), before, "reading the configuration must not change it");
     let mut check = |text: &str, expected: (i32, &str)| {
         let (code, remark, _) = response_parts(&broker.call(UPDATE_BROKER_CONFIG, &[], text));
         assert_eq!((code, remark.as_str()), expected, "{text}");
@@ -368,15 +370,15 @@ fn broker_config_updates_are_validated_and_applied() {
         "the broker must register with the NameServers again"
     );
     assert_eq!(broker.machine.core.registration_info().topics.to_table().topic_config_table["SELF_TEST_TOPIC"].perm, 4);
-    assert!(body(&mut broker, GET_BROKER_CONFIG, &[]).contains("\nbrokerPermission=4\n"));
+    assert!(successful_body(&mut broker, GET_BROKER_CONFIG, &[]).contains("\nbrokerPermission=4\n"));
     let send_with_outdated_route = broker.produce("t", 0, "x", "");
-    assert_eq!(send_with_outdated_route.code, 0);
+    assert_eq!(send_with_outdated_route.code, 0, "a read-only broker still accepts sends to unordered topics");
 }
 
 /// A restarted Java master waits forever for a group member that does not respond to GET_TIMER_CHECK_POINT, and adopts
 /// any checkpoint whose version is not lower than its own. The broker must therefore respond with a checkpoint that
-/// Java never adopts. It has the current time, zero offsets and the state version -1, which is lower than any real
-/// version.
+/// Java never adopts. This checkpoint has the current time, zero offsets and the state version -1, which is lower than
+/// any real version.
 #[test]
 fn the_timer_checkpoint_for_a_java_master_is_empty() {
     let mut broker = TestBroker::new();
@@ -390,13 +392,13 @@ fn the_timer_checkpoint_for_a_java_master_is_empty() {
 fn metadata_tables_are_served_to_slaves_and_tools() {
     let mut broker = TestBroker::new();
     broker.commit_offset("t", "g", 3);
-    assert!(body(&mut broker, GET_ALL_CONSUMER_OFFSET, &[]).contains(r#""t@g":{"0":3}"#));
-    assert!(body(&mut broker, GET_ALL_DELAY_OFFSET, &[]).contains(r#""offsetTable":{}"#));
-    assert_eq!(body(&mut broker, GET_ALL_MESSAGE_REQUEST_MODE, &[]), r#"{"messageRequestModeMap":{}}"#);
+    assert!(successful_body(&mut broker, GET_ALL_CONSUMER_OFFSET, &[]).contains(r#""t@g":{"0":3}"#));
+    assert!(successful_body(&mut broker, GET_ALL_DELAY_OFFSET, &[]).contains(r#""offsetTable":{}"#));
+    assert_eq!(successful_body(&mut broker, GET_ALL_MESSAGE_REQUEST_MODE, &[]), r#"{"messageRequestModeMap":{}}"#);
     let unversioned = r#""dataVersion":{"counter":0,"stateVersion":-1,"timestamp":0}"#;
-    assert_eq!(body(&mut broker, GET_TIMER_METRICS, &[]), format!(r#"{{{unversioned},"timingCount":{{}}}}"#));
-    assert!(body(&mut broker, GET_BROKER_HA_STATUS, &[]).contains(r#""master":true"#));
-    let system = body(&mut broker, GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[]);
+    assert_eq!(successful_body(&mut broker, GET_TIMER_METRICS, &[]), format!(r#"{{{unversioned},"timingCount":{{}}}}"#));
+    assert!(successful_body(&mut broker, GET_BROKER_HA_STATUS, &[]).contains(r#""master":true"#));
+    let system = successful_body(&mut broker, GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[]);
     for topic in ["TBW102", r#""b""#, r#""c""#, "rmq_sys_SYNC_BROKER_MEMBER_b"] {
         assert!(system.contains(topic), "{system}");
     }
@@ -463,14 +465,15 @@ fn consumer_status_is_collected_from_group_members() {
     let client_response = |client: &str, code: i32, body: &str| {
         (client.into(), Command { code, body: body.to_owned().into_bytes().into(), ..Command::default() })
     };
-    let all = vec![
+    // The merged status omits a client that responds with an error or with a malformed body.
+    let responses = vec![
         client_response("client-1", 0, body),
         client_response("client-2", 1, body),
         client_response("client-3", 0, "?"),
     ];
     let expected =
         r#"{"consumerTable":{"client-1":{{"brokerName":"b","queueId":1,"topic":"t"}:7}},"messageQueueTable":{}}"#;
-    assert_eq!(response_parts(&merge_consumer_status(all)), (0, String::new(), expected.to_owned()));
+    assert_eq!(response_parts(&merge_consumer_status(responses)), (0, String::new(), expected.to_owned()));
 }
 
 #[test]
@@ -505,7 +508,8 @@ fn offsets_are_reset_on_the_broker_side() {
     }
     broker.commit_offset("t", "g", 4);
     let time = (START.0 + 2_000).to_string();
-    let reset = |topic, group, queue, offset, time| {
+    // Queue -1 means all queues. Offset -1 means a reset to `time`, and time -1 means the end of the queue.
+    let reset_fields = |topic, group, queue, offset, time| {
         [
             ("topic", topic),
             ("group", group),
@@ -518,38 +522,38 @@ fn offsets_are_reset_on_the_broker_side() {
     check(
         &mut broker,
         INVOKE_BROKER_TO_RESET_OFFSET,
-        &reset("u", "g", "-1", "-1", "0"),
+        &reset_fields("u", "g", "-1", "-1", "0"),
         (
             17,
             "topic[u] not exist, apply first please! Create it with mqadmin updateTopic, or set \
              autoCreateTopicEnable=true",
         ),
     );
-    assert_eq!(broker.call(INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "h", "-1", "-1", "0"), "").code, 26);
-    assert_eq!(broker.call(INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "2", "0", "0"), "").code, 29);
+    assert_eq!(broker.call(INVOKE_BROKER_TO_RESET_OFFSET, &reset_fields("t", "h", "-1", "-1", "0"), "").code, 26);
+    assert_eq!(broker.call(INVOKE_BROKER_TO_RESET_OFFSET, &reset_fields("t", "g", "2", "0", "0"), "").code, 29);
     check(
         &mut broker,
         INVOKE_BROKER_TO_RESET_OFFSET,
-        &reset("t", "g", "0", "6", "0"),
+        &reset_fields("t", "g", "0", "6", "0"),
         (1, "Target offset 6 not in consume queue range [0-4]"),
     );
     let reset_body = |queues: &[(i32, i64)]| {
-        let one =
+        let format_entry =
             |(queue, offset): &(i32, i64)| format!(r#"{{"brokerName":"b","queueId":{queue},"topic":"t"}}:{offset}"#);
-        let table: Vec<_> = queues.iter().map(one).collect();
+        let table: Vec<_> = queues.iter().map(format_entry).collect();
         format!(r#"{{"offsetTable":{{{}}}}}"#, table.join(","))
     };
     assert_eq!(
-        body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "3", "0")),
+        successful_body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset_fields("t", "g", "0", "3", "0")),
         reset_body(&[(0, 3)])
     );
     assert_eq!(broker.machine.core.consumption.offsets.get("t", "g", QueueId(0)), Some(QueueOffset(3)));
     assert_eq!(
-        body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "-1", "-1", &time)),
+        successful_body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset_fields("t", "g", "-1", "-1", &time)),
         reset_body(&[(0, 1), (1, 0)])
     );
     assert_eq!(
-        body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset("t", "g", "0", "-1", "-1")),
+        successful_body(&mut broker, INVOKE_BROKER_TO_RESET_OFFSET, &reset_fields("t", "g", "0", "-1", "-1")),
         reset_body(&[(0, 4)])
     );
 }
@@ -567,21 +571,21 @@ fn connections_are_listed() {
     check(&mut broker, GET_PRODUCER_CONNECTION_LIST, &[("producerGroup", "p")], (1, "the producer group[p] not exist"));
     broker.heartbeat(1, "g", &["t"]);
     let connection = r#"{"clientAddr":"127.0.0.1:40001","clientId":"client-1","language":"JAVA","version":513}"#;
-    let consumers = body(&mut broker, GET_CONSUMER_CONNECTION_LIST, &[("consumerGroup", "g")]);
+    let consumers = successful_body(&mut broker, GET_CONSUMER_CONNECTION_LIST, &[("consumerGroup", "g")]);
     assert!(consumers.starts_with(&format!(r#"{{"connectionSet":[{connection}],"#)), "{consumers}");
-    let producers = body(&mut broker, GET_PRODUCER_CONNECTION_LIST, &[("producerGroup", "p")]);
+    let producers = successful_body(&mut broker, GET_PRODUCER_CONNECTION_LIST, &[("producerGroup", "p")]);
     assert_eq!(producers, format!(r#"{{"connectionSet":[{connection}]}}"#));
-    let table = body(&mut broker, GET_ALL_PRODUCER_INFO, &[]);
+    let table = successful_body(&mut broker, GET_ALL_PRODUCER_INFO, &[]);
     assert!(
         table.starts_with(
             r#"{"data":{"p":[{"clientId":"client-1","language":"JAVA","lastUpdateTimestamp":1700000000000,"#
         ),
         "{table}"
     );
-    let subscription = body(&mut broker, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "g"), ("topic", "t")]);
+    let subscription = successful_body(&mut broker, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "g"), ("topic", "t")]);
     assert!(subscription.contains(r#""subString":"*""#), "{subscription}");
     assert_eq!(
-        body(&mut broker, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "h"), ("topic", "t")]),
+        successful_body(&mut broker, QUERY_SUBSCRIPTION_BY_CONSUMER, &[("group", "h"), ("topic", "t")]),
         r#"{"group":"h","topic":"t"}"#
     );
 }

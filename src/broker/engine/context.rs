@@ -45,8 +45,8 @@ impl Turn {
         Turn { time, view, identity, role, started: time, memory_shortage: None, broker_properties, config }
     }
 
-    /// Checks that the process has memory for a client's request. `creates_entry` returns whether the request would
-    /// create a topic, group or light message queue, and is called only during a shortage.
+    /// Rejects a request that would create a topic, group or light message queue while the process is short of memory.
+    /// `creates_entry` returns whether the request would create one, and is called only during a shortage.
     ///
     /// # Errors
     /// [`Error::LowMemory`].

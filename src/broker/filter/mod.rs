@@ -3,8 +3,8 @@
 //! `sql.rs` caches and applies SQL92 expressions, and `retry.rs` selects the records of a retry topic that a group
 //! receives. Tags are filtered by the store, using the hash in the consume queue.
 //!
-//! Invariant: one read (`budget.rs`) or one batch of requests (`sql.rs`) does a bounded amount of filtering and parsing
-//! before other tasks run.
+//! Invariant: filtering does a bounded amount of work before other tasks run. `budget.rs` limits the filtering in one
+//! read, and `sql.rs` limits the parsing of expressions in one batch of requests.
 
 pub mod budget;
 pub mod retry;

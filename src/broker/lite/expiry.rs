@@ -31,12 +31,13 @@ pub(super) struct SweepSchedule {
     is_running: bool,
 }
 
-/// A queue that a sweep found to be expired. `serial` and `max_offset` are the values that the sweep saw. The first
-/// changes if the queue is recreated, and the second if it receives a message.
+/// A queue that a sweep found to be expired.
 #[derive(Debug)]
 pub(super) struct ExpiredQueue {
     queue: Arc<str>,
-    serial: u64,
+    /// The queue's incarnation number at the time of the sweep. It changes if the queue is recreated.
+    incarnation: u64,
+    /// The queue's max offset at the time of the sweep. It changes if the queue receives a message.
     max_offset: QueueOffset,
 }
 
@@ -54,7 +55,7 @@ struct ExpirySweep {
 impl ExpirySweep {
     /// Iterates over the parent topics whose lite topics expire, each with a cutoff: a lite topic expires if its last
     /// message was stored before that time.
-    fn parents(&self) -> impl Iterator<Item = (&Arc<str>, Millis)> {
+    fn parents_with_cutoffs(&self) -> impl Iterator<Item = (&Arc<str>, Millis)> {
         let parents = self.topics.iter().filter(|(_, config)| attributes::is_parent_topic(config));
         let ttls = parents.map(|(name, config)| (name, attributes::expiration_minutes(config).saturating_mul(60_000)));
         ttls.filter(|(_, ttl)| *ttl > 0).map(|(name, ttl)| (name, self.now.plus(-ttl.max(self.min_ttl_millis))))
@@ -69,16 +70,17 @@ impl Scan for ExpirySweep {
             return Err(ReadError::WouldBlock);
         }
         let mut expired = Vec::new();
-        for (parent, cutoff) in self.parents() {
+        for (parent, cutoff) in self.parents_with_cutoffs() {
             for queue in view.lite_queues(Some(parent)) {
-                let Some(serial) =
+                let Some(incarnation) =
                     view.lite_queue_incarnation(&queue).filter(|_| expired.len() < EXPIRED_PER_SWEEP_MAX)
                 else {
                     continue;
                 };
                 let end = view.queue_range(&queue, LMQ_QUEUE_ID).max;
+                // A queue whose last message no longer exists has no store time (`None`), and expires too.
                 if view.store_time(&queue, LMQ_QUEUE_ID, end + -1, read_mode)? < Some(cutoff) {
-                    expired.push(ExpiredQueue { queue, serial, max_offset: end });
+                    expired.push(ExpiredQueue { queue, incarnation, max_offset: end });
                 }
             }
         }
@@ -96,14 +98,14 @@ impl Lite {
     pub(super) fn start_sweep_if_due(&mut self, context: &mut LiteContext<'_>) {
         let (now, options, view) = (context.turn.time, &context.turn.config.lite, &context.turn.view);
         // `life_millis_min` is `minLiteTTl`, the minimum time to live of a lite topic. No sweep starts until the broker
-        // has also been running for that long.
+        // itself has been running for that long.
         let started_recently = now.steady.since(context.turn.started.steady) < options.life_millis_min;
         if started_recently || now.steady < self.sweeps.next_due || self.sweeps.is_running || context.turn.is_slave() {
             return;
         }
-        // Wait until the store has dispatched the records of earlier masters and all deletion records. Until then, the
-        // sweep could see an old queue that those records delete and recreate, and would expire the new queue in its
-        // place.
+        // Wait until the store has dispatched the records of earlier masters and all deletion records. Those records
+        // may delete and recreate a queue. A sweep that still saw the old queue would then cause the new one to be
+        // deleted.
         if !self.journal.has_dispatched_earlier_records(view)
             || journal::has_undispatched_records(view, LITE_DELETIONS_QUEUE)
         {
@@ -112,9 +114,9 @@ impl Lite {
         self.sweeps.next_due = now.steady.plus(options.sweep_millis);
         let (topics, min_ttl_millis) = (context.catalogue.topics.snapshot(), options.life_millis_min);
         let sweep = ExpirySweep { generation: self.generation, topics, now: now.wall, min_ttl_millis };
-        // Skip the sweep if no parent topic has an expiry time. That check would take the actor too long for a large
-        // topic table, so the sweep then always runs.
-        if sweep.topics.entry_count() > INLINE_ITEMS_MAX || sweep.parents().next().is_some() {
+        // Skip the sweep if no parent topic has an expiry time. With a large topic table, that check would block the
+        // actor for too long, so the sweep runs without it.
+        if sweep.topics.entry_count() > INLINE_ITEMS_MAX || sweep.parents_with_cutoffs().next().is_some() {
             self.sweeps.is_running = true;
             context.effects.push(LiteEffect::Scan(Arc::new(sweep)));
         }
@@ -128,14 +130,14 @@ impl Lite {
         if expired.len() == EXPIRED_PER_SWEEP_MAX {
             self.sweeps.next_due = self.sweeps.next_due.min(turn.time.steady.plus(BACKLOG_PAUSE_MILLIS));
         }
-        expired.retain(|ExpiredQueue { queue, serial, max_offset: end }| {
-            turn.view.lite_queue_incarnation(queue) == Some(*serial)
+        expired.retain(|ExpiredQueue { queue, incarnation, max_offset: end }| {
+            turn.view.lite_queue_incarnation(queue) == Some(*incarnation)
                 && turn.view.next_queue_offset(queue, LMQ_QUEUE_ID) == *end
         });
         if !expired.is_empty() {
             tracing::info!(broker = %turn.identity, count = expired.len(), "lite topics have expired");
             let lines =
-                expired.iter().map(|old| LiteDeletion::Expired { queue: &old.queue, end: old.max_offset }.to_string());
+                expired.iter().map(|entry| LiteDeletion::Expired { queue: &entry.queue, end: entry.max_offset }.to_string());
             journal::write(context, LITE_DELETIONS_QUEUE, lines);
         }
     }

@@ -1,6 +1,6 @@
 //! Acks of ordered pops, which take effect in queue order (Java: `QueueLevelConsumerManager`). A *lease* is the record
-//! of one in-flight message, and to *release* it is to end it. Ordered leases are *pinned*: the committed offset must
-//! not pass them.
+//! of one in-flight message, and to *release* it is to end it. Ordered leases are *pinned*: the group's consumer offset
+//! must not pass them.
 //!
 //! The *head* is the first ordered message in flight. An ack of a later message is deferred: the message stays in
 //! flight, but no longer blocks the queue. When the head is acknowledged, the deferred acks after it take effect. If
@@ -16,6 +16,7 @@ use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, GroupQueue, Lease}
 use crate::protocol::ids::QueueOffset;
 
 impl PopService {
+    /// Returns the checkpoint and the lease of the queue's head, if there is one.
     fn ordered_head(&self, queue: &GroupQueue) -> Option<(&Checkpoint, Lease)> {
         let (_, checkpoint, lease) = self.leases.find(queue, self.leases.cursor(queue)?.pinned().next()?)?;
         checkpoint.key.is_ordered.then_some((checkpoint, lease))
@@ -39,9 +40,9 @@ impl PopService {
         else {
             return false;
         };
-        // The deferred ack is recorded as a new checkpoint for this message alone. It gets a later pop time, so that it
-        // replaces the earlier checkpoint when the revive topic is replayed, and when an acting master hands its
-        // checkpoints over to its master.
+        // The deferred ack is recorded as a new checkpoint for this message alone. Its later pop time makes it replace
+        // the earlier checkpoint wherever both are read: in a replay of the revive topic, and on a master that receives
+        // the checkpoints of an acting master.
         let pop_time = cx.turn.time.wall.max(existing.key.pop_time.plus(1));
         let key = CheckpointKey {
             start: offset,
@@ -65,8 +66,9 @@ impl PopService {
         true
     }
 
-    /// Ends the lease of a message. If it is the head, the deferred acks directly after it take effect, unless the head
-    /// was redelivered after their messages were delivered. Such messages must be consumed again to keep the order.
+    /// Ends the lease of a message. If the message is the head, the deferred acks directly after it take effect too.
+    /// The exception is a message that was delivered before the head's latest delivery: it must be consumed again to
+    /// keep the order.
     pub fn release_in_order(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         let head_delivered_at =
             self.ordered_head(queue).filter(|(_, head)| head.offset == offset).map(|(_, head)| head.delivered_at);
@@ -74,7 +76,7 @@ impl PopService {
         let Some(head_delivered_at) = head_delivered_at else { return };
         while let Some((_, next)) = self
             .ordered_head(queue)
-            .filter(|(existing, next)| existing.is_ack_deferred && next.delivered_at >= head_delivered_at)
+            .filter(|(checkpoint, next)| checkpoint.is_ack_deferred && next.delivered_at >= head_delivered_at)
         {
             // If this broker is an acting master, it passes the ack on when its master returns.
             self.record_ack_for_master(queue, next.offset);

@@ -86,11 +86,12 @@ impl PopService {
         }
         let (tags, filter) = parse_filters(&header, cx)?;
         let queue = Some(header.queue_id).filter(|queue| queue.0 >= 0);
-        let age = if header.born_time == 0 { 0 } else { cx.turn.time.wall.since(Millis(header.born_time)).max(0) };
-        let remaining_millis = header.poll_time.saturating_sub(age);
+        let age_millis = if header.born_time == 0 { 0 } else { cx.turn.time.wall.since(Millis(header.born_time)).max(0) };
+        let remaining_millis = header.poll_time.saturating_sub(age_millis);
         let options = &cx.turn.config.pop;
-        // `polls_in_all` and `polls_per_queue` limit the waiting polls of the broker, and of one group in one queue.
-        let is_full = self.polls.len() >= options.polls_in_all
+        // `polls_in_all` limits the waiting polls of the whole broker, and `polls_per_queue` those of one group in one
+        // queue.
+        let is_at_poll_limit = self.polls.len() >= options.polls_in_all
             || self.polls.get(&topic_group).map_or(0, |poll_queue| poll_queue.count_for_queue(queue))
                 >= options.polls_per_queue;
         let poll = Poll {
@@ -105,9 +106,9 @@ impl PopService {
             attempt_id: header.attempt_id.filter(|attempt_id| !attempt_id.is_empty()).map(Arc::from),
             tags,
             filter,
-            deadline: cx.turn.time.steady.plus(if is_full { 0 } else { remaining_millis.clamp(0, HOLD_MILLIS_MAX) }),
+            deadline: cx.turn.time.steady.plus(if is_at_poll_limit { 0 } else { remaining_millis.clamp(0, HOLD_MILLIS_MAX) }),
             late_millis: (remaining_millis < -LATE_TOLERANCE_MILLIS).then(|| remaining_millis.saturating_neg()),
-            is_over_limit: is_full && remaining_millis > 0,
+            is_over_limit: is_at_poll_limit && remaining_millis > 0,
         };
         if let Some(late_millis) = poll.late_millis.filter(|_| cx.turn.time.steady >= self.next_expired_poll_warning_at)
         {
@@ -170,7 +171,8 @@ impl PopService {
     }
 }
 
-/// Decodes a pop, notification or peek as a pop request. The last two are pops that consume nothing.
+/// Decodes a pop, notification or peek as a pop request. Notifications and peeks are handled as pops that consume
+/// nothing.
 ///
 /// `LeaseTime` is a header field that mqcontainer's Proxy adds if the Proxy will keep extending the messages' invisible
 /// time. The field overrides `invisibleTime` here, and a Java broker ignores it.

@@ -46,9 +46,10 @@ const MESSAGES_MAX: i32 = 1024;
 /// Maximum long-poll duration, regardless of the requested timeout.
 const HOLD_MILLIS_MAX: i64 = 120_000;
 
-/// For this long after a client's last heartbeat, a pull with a newer subscription version than the broker's is
-/// rejected, as in Java, because the heartbeat with the new subscription is probably in transit. Afterwards the pull is
-/// served without tag filtering, which is safe because clients filter by tag again.
+/// The grace period for a pull whose subscription version is newer than the one that the broker knows. For this long
+/// after the client's last heartbeat, such a pull is rejected, because the heartbeat with the new subscription is
+/// probably in transit. Afterwards the pull is served without tag filtering, which is safe because clients filter by
+/// tag again.
 ///
 /// A Java broker rejects such pulls until the next heartbeat. However, Java clients skip the heartbeat after a
 /// rebalance if another one is in progress, and then receive nothing for 30 s (apache/rocketmq#3434). These clients
@@ -183,10 +184,11 @@ impl HaState {
     /// Returns whether another broker of the group may have delivered messages that this one does not have in its
     /// queues yet. If so, a consumer that is ahead of this broker must not be rewound.
     ///
-    /// In Controller mode, this holds while the broker is fenced (may not act as master) or has not dispatched (added
-    /// to its consume queues) the records of earlier masters. In a DLedger group, it holds for every member except a
-    /// leader that has a valid leader lease (a period in which no other leader can be elected), has committed an entry
-    /// of its own term, and has dispatched everything committed.
+    /// In Controller mode, this is the case while the broker may not act as master (is fenced), or has not yet
+    /// dispatched the records of earlier masters to its consume queues.
+    ///
+    /// In a DLedger group, only the leader's queues count as complete. The leader must hold its lease, must have
+    /// committed an entry of its own term, and must have dispatched everything that is committed.
     pub(crate) fn may_have_incomplete_queues(&self, turn: &Turn) -> bool {
         if let Some(replica) = self.controller_replica() {
             return self.is_fenced(turn) || !replica.has_dispatched_earlier_epochs(turn.view.dispatched());
@@ -201,7 +203,7 @@ impl HaState {
 /// Decides which broker the consumer should pull from next, and whether its offset may be corrected. Java's
 /// BrokerContainer never directs a consumer to a slave; mqcontainer does, like a standalone Java broker.
 fn response_policy_for(ha: &HaState, turn: &Turn, settings: &SubscriptionGroupConfig) -> PullResponsePolicy {
-    let (hot_broker, cold_broker) = match turn.config.requests.slave_read {
+    let (hot_read_broker, cold_read_broker) = match turn.config.requests.slave_read {
         true => (settings.broker_id, settings.which_broker_when_consume_slowly),
         false => (MASTER_ID, MASTER_ID),
     };
@@ -210,8 +212,8 @@ fn response_policy_for(ha: &HaState, turn: &Turn, settings: &SubscriptionGroupCo
         corrects_offsets: turn.config.requests.slave_corrects_offsets,
     });
     PullResponsePolicy {
-        hot_read_broker: hot_broker,
-        cold_read_broker: cold_broker,
+        hot_read_broker,
+        cold_read_broker,
         slave,
         may_have_incomplete_queues: ha.may_have_incomplete_queues(turn),
     }
@@ -268,6 +270,8 @@ pub(in crate::broker) fn on_empty_pull(
     // offset.
     pull.response_policy.may_have_incomplete_queues |= ha.may_have_incomplete_queues(turn);
     let is_at_end = read.status == GetStatus::OffsetOverflowOne;
+    // If an SQL92 filter rejected all messages read, continue after them, unless `record_skipped` reports that the
+    // search has reached its limits.
     if let Some(search) = &mut pull.sql_search
         && read.status == GetStatus::NoMatchedMessage
         && search.record_skipped(turn.time.steady, read.next - pull.from)
@@ -295,6 +299,7 @@ pub(in crate::broker) fn on_empty_pull(
         actions.push(Action::Pull { pull });
         return;
     }
+    // Holding fails at the limit of held pulls.
     if let Err(pull) = consumption.pending_pulls.hold(pull) {
         actions.push(Action::Reply { to: pull.request_id, response: pull_response(&pull, read, Bytes::new()) });
     }
@@ -357,15 +362,15 @@ impl PullOutcome {
     /// `offsetCheckInSlave` is set.
     fn from_read(pull: &Pull, read: &ReadResult) -> PullOutcome {
         let PullResponsePolicy {
-            hot_read_broker: hot_broker,
-            cold_read_broker: cold_broker,
+            hot_read_broker,
+            cold_read_broker,
             slave,
             may_have_incomplete_queues,
         } = pull.response_policy;
         let code = response_code(read.status, pull.from);
         let mut outcome = PullOutcome {
             code,
-            suggested_broker: if read.is_cold { cold_broker } else { hot_broker },
+            suggested_broker: if read.is_cold { cold_read_broker } else { hot_read_broker },
             next: read.next,
         };
         if may_have_incomplete_queues && code == response::PULL_OFFSET_MOVED && pull.from > read.max {
@@ -384,7 +389,7 @@ impl PullOutcome {
         if outcome.code == response::PULL_OFFSET_MOVED && !slave.corrects_offsets {
             // Java always responds with PULL_RETRY_IMMEDIATELY here, which causes a busy loop while the master is
             // offline. In that case this broker uses PULL_NOT_FOUND, so that the pull can be held as a long poll.
-            outcome.suggested_broker = hot_broker;
+            outcome.suggested_broker = hot_read_broker;
             outcome.code =
                 if slave.master_online { response::PULL_RETRY_IMMEDIATELY } else { response::PULL_NOT_FOUND };
         }

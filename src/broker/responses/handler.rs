@@ -10,9 +10,9 @@
 //! In a DLedger group, a topic or group change is itself a log record, and only its commit is awaited.
 //!
 //! A send waits for the topic table because it may have created its topic. A promoted slave, or this broker after a
-//! crash, could not deliver a message without its topic (Java: `createTopicInSendMessageMethod` persists before it
-//! stores). A producer's send waits only for the last change of its own topic, because saving or replicating a large
-//! table takes long.
+//! crash, could not deliver a message without its topic. Java's `createTopicInSendMessageMethod` also saves the topic
+//! before the message is stored. A producer's send waits only for the last change of its own topic, not for later
+//! changes of other topics, because saving or replicating a large table is slow.
 //!
 //! A `to: RequestId` is the request to respond to. `turn` is the context that all handlers share: time, configuration,
 //! role and a view of the store.
@@ -96,8 +96,9 @@ impl Core {
         self.respond_when_stored(to, response.build(), (durability, end), topic_revision, actions);
     }
 
-    /// Responds once the commit log is durable up to `end` and the topic table is durable up to `topic_revision`, the
-    /// table's change count when the message's topic last changed. With `None`, waits for all topic changes so far.
+    /// Responds once the commit log is durable up to `end` and the topic table is durable up to `topic_revision`. A
+    /// revision counts the table's changes, and this is the one at which the message's topic last changed. With `None`,
+    /// waits for all topic changes so far.
     pub(crate) fn respond_when_stored(
         &mut self,
         to: RequestId,
@@ -171,7 +172,7 @@ impl Core {
     }
 
     /// Responds to the slaves' metadata watches (long polls for table changes) and to suspended pulls. Responses that
-    /// were waiting for slaves to confirm metadata stop doing so, and are sent once the local metadata file is saved.
+    /// were waiting for slaves to confirm metadata now wait only until the local metadata file is saved.
     pub(crate) fn release_watches_and_pulls(&mut self, actions: &mut Vec<Action>) {
         let (watches, unconfirmed) = self.responses.slave_sync.drain();
         actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));
@@ -300,9 +301,9 @@ impl Core {
 
     /// Returns the earliest deadline of any waiting response or watch.
     pub(crate) fn next_response_deadline(&self) -> Option<Moment> {
-        let (log, tables) =
+        let (log_deadline, slave_sync_deadline) =
             (self.responses.waiters.next_deadline(), self.responses.slave_sync.next_deadline(self.revisions()));
-        log.into_iter().chain(tables).min()
+        log_deadline.into_iter().chain(slave_sync_deadline).min()
     }
 }
 
@@ -311,7 +312,8 @@ impl Core {
 pub(crate) fn respond_to_duplicate(core: &mut Core, to: RequestId, response: Command, actions: &mut Vec<Action>) {
     let (turn, ha) = (&core.turn, &core.ha);
     let end = turn.view.log_range().1;
-    let gated = match ha.required_durability(turn, true) {
+    let wait_store_ok = true;
+    let gated = match ha.required_durability(turn, wait_store_ok) {
         Ok(durability) => {
             let is_durable = (!durability.flush || end <= turn.view.flushed())
                 && (durability.replicas == 0 || end <= ha.replicated_offset(durability.replicas))
@@ -332,6 +334,7 @@ fn required_slaves(turn: &Turn, change: ChangeKind) -> usize {
         Role::SyncMaster => (turn.config.replication.in_sync as usize).saturating_sub(1),
         Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
     };
+    // Controller mode may have its own requirement, which takes precedence.
     slaves_required_for_metadata(turn, matches!(change, ChangeKind::TopicOfSend(_))).unwrap_or(slaves)
 }
 

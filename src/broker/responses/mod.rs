@@ -92,9 +92,9 @@ impl From<Command> for GatedResponse {
 pub enum ChangeKind {
     /// The request changed this table.
     Metadata(ConfigFile),
-    /// The request was a send, which may have auto-created its topic. The value is the revision (change count) of the
-    /// topic table at which that topic last changed, and the response waits until this revision is durable. With
-    /// `None`, it waits for all changes made so far.
+    /// The request was a send, which may have auto-created its topic. The topic table's revision counts its changes.
+    /// The value is the revision at which the send's topic last changed, and the response waits until that revision is
+    /// durable. With `None`, it waits for all changes made so far.
     TopicOfSend(Option<u64>),
 }
 

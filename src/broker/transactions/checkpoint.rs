@@ -30,17 +30,17 @@ pub struct CheckpointOffsets {
 pub(super) struct Checkpoints {
     /// The highest observed max offsets of the half message queue and the op queue.
     max_offsets: CheckpointOffsets,
+    /// Whether any transaction has changed since the last checkpoint was computed.
     is_changed: bool,
-    /// A checkpoint that becomes valid once the commit log is durable up to the given offset.
+    /// A checkpoint that may be stored once the commit log is durable up to the given offset.
     pending: Option<(CheckpointOffsets, PhysicalOffset)>,
     next_due: Moment,
 }
 
 impl Checkpoints {
-    /// Starts checkpointing for a replay that begins at `from`. `saved` is the stored checkpoint. The two differ if,
-    /// for example, the commit log lost its tail after the checkpoint was stored. `from` must then replace the stored
-    /// checkpoint immediately, or new half messages would get offsets below that checkpoint, and the next replay would
-    /// miss them.
+    /// Starts checkpointing for a replay that begins at `from`. `saved` is the stored checkpoint. `from` and `saved`
+    /// differ if, for example, the commit log lost its tail after the checkpoint was stored. `from` must then be stored
+    /// immediately. Otherwise new half messages would get offsets below `saved`, and the next replay would miss them.
     pub(super) fn begin(&mut self, from: CheckpointOffsets, saved: CheckpointOffsets) {
         self.max_offsets =
             CheckpointOffsets { half_offset: self.max_offsets.half_offset.max(from.half_offset), ..from };
@@ -73,19 +73,19 @@ impl Transactions {
         self.replay.is_none() && self.checkpoints.next_deadline().is_some_and(|due| due <= now)
     }
 
-    /// Returns new checkpoint offsets if any have become valid. `durable_end` is the commit log offset below which no
-    /// crash or failover can lose records.
+    /// Computes a checkpoint unless one is pending, and returns the pending checkpoint if it may be stored now.
+    /// `durable_end` is the commit log offset below which no crash or failover can lose records.
     pub fn advance_checkpoint(&mut self, turn: &Turn, durable_end: PhysicalOffset) -> Option<CheckpointOffsets> {
         let checkpoints = &mut self.checkpoints;
-        // A slave acting as master checkpoints immediately, because its master may ask at any moment which transactions
-        // the slave has handed over to other masters.
+        // An acting master cannot write, so it forwards open transactions to other masters. It checkpoints immediately,
+        // because its own master may return at any moment and ask which transactions were forwarded.
         let is_master = self.role == TransactionRole::Master;
         checkpoints.next_due = turn.time.steady.plus(if is_master { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
         if checkpoints.pending.is_none() {
             checkpoints.is_changed = false;
             checkpoints.max_offsets.op_offset = turn.view.queue_range(topic_name::TRANSACTION_OP_HALF, QUEUE).max;
-            let oldest = self.table.iter_after(None).next();
-            let offsets = oldest.map_or(checkpoints.max_offsets, |half| CheckpointOffsets {
+            let oldest_open_transaction = self.table.iter_after(None).next();
+            let offsets = oldest_open_transaction.map_or(checkpoints.max_offsets, |half| CheckpointOffsets {
                 half_offset: half.offset,
                 op_offset: half.op_search_start,
             });

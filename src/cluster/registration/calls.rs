@@ -70,13 +70,14 @@ impl EncodedBody {
 /// Builds and signs the request of the given kind. Only a registration uses `body`.
 pub(super) fn command(kind: CallKind, registration: &Registration, body: &EncodedBody) -> Command {
     let mut command = match kind {
-        CallKind::Register => register(registration, body),
-        CallKind::Query => query(registration),
+        CallKind::Register => register_request(registration, body),
+        CallKind::Query => data_version_request(registration),
         CallKind::Unregister => broker_request(request::UNREGISTER_BROKER, registration),
-        // A NameServer treats a data version query as a heartbeat (`sendHeartbeatViaDataVersion`).
-        CallKind::Heartbeat if uses_legacy_requests(registration) => query(registration),
-        CallKind::Heartbeat => heartbeat(registration),
-        CallKind::Members => members(registration),
+        // An old NameServer lacks BROKER_HEARTBEAT, but treats a data version query as a heartbeat (Java:
+        // `sendHeartbeatViaDataVersion`).
+        CallKind::Heartbeat if uses_legacy_requests(registration) => data_version_request(registration),
+        CallKind::Heartbeat => heartbeat_request(registration),
+        CallKind::Members => members_request(registration),
     };
     if let Some(credentials) = &registration.credentials {
         credentials.sign(&mut command);
@@ -85,12 +86,12 @@ pub(super) fn command(kind: CallKind, registration: &Registration, body: &Encode
 }
 
 /// Builds QUERY_DATA_VERSION, which checks whether the NameServer has the broker's current topics.
-fn query(registration: &Registration) -> Command {
+fn data_version_request(registration: &Registration) -> Command {
     let version = &registration.body.topic_config_serialize_wrapper.data_version;
     Command { body: json::to_java(version).into(), ..broker_request(request::QUERY_DATA_VERSION, registration) }
 }
 
-fn heartbeat(registration: &Registration) -> Command {
+fn heartbeat_request(registration: &Registration) -> Command {
     let mut command = Command { code: request::BROKER_HEARTBEAT, ..Command::default() };
     let header = BrokerHeartbeatRequest {
         cluster_name: &registration.identity.cluster,
@@ -109,7 +110,7 @@ fn heartbeat(registration: &Registration) -> Command {
 
 /// Builds the query for the members of the broker's group, the brokers that share its broker name (Java:
 /// `BrokerOuterAPI.syncBrokerMemberGroup`).
-fn members(registration: &Registration) -> Command {
+fn members_request(registration: &Registration) -> Command {
     let identity = &registration.identity;
     if uses_legacy_requests(registration) {
         let mut command = Command { code: request::GET_ROUTEINFO_BY_TOPIC, ..Command::default() };
@@ -126,7 +127,7 @@ fn uses_legacy_requests(registration: &Registration) -> bool {
     registration.acting_master.is_some_and(|options| options.uses_legacy_requests)
 }
 
-fn register(registration: &Registration, body: &EncodedBody) -> Command {
+fn register_request(registration: &Registration, body: &EncodedBody) -> Command {
     let mut command = Command { code: request::REGISTER_BROKER, body: body.bytes.clone().into(), ..Command::default() };
     let header = RegisterBrokerRequest {
         broker_name: &registration.identity.name,
@@ -234,7 +235,7 @@ fn parse_members(registration: &Registration, body: &[u8]) -> Outcome {
         json::from_java::<BrokerMemberGroupBody>(body).map(|body| body.broker_member_group.broker_addrs)
     };
     match addresses {
-        Ok(addresses) => Outcome::Members(Members(addresses.into_iter().map(|(id, at)| (BrokerId(id), at)).collect())),
+        Ok(addresses) => Outcome::Members(Members(addresses.into_iter().map(|(id, address)| (BrokerId(id), address)).collect())),
         Err(error) => Outcome::Failed(format!("its list of members cannot be read: {error}")),
     }
 }
@@ -246,13 +247,13 @@ mod tests {
     use super::*;
     use crate::protocol::body::register::RegisterBrokerBody;
 
-    fn registration(old_name_server: bool) -> Registration {
+    fn registration(uses_legacy_requests: bool) -> Registration {
         let options = ActingMasterOptions {
             is_pre_online: false,
             heartbeat_interval: Duration::from_secs(1),
             not_active_timeout: Duration::from_secs(10),
             member_query_interval: Duration::from_secs(1),
-            uses_legacy_requests: old_name_server,
+            uses_legacy_requests,
         };
         Registration {
             identity: BrokerIdentity { cluster: "c".into(), name: "a".into(), id: BrokerId(1) },
@@ -275,8 +276,8 @@ mod tests {
     fn heartbeats_and_member_queries_match_the_name_server_version() {
         // The request codes are 103 REGISTER_BROKER, 105 GET_ROUTEINFO_BY_TOPIC, 322 QUERY_DATA_VERSION, 901
         // GET_BROKER_MEMBER_GROUP and 904 BROKER_HEARTBEAT.
-        let check = |kind, old_name_server, code, fields: &[(&str, &str)], has_body| {
-            let registration = registration(old_name_server);
+        let check = |kind, uses_legacy_requests, code, fields: &[(&str, &str)], has_body| {
+            let registration = registration(uses_legacy_requests);
             let command = command(kind, &registration, &EncodedBody::new(&registration, None).unwrap());
             let mut actual: Vec<_> = command.ext.iter().collect();
             actual.sort_unstable();
@@ -318,14 +319,14 @@ mod tests {
     #[test]
     fn member_response_is_parsed_into_members_or_an_error() {
         // Response code 0 is SUCCESS and 17 is TOPIC_NOT_EXIST. `expected` holds the members' broker ids.
-        let check = |old_name_server, code, body: &'static str, expected: Result<&[i64], &str>| {
+        let check = |uses_legacy_requests, code, body: &'static str, expected: Result<&[i64], &str>| {
             let response = Command { code, body: Bytes::from_static(body.as_bytes()).into(), ..Command::default() };
             let members = |ids: &[i64]| Members(ids.iter().map(|id| (BrokerId(*id), format!("h{id}:1"))).collect());
             let expected = match expected {
                 Ok(ids) => Outcome::Members(members(ids)),
                 Err(error) => Outcome::Failed(error.to_owned()),
             };
-            assert_eq!(parse_response(CallKind::Members, &registration(old_name_server), &response), expected);
+            assert_eq!(parse_response(CallKind::Members, &registration(uses_legacy_requests), &response), expected);
         };
         let group = r#"{"brokerMemberGroup":{"brokerAddrs":{0:"h0:1",2:"h2:1"},"brokerName":"a","cluster":"c"}}"#;
         check(false, 0, group, Ok(&[0, 2]));

@@ -23,8 +23,8 @@ pub struct Replication {
     pub slave_timeout: Duration,
     /// `inSyncReplicas`: number of replicas that a SYNC_MASTER waits for, including itself.
     pub in_sync: u32,
-    /// `minInSyncReplicas`: the fewest replicas that a master with `auto_in_sync` waits for and, in Controller mode,
-    /// the minimum SyncStateSet size. It is at most `in_sync`.
+    /// `minInSyncReplicas`: with `auto_in_sync`, the fewest replicas that a master waits for. In Controller mode, it is
+    /// also the minimum SyncStateSet size. It is at most `in_sync`.
     pub min_in_sync: u32,
     /// `totalReplicas`: number of replicas in the broker group, including the master. It is at least `in_sync`.
     pub total: u32,

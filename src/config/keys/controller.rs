@@ -114,7 +114,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
 ];
 
-/// The remaining keys of Java's `ControllerConfig` and `JraftConfig`.
+/// The keys of Java's `ControllerConfig` and `JraftConfig` that are not in `KEYS`.
 pub(super) const JAVA_KEY_NAMES: &str = "
     controllerRequestThreadPoolQueueCapacity controllerThreadPoolNums electMasterMaxRetryCount isProcessReadEvent
     jRaftElectionTimeoutMs jRaftScanWaitTimeoutMs jRaftSnapshotIntervalSecs listenPort mappedFileSize

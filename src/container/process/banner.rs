@@ -27,6 +27,7 @@ pub(crate) fn text(
     let rows: Vec<[String; 6]> = std::iter::once(HEADER.map(str::to_owned)).chain(brokers.iter().map(row)).collect();
     let widths: [usize; 6] =
         std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
+    // Without brokers, omit the header row too.
     for row in rows.iter().skip(usize::from(brokers.is_empty())) {
         push_line(row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}  ")).collect());
     }
@@ -78,8 +79,8 @@ fn browsable_address(address: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Returns the text of the ROLE column. In Controller mode it is the elected role and the epoch, in a DLedger group the
-/// Raft role and the term (from `standing`, the Raft status), and otherwise the configured role.
+/// Returns the text of the ROLE column. In Controller mode, it is the elected role and the epoch. In a DLedger group,
+/// whose Raft status is in `standing`, it is the Raft role and the term. Otherwise it is the configured role.
 fn role(broker: &BrokerStatus) -> String {
     if let Some(replica) = broker.controller_mode_status() {
         return format!("{} epoch {}", broker.role_now(), replica.epoch);

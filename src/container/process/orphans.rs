@@ -1,6 +1,6 @@
-//! Reaping of orphaned processes. The kernel makes PID 1 the parent of every orphan in its PID namespace (a Docker
-//! container, for example), such as a health probe whose shell was killed, and each stays a zombie until PID 1 waits
-//! for it.
+//! Reaping of orphaned processes. In a PID namespace, such as a Docker container, the kernel makes PID 1 the parent of
+//! every orphan, for example of a health probe whose shell was killed. An orphan that exits stays a zombie until PID 1
+//! waits for it.
 
 use rustix::process::{WaitOptions, getpid, wait};
 use tokio::signal::unix::{SignalKind, signal};

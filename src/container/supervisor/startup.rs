@@ -18,7 +18,7 @@ use super::store_dirs::check_empty_store;
 
 /// Starts the broker in a separate task, so that a panic during startup fails the broker and not the task that
 /// supervises and restarts it. `owner` is the broker's name in logs, and `other_roots` are the store directories of the
-/// container's other brokers.
+/// container's other brokers. `progress` receives the progress of the store's recovery.
 pub(super) async fn start_broker(
     env: &Env,
     owner: &Arc<str>,
@@ -29,10 +29,11 @@ pub(super) async fn start_broker(
     let (config, other_roots, progress, task_env) =
         (Arc::clone(config), Arc::clone(other_roots), Arc::clone(progress), env.clone());
     let task = async move {
-        let (checked_config, disk) = (Arc::clone(&config), Arc::clone(&task_env.disk));
+        let (job_config, disk) = (Arc::clone(&config), Arc::clone(&task_env.disk));
+        // A share of the I/O pool with weight 1 and room for one job.
         let pool_share = task_env.pool.share(1, 1);
-        let checked = pool_share.run(move || check_empty_store(&*disk, &checked_config, &other_roots)).await;
-        checked.map_err(|pool_full| pool_full.to_string())?.map_err(|error| error.to_string())?;
+        let check_result = pool_share.run(move || check_empty_store(&*disk, &job_config, &other_roots)).await;
+        check_result.map_err(|pool_full| pool_full.to_string())?.map_err(|error| error.to_string())?;
         let started = broker::start(Arc::clone(&config), &task_env, progress, peer_channels).await;
         match started.map_err(|error| error.to_string()) {
             Ok(started) => Ok(started),
@@ -57,7 +58,7 @@ async fn explain_failure(env: &Env, config: &Arc<config::Broker>, error: String)
 /// on which the broker listens.
 ///
 /// A name that does not resolve does not prevent the start. A pod's name may resolve only once the pod is ready, and a
-/// name for outside clients may never resolve here.
+/// name for outside clients may never resolve on this machine.
 pub(super) async fn resolve_hosts(broker: &Arc<config::Broker>, bind: IpAddr) -> Arc<config::Broker> {
     let Addresses { client, ha } = broker.addresses;
     let [client_name, ha_name] = broker.host_names();

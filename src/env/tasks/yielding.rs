@@ -32,9 +32,10 @@ const RUNTIME_BUDGET: usize = 128;
 /// Waits until the runtime has polled its sockets. Tasks that keep waking each other would otherwise delay that for up
 /// to 61 task polls, tokio's event interval.
 ///
-/// This function yields by exhausting the task's budget instead of calling `yield_now`. Either way, tokio parks the
-/// task where no other thread can steal it. But `fair_task.rs` tracks the tasks that are out of budget and wakes them
-/// before this thread blocks on a disk, so that another thread can run them.
+/// This function yields by exhausting the task's budget instead of calling `yield_now`. In both cases, tokio parks the
+/// task where no other thread can steal it, so the task would be stuck if this thread then blocked on a disk.
+/// Exhausting the budget avoids that: `fair_task.rs` tracks the tasks that are out of budget and wakes them before the
+/// thread blocks, so that another thread can run them.
 pub async fn let_sockets_be_polled() {
     for _ in 0..=RUNTIME_BUDGET {
         tokio::task::coop::consume_budget().await;

@@ -142,7 +142,7 @@ pub(crate) struct CheckpointExtras<'a> {
     pub deferred: bool,
     /// The queue offset from which the group's next pop reads.
     pub next: i64,
-    /// A physical (commit log) offset that is at or below those of all the checkpoint's messages.
+    /// A lower bound for the commit log offsets of the checkpoint's messages.
     pub physical: i64,
     /// For each message, how often it was redelivered from its own queue rather than through the retry topic.
     #[serde(rename = "repeats", skip_serializing_if = "Vec::is_empty")]

@@ -60,19 +60,19 @@ fn maps_keyed_by_message_queue_round_trip() {
             progress::OffsetWrapper { broker_offset: 10, consumer_offset: 4, last_timestamp: 9, pull_offset: 5 },
         )]),
     };
-    let java = r#"{"consumeTps":1.5,"offsetTable":{{"brokerName":"b","queueId":0,"topic":"t"}:{"brokerOffset":10,"consumerOffset":4,"lastTimestamp":9,"pullOffset":5}}}"#;
-    check(java, &stats, java);
+    let java_json = r#"{"consumeTps":1.5,"offsetTable":{{"brokerName":"b","queueId":0,"topic":"t"}:{"brokerOffset":10,"consumerOffset":4,"lastTimestamp":9,"pullOffset":5}}}"#;
+    check(java_json, &stats, java_json);
     let reset = progress::ResetOffsetBody { offset_table: BTreeMap::from([(queue(0), 7), (queue(1), -1)]) };
-    let java = r#"{"offsetTable":{{"brokerName":"b","queueId":0,"topic":"t"}:7,{"brokerName":"b","queueId":1,"topic":"t"}:-1}}"#;
-    check(java, &reset, java);
+    let java_json = r#"{"offsetTable":{{"brokerName":"b","queueId":0,"topic":"t"}:7,{"brokerName":"b","queueId":1,"topic":"t"}:-1}}"#;
+    check(java_json, &reset, java_json);
     let list = r#"{"offsetTable":[{"brokerName":"b","offset":7,"queueId":0,"topic":"t"},{"brokerName":"b","offset":-1,"queueId":1,"topic":"t"}]}"#;
     check(list, &progress::ResetOffsetBodyForC::from(&reset), list);
     let status = progress::ConsumerStatusBody {
         consumer_table: BTreeMap::from([("id".into(), progress::QueueOffsets(BTreeMap::from([(queue(2), 3)])))]),
         ..Default::default()
     };
-    let java = r#"{"consumerTable":{"id":{{"brokerName":"b","queueId":2,"topic":"t"}:3}},"messageQueueTable":{}}"#;
-    check(java, &status, java);
+    let java_json = r#"{"consumerTable":{"id":{{"brokerName":"b","queueId":2,"topic":"t"}:3}},"messageQueueTable":{}}"#;
+    check(java_json, &status, java_json);
 }
 
 #[test]
@@ -130,10 +130,10 @@ fn an_inconvertible_value_is_an_error_with_its_position() {
         let error = from_java::<heartbeat::HeartbeatData>(body.as_bytes()).unwrap_err();
         assert_eq!(error.to_string(), expected);
     };
-    let codes = |codes: &str| format!(r#"{{"consumerDataSet":[{{"subscriptionDataSet":[{{"codeSet":{codes}}}]}}]}}"#);
-    check(&codes(r#"["x"]"#), r#"JSON body: invalid type: string "x", expected i32 at line 1 column 59"#);
+    let body_with_code_set = |codes: &str| format!(r#"{{"consumerDataSet":[{{"subscriptionDataSet":[{{"codeSet":{codes}}}]}}]}}"#);
+    check(&body_with_code_set(r#"["x"]"#), r#"JSON body: invalid type: string "x", expected i32 at line 1 column 59"#);
     check(
-        &codes(r#"["4294967296"]"#),
+        &body_with_code_set(r#"["4294967296"]"#),
         "JSON body: invalid value: integer `4294967296`, expected i32 at line 1 column 68",
     );
 }
@@ -159,15 +159,15 @@ fn connections_serialize_their_language_by_name() {
             version: 317,
         }],
     };
-    let java = r#"{"connectionSet":[{"clientAddr":"127.0.0.1:1","clientId":"c","language":"GO","version":317}]}"#;
-    check(java, &connections, java);
+    let java_json = r#"{"connectionSet":[{"clientAddr":"127.0.0.1:1","clientId":"c","language":"GO","version":317}]}"#;
+    check(java_json, &connections, java_json);
 }
 
 #[test]
 fn lock_topic_list_and_offset_bodies_round_trip() {
     let lock = lock::LockResponse { locked: BTreeSet::from([queue(0)]) };
-    let java = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
-    check(java, &lock, java);
+    let java_json = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
+    check(java_json, &lock, java_json);
     let topics = topic::TopicList { broker_addr: None, topic_list: BTreeSet::from(["a".into(), "b".into()]) };
     check(r#"{"topicList":["b","a"]}"#, &topics, r#"{"topicList":["a","b"]}"#);
     let offsets = progress::ConsumerOffsetTable {
@@ -183,9 +183,9 @@ fn lock_topic_list_and_offset_bodies_round_trip() {
 
 #[test]
 fn a_topic_mapping_parses_numeric_keys_beside_flattened_fields() {
-    let java =
+    let java_json =
         r#"{"attributes":{},"mappingDetail":{"currIdMap":{0:1},"topic":"t"},"order":false,"perm":6,"topicName":"t"}"#;
-    let topic = from_java::<topic::TopicConfigAndDetail>(java.as_bytes()).unwrap();
+    let topic = from_java::<topic::TopicConfigAndDetail>(java_json.as_bytes()).unwrap();
     assert_eq!(topic.config.topic_name, "t");
     assert_eq!(topic.mapping_detail.unwrap().curr_id_map, BTreeMap::from([(0, 1)]));
 }
@@ -196,9 +196,9 @@ fn data_versions_are_ordered_by_state_version_then_counter_then_time() {
     let mut versions = vec![version(1, 0, 0), version(0, 2, 1), version(0, 1, 9), version(0, 1, 8)];
     versions.sort();
     assert_eq!(versions, [version(0, 1, 8), version(0, 1, 9), version(0, 2, 1), version(1, 0, 0)]);
-    let mut next = DataVersion::new(Millis(5));
-    next.next(Millis(6), 0);
-    assert_eq!(next, version(0, 1, 6));
+    let mut advanced_version = DataVersion::new(Millis(5));
+    advanced_version.next(Millis(6), 0);
+    assert_eq!(advanced_version, version(0, 1, 6));
 }
 
 fn registration() -> RegisterBrokerBody {

@@ -122,9 +122,9 @@ impl<'t> Lexer<'t> {
             let rest = &self.text[self.position..];
             let content = rest.trim_start_matches([' ', '\t', '\n', '\r', '\u{c}']);
             self.position += rest.len() - content.len();
-            let comment = self.comment_len();
-            self.position += comment;
-            if comment == 0 {
+            let comment_len = self.comment_len();
+            self.position += comment_len;
+            if comment_len == 0 {
                 return;
             }
         }
@@ -161,20 +161,20 @@ fn lex_string(rest: &str) -> Option<(Token<'_>, usize)> {
 
 /// Lexes the longest number at the start of `rest`. An integer other than 0 cannot start with 0.
 fn lex_number(rest: &str) -> Option<(Token<'_>, usize)> {
-    let digits = |from: usize| rest[from..].bytes().take_while(u8::is_ascii_digit).count();
-    let integer_digits = digits(0);
-    let fraction = if rest[integer_digits..].starts_with('.') { 1 + digits(integer_digits + 1) } else { 0 };
-    if integer_digits == 0 && fraction < 2 {
+    let count_digits_at = |from: usize| rest[from..].bytes().take_while(u8::is_ascii_digit).count();
+    let integer_digits = count_digits_at(0);
+    let fraction_len = if rest[integer_digits..].starts_with('.') { 1 + count_digits_at(integer_digits + 1) } else { 0 };
+    if integer_digits == 0 && fraction_len < 2 {
         return None;
     }
-    let mantissa = integer_digits + fraction;
-    let exponent = match rest.as_bytes()[mantissa..] {
-        [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] => 2 + digits(mantissa + 2),
-        [b'e' | b'E', b'0'..=b'9', ..] => 1 + digits(mantissa + 1),
+    let mantissa_len = integer_digits + fraction_len;
+    let exponent_len = match rest.as_bytes()[mantissa_len..] {
+        [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] => 2 + count_digits_at(mantissa_len + 2),
+        [b'e' | b'E', b'0'..=b'9', ..] => 1 + count_digits_at(mantissa_len + 1),
         _ => 0,
     };
-    if fraction + exponent > 0 {
-        let length = mantissa + exponent;
+    if fraction_len + exponent_len > 0 {
+        let length = mantissa_len + exponent_len;
         return Some((Token::Float(&rest[..length]), length));
     }
     let integer_digits = if rest.starts_with('0') { 1 } else { integer_digits };

@@ -2,8 +2,9 @@
 //! as in `10.0.0.1:8081,10.0.0.2:8081`. That is not a valid URI authority, so `h2` would reset every call. The Proxy
 //! does not need the header, so it overwrites the value before `h2` reads it.
 //!
-//! Masking changes no length on the wire. The masked value is at most as long as the decoded original, so it needs no
-//! more space in the HPACK dynamic table. `h2` therefore never evicts an entry to which the client can still refer.
+//! Masking changes no length on the wire. It must also keep HPACK's dynamic table usable, which holds earlier headers
+//! that the client refers to by index. The masked value is at most as long as the decoded original, so it needs no more
+//! space in that table. `h2` therefore never evicts an entry to which the client can still refer.
 
 use super::header_filter::{self, FRAME_HEADER_BYTES, HEADERS, PADDED, PRIORITY, PRIORITY_BYTES};
 use super::metadata::PendingMetadata;
@@ -18,6 +19,7 @@ const AUTHORITY_NAME: &[u8] = b":authority";
 /// input may be split at any byte. It does no I/O, and leaves malformed input for `h2` to reject.
 pub struct AuthorityMask {
     frame_header: [u8; FRAME_HEADER_BYTES],
+    /// The number of bytes of `frame_header` that have been received.
     header_filled: usize,
     /// The number of bytes left before the next frame starts.
     frame_remaining: usize,
@@ -63,53 +65,54 @@ impl Default for AuthorityMask {
 }
 
 impl AuthorityMask {
-    /// Like [`AuthorityMask::apply`], but also removes the headers that `h2` need not decode. The values that the Proxy
-    /// uses are stored in `pending`. Returns the number of bytes that remain, which is never 0 unless `bytes` is empty.
+    /// Like [`AuthorityMask::apply`], but also removes the headers that `h2` need not decode. If the Proxy uses a
+    /// removed header, its value is stored in `pending`. The remaining bytes move to the front of `bytes`. Returns
+    /// their number, which is 0 only if `bytes` is empty.
     pub fn filter_headers(&mut self, bytes: &mut [u8], pending: &mut PendingMetadata) -> usize {
-        let (mut read, mut kept) = (0, 0);
-        while let rest @ [_, ..] = &mut bytes[read..] {
+        let (mut read_position, mut write_position) = (0, 0);
+        while let rest @ [_, ..] = &mut bytes[read_position..] {
             let chunk_len = rest.len().min(if self.frame_remaining > 0 {
                 self.frame_remaining
             } else {
                 FRAME_HEADER_BYTES - self.header_filled
             });
-            let filtered = if self.frame_remaining == 0 && self.header_filled == 0 {
+            let lengths_before_and_after = if self.frame_remaining == 0 && self.header_filled == 0 {
                 header_filter::filter_frame(rest, pending)
             } else {
                 None
             };
-            let (consumed, retained) = filtered.unwrap_or((chunk_len, chunk_len));
+            let (consumed, retained) = lengths_before_and_after.unwrap_or((chunk_len, chunk_len));
             self.apply(&mut rest[..retained]);
-            if kept < read {
-                bytes.copy_within(read..read + retained, kept);
+            if write_position < read_position {
+                bytes.copy_within(read_position..read_position + retained, write_position);
             }
-            (read, kept) = (read + consumed, kept + retained);
+            (read_position, write_position) = (read_position + consumed, write_position + retained);
         }
-        kept
+        write_position
     }
 
     /// Processes the connection's next bytes, masking any `:authority` value in place.
     pub fn apply(&mut self, mut bytes: &mut [u8]) {
         while let Some(byte) = bytes.first_mut() {
-            let mut taken = 1;
+            let mut consumed = 1;
             if self.frame_remaining == 0 {
-                taken = bytes.len().min(FRAME_HEADER_BYTES - self.header_filled);
-                self.extend_frame_header(&bytes[..taken]);
+                consumed = bytes.len().min(FRAME_HEADER_BYTES - self.header_filled);
+                self.extend_frame_header(&bytes[..consumed]);
             } else {
                 match self.state {
-                    HpackState::Ignored => taken = self.frame_remaining.min(bytes.len()),
+                    HpackState::Ignored => consumed = self.frame_remaining.min(bytes.len()),
                     HpackState::Bytes {
                         kind: kind @ (LiteralKind::OtherName | LiteralKind::OtherValue),
                         remaining,
                     } => {
-                        taken = self.frame_remaining.min(bytes.len()).min(remaining as usize);
-                        self.state = kind.state_with_remaining(remaining - taken as u32);
+                        consumed = self.frame_remaining.min(bytes.len()).min(remaining as usize);
+                        self.state = kind.state_with_remaining(remaining - consumed as u32);
                     }
                     state => self.state = state.advance(byte),
                 }
-                self.frame_remaining -= taken;
+                self.frame_remaining -= consumed;
             }
-            bytes = &mut bytes[taken..];
+            bytes = &mut bytes[consumed..];
         }
     }
 
@@ -165,6 +168,7 @@ impl HpackState {
                     HpackState::RestOfLength { kind, length: number, shift: 0 }
                 }
             }
+            // Stop parsing if a length has more than three continuation bytes, so that it cannot overflow.
             HpackState::RestOfLength { shift: 21.., .. } | HpackState::Ignored => HpackState::Ignored,
             HpackState::RestOfLength { kind, length, shift } => {
                 let length = length + (number << shift);

@@ -36,8 +36,8 @@ use crate::proxy::{Error, Shared};
 pub(super) const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// Requests and responses up to this size are not charged to the memory budget. The limit on concurrent calls already
-/// bounds them, and this way an ack is never rejected for lack of memory. The later responses of a streaming call are
-/// an exception; see `Responses::charge_and_write`.
+/// bounds them, and this way an ack is never rejected for lack of memory. Responses on a stream that is already open
+/// are an exception; see `Responses::charge_and_write`.
 pub(super) const SMALL_MESSAGE_BYTES: usize = 2 * 1024;
 
 /// How long a request may take to arrive, and how long a client may take to accept the next bytes of a response.
@@ -58,9 +58,9 @@ pub(in crate::proxy) struct Caller {
     pub peer: Arc<Peer>,
     pub(super) started_at: Duration,
     timeout: Option<Duration>,
-    id: Box<str>,
+    client_id: Box<str>,
     pub language: u8,
-    /// The caller's user and the rights that the call needs, once the call has been admitted.
+    /// The caller's user and the rights that the call needs, once `admit` has checked them.
     pub requester: Requester,
     /// The headers that have yet to be verified. `None` after verification, or if nothing requires credentials.
     access_headers: Option<Box<AccessHeaders>>,
@@ -79,7 +79,7 @@ pub(in crate::proxy) struct Requests {
 
 /// The stream of response messages to the client.
 pub(in crate::proxy) struct Responses {
-    respond: SendResponse<Bytes>,
+    responder: SendResponse<Bytes>,
     /// The response body. It is `None` until the response headers have been sent.
     stream: Option<SendStream<Bytes>>,
     peer: Arc<Peer>,
@@ -103,7 +103,7 @@ impl Call {
         peer: &Arc<Peer>,
         mut metadata: CallMetadata,
         request: Request<RecvStream>,
-        respond: SendResponse<Bytes>,
+        responder: SendResponse<Bytes>,
     ) -> Box<Call> {
         for (name, value) in request.headers() {
             metadata.add_header(name.as_ref(), value.as_bytes());
@@ -114,7 +114,7 @@ impl Call {
                 peer: Arc::clone(peer),
                 started_at: peer.begin_call(),
                 timeout: metadata.timeout,
-                id: metadata.client_id.unwrap_or_default(),
+                client_id: metadata.client_id.unwrap_or_default(),
                 language: metadata.language.unwrap_or(language::OTHER),
                 requester: Requester::Unchecked,
                 access_headers: peer.shared.access.any_requires_credentials().then(|| Box::new(metadata.access)),
@@ -126,7 +126,7 @@ impl Call {
                 received_bytes: 0,
                 charge: peer.request_account.new_charge(),
             },
-            responses: Responses { respond, stream: None, peer: Arc::clone(peer), has_ended: false },
+            responses: Responses { responder, stream: None, peer: Arc::clone(peer), has_ended: false },
         })
     }
 }
@@ -136,8 +136,9 @@ impl Caller {
         &self.peer.shared
     }
 
+    /// Returns the client id, or an error if it is missing or too long.
     pub fn id(&self) -> Result<&str, Error> {
-        let id = &*self.id;
+        let id = &*self.client_id;
         require!(!id.is_empty(), ClientIdRequired, "client id cannot be empty; set the header x-mq-client-id");
         require!(
             id.len() <= CLIENT_ID_BYTES_MAX,
@@ -268,7 +269,7 @@ impl Responses {
     pub fn open(&mut self) -> Result<&mut SendStream<Bytes>, GrpcFailure> {
         match &mut self.stream {
             Some(stream) => Ok(stream),
-            none => Ok(none.insert(self.respond.send_response(response_headers(HeaderMap::with_capacity(1)), false)?)),
+            unopened_stream => Ok(unopened_stream.insert(self.responder.send_response(response_headers(HeaderMap::with_capacity(1)), false)?)),
         }
     }
 
@@ -328,9 +329,9 @@ impl Responses {
         }
         // Errors are ignored: these sends fail only when the client is gone.
         match (&mut self.stream, failure) {
-            (_, Some(GrpcFailure::Cancelled)) => self.respond.send_reset(h2::Reason::CANCEL),
+            (_, Some(GrpcFailure::Cancelled)) => self.responder.send_reset(h2::Reason::CANCEL),
             (Some(stream), _) => drop(stream.send_trailers(trailers)),
-            (None, _) => drop(self.respond.send_response(response_headers(trailers), true)),
+            (None, _) => drop(self.responder.send_response(response_headers(trailers), true)),
         }
     }
 }

@@ -56,8 +56,8 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
     if now > state.last_contact + options.session_timeout
         || now > state.last_contact.max(state.last_stream_seen) + SILENCE_MAX
     {
-        // The client has gone silent. Withdraw its registration, then ask the brokers whether they still list it, which
-        // would mean that it now uses another Proxy (the liveness check).
+        // The client has gone silent, so withdraw its registration from the brokers. The liveness check then asks the
+        // brokers whether they still list the client, which would mean that it now uses another Proxy.
         state.unregister();
         let new_check = || LivenessCheck::new(now, SILENCE_MAX.min(options.session_timeout));
         let step = if state.leases.len() == 0 {
@@ -80,13 +80,14 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
     }
     state.pending_requests.retain(|pending| now < pending.deadline);
     // `renew_max` limits the total time for which a lease is renewed.
-    let due = state.leases.begin_due_renewals(now, options.lease_time, options.renew_max);
-    start_changes(shared, session, due, VisibilityChange::renewal(millis(options.lease_time)));
+    let due_leases = state.leases.begin_due_renewals(now, options.lease_time, options.renew_max);
+    start_changes(shared, session, due_leases, VisibilityChange::renewal(millis(options.lease_time)));
     drop(state);
     session.heartbeat_if_due(shared, now);
 }
 
-/// Asks the brokers from which a consumer holds messages whether another Proxy has registered the consumer.
+/// Checks whether another Proxy has registered the consumer, by asking the brokers whose messages it holds. If no
+/// broker gives a definite response, the consumer counts as possibly alive.
 async fn check_liveness(shared: Arc<Shared>, session: Arc<Session>) {
     let (group, brokers) = (session.profile().group.unwrap_or_default(), session.state().leases.brokers());
     let results = join_all(brokers.iter().map(|broker| is_registered(&shared, broker, &group, &session.id))).await;
@@ -119,7 +120,7 @@ async fn is_registered(shared: &Shared, broker: &str, group: &str, client: &str)
 /// rejects for finished messages.
 pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session: &Arc<Session>) {
     let (options, now, leases_before) = (&shared.options, shared.monotonic_now(), session.lease_count());
-    let by_broker = {
+    let leases_by_broker = {
         let mut state = session.state();
         if now < state.next_lease_check {
             return;
@@ -127,7 +128,7 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
         state.next_lease_check = now + LEASE_CHECK_TIME;
         state.leases.begin_changes(&|lease| lease.is_renewable_at(now, options.renew_max))
     };
-    let renewals = by_broker.into_iter().map(|leases| {
+    let renewals = leases_by_broker.into_iter().map(|leases| {
         let task = change_leases(
             Arc::clone(shared),
             Arc::clone(session),
@@ -142,11 +143,12 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
     }
 }
 
-/// Extends all leases to their group's full consume timeout before the Proxy stops. The next Proxy will not know which
-/// messages the consumers hold, so it cannot renew them.
+/// Extends all leases to their group's full consume timeout before the Proxy stops. The Proxy that the consumers use
+/// next will not know which messages they hold, so it cannot renew the leases.
 pub(in crate::proxy) async fn renew_before_shutdown(shared: &Arc<Shared>) {
     for session in shared.sessions.all().into_iter().filter(|session| session.lease_count() > 0) {
         let Some(group) = session.profile().group else { continue };
+        // With `Duration::MAX`, a cached group configuration of any age is accepted.
         let Ok(group) = metadata::group(shared, &Requester::Proxy, &group, None, Duration::MAX).await else { continue };
         let change = VisibilityChange::renewal(group.consume_timeout_millis().max(millis(shared.options.lease_time)));
         start_changes(shared, &session, session.state().leases.begin_changes(&Lease::is_renewable), change);
@@ -161,25 +163,26 @@ pub(in crate::proxy) fn end_session(shared: &Arc<Shared>, session: &Arc<Session>
     }
     table.remove(&session.key);
     drop(table);
+    // Notify the client's telemetry streams (`outboxes`), and drop its broker connections (`links`).
     state.outboxes.drain(..).filter_map(|outbox| outbox.upgrade()).for_each(|outbox| outbox.notify.notify_one());
     state.links.clear();
     start_changes(shared, session, state.leases.begin_changes(&|_| true), change);
 }
 
-fn start_changes(shared: &Arc<Shared>, session: &Arc<Session>, by_broker: Vec<Vec<Lease>>, change: VisibilityChange) {
-    for leases in by_broker {
+fn start_changes(shared: &Arc<Shared>, session: &Arc<Session>, leases_by_broker: Vec<Vec<Lease>>, change: VisibilityChange) {
+    for leases in leases_by_broker {
         shared.spawn(TaskKind::Proxy, change_leases(Arc::clone(shared), Arc::clone(session), leases, change));
     }
 }
 
 async fn change_leases(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<Lease>, change: VisibilityChange) {
     for batch in leases.chunks(CONCURRENT_CHANGES_MAX) {
-        let mut started = Vec::new();
+        let mut tasks = Vec::new();
         for lease in batch {
             let task = change_lease(Arc::clone(&shared), Arc::clone(&session), lease.clone(), change);
-            started.push(shared.env.tasks.spawn(TaskKind::Proxy, &shared.proxy_name, task));
+            tasks.push(shared.env.tasks.spawn(TaskKind::Proxy, &shared.proxy_name, task));
         }
-        for task in started {
+        for task in tasks {
             drop(task.await);
         }
     }

@@ -1,5 +1,7 @@
-//! The cases in which a connection is exempt from one of the ordinary limits, or was accepted above the connection
-//! limit and may still be closed for that reason ("on probation").
+//! The exemptions of a connection from the ordinary limits.
+//!
+//! A connection is *on probation* if it was accepted above the connection limit. It is closed unless its peer shows
+//! that it is a server. A *call* is a request that this process sends.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -31,7 +33,7 @@ impl Connection {
         self.shared.transport.request_budget.acquire(overhead_bytes);
     }
 
-    /// Reverses `begin_poll`. Call it after the request has left the in-flight count. Otherwise the request would
+    /// Reverses `begin_poll`. Call it only once the request no longer counts as in flight. Otherwise the request would
     /// briefly count against `Limits::inflight_per_connection`.
     pub(in crate::remoting) fn end_poll(&self, overhead_bytes: usize) {
         self.shared.exemptions.polls.fetch_sub(1, Ordering::SeqCst);

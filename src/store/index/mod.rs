@@ -26,10 +26,11 @@ use file::{HEADER_BYTES, SLOT_BYTES};
 pub(super) use file::{Header, Item, slot_of};
 pub(super) use write::IndexWriteResult;
 
-/// Maximum number of keys buffered in memory, at 24 bytes each. A write starts at half this number. Large batches are
-/// cheaper per key. With thousands of topics, the keys are spread over all hash slots, so a batch touches all 4,900
-/// memory pages of the slot table whether it has 10,000 keys or 200,000. (With a single topic, keys often hash to
-/// neighbouring slots.)
+/// Maximum number of keys buffered in memory, at 24 bytes each. A write starts at half this number.
+///
+/// The number is high because large batches are cheaper per key. With thousands of topics, the keys are spread over all
+/// hash slots, so a batch touches all 4,900 memory pages of the slot table whether it has 10,000 keys or 200,000. With
+/// a single topic, a batch may touch fewer pages, because its keys often hash to neighbouring slots.
 pub(super) const PENDING_KEYS_MAX: usize = 512 * 1024;
 
 /// One key of one message.
@@ -195,6 +196,7 @@ impl Index {
         let mut state = self.lock();
         state.pending.drain(..written.key_count);
         if state.pending.is_empty() {
+            // Free the buffer's memory.
             state.pending = Vec::new();
         }
         state.files = written.files;
@@ -243,7 +245,7 @@ impl Index {
             if file.header.overlaps(begin.0, end.0) {
                 let handle = self.open(file.name, false)?;
                 let path = self.path_of(file.name);
-                let searched = self.search_slot_chain(
+                let search_result = self.search_slot_chain(
                     handle.as_ref(),
                     &file.header,
                     hash,
@@ -251,7 +253,7 @@ impl Index {
                     max_positions,
                     &mut lookup.positions,
                 );
-                searched.map_err(Error::io("read", &path))?;
+                search_result.map_err(Error::io("read", &path))?;
             }
             if file.header.begin_time < begin.0 {
                 break;
@@ -306,8 +308,8 @@ impl State {
         let mut found: Vec<_> = self.pending.iter().rev().filter(matches).map(|key| key.physical).collect();
         found.dedup();
         found.truncate(max_positions);
-        let file = self.files.last().map(|file| (file.header.end_time, file.header.end_physical));
-        let newest = self.pending.last().map(|key| (key.store_time.0, key.physical.0)).or(file);
+        let newest_in_files = self.files.last().map(|file| (file.header.end_time, file.header.end_physical));
+        let newest = self.pending.last().map(|key| (key.store_time.0, key.physical.0)).or(newest_in_files);
         let (last_update, last_physical) = newest.unwrap_or_default();
         IndexLookup {
             positions: found,

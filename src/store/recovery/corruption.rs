@@ -12,7 +12,7 @@
 //! The replacement has the length of the corrupt bytes and is a valid record, so that consumers, slaves of any release
 //! and Java brokers can read past it. A lost message is rewritten as a rolled-back transaction message, which is never
 //! delivered. Its `prepared_transaction_offset` is set to its own position, which never happens in a real transaction.
-//! The store recognizes a placeholder by this marker and keeps the lost message's queue offset occupied, so that the
+//! The store recognizes a placeholder by this value and keeps the lost message's queue offset occupied, so that the
 //! queue has no gap. As many of the original bytes as possible are preserved.
 
 use bytes::Bytes;
@@ -28,7 +28,7 @@ use crate::store::error::{Error, ReadError};
 
 /// The search for a valid record in a file stops after this many consecutive zero bytes.
 const ZERO_BYTES_MAX: usize = 4 << 20;
-/// The log is searched in pieces of this many bytes.
+/// The log is searched in windows of this many bytes.
 const WINDOW_BYTES: usize = 1 << 20;
 /// Maximum size of one replacement record. A longer corrupt range is filled with several records, so that reading one
 /// needs no more memory than reading a message.
@@ -62,7 +62,7 @@ impl Repaired {
     }
 }
 
-/// Search state for a corrupt region whose bytes are still arriving from the master.
+/// A slave's search for the end of a corrupt region, whose bytes are still arriving from the master.
 #[derive(Debug, Default)]
 pub(crate) struct CorruptRegion {
     /// Number of leading bytes already known to contain no start of a valid record.
@@ -109,13 +109,13 @@ pub(crate) fn is_lost_message_placeholder(record: &RecordView<'_>) -> bool {
         && sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK
 }
 
-/// Returns whether the record that a consume queue locates at `position` can be sent to a client. A corrupt record
-/// would also make the following records of the response unreadable.
+/// Returns whether the record at `position`, to which a consume queue entry points, can be sent to a client. A corrupt
+/// record would also make the following records of the response unreadable.
 pub(crate) fn is_readable(bytes: &[u8], position: PhysicalOffset, check_body: bool) -> bool {
     RecordFrame::parse(bytes).is_some_and(|frame| {
-        let is_live = sys_flag::transaction(frame.sys_flag) != sys_flag::TRANSACTION_ROLLBACK;
+        let is_deliverable = sys_flag::transaction(frame.sys_flag) != sys_flag::TRANSACTION_ROLLBACK;
         let crc_matches = || body_crc(frame.body) == frame.body_crc;
-        frame.physical_offset == position && is_live && (!check_body || frame.body.is_empty() || crc_matches())
+        frame.physical_offset == position && is_deliverable && (!check_body || frame.body.is_empty() || crc_matches())
     })
 }
 
@@ -172,8 +172,8 @@ fn is_body_valid(bytes: &[u8], position: PhysicalOffset) -> bool {
     matches!(record::parse_at(bytes, position, BodyCrc::Check), RecordParseResult::Record(_))
 }
 
-/// Rewrites a record with consistent framing according to its body CRC: corrects the stored CRC if the body is intact,
-/// and marks the message as lost if the body is corrupt.
+/// Finishes the repair of a record whose framing is valid. Corrects the stored CRC if the body is intact, and marks the
+/// message as lost if the body is corrupt.
 fn fix_crc_or_mark_lost(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaired {
     let RecordParseResult::Record(record) = record::parse_at(&bytes, position, BodyCrc::Trust) else {
         return Repaired::default();
@@ -191,7 +191,8 @@ fn fix_crc_or_mark_lost(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaire
 }
 
 /// Marks a record as that of a lost message: sets the body CRC, the rollback flag and `prepared_transaction_offset`.
-/// The last of these starts 12 bytes before the end of the header, and each IPv6 host makes the header 12 bytes longer.
+/// `prepared_transaction_offset` starts 12 bytes before the end of the header, and each IPv6 host makes the header 12
+/// bytes longer.
 fn mark_lost(record: &mut [u8], position: PhysicalOffset, crc: u32, flags: i32) {
     let ipv6_host_count =
         [sys_flag::BORN_HOST_V6, sys_flag::STORE_HOST_V6].iter().filter(|bit| flags & **bit != 0).count();
@@ -244,6 +245,7 @@ pub(super) fn next_candidate(
     file_end: PhysicalOffset,
 ) -> Option<usize> {
     let magic_first_bytes = [MAGIC_V1.to_be_bytes()[0], BLANK_MAGIC.to_be_bytes()[0]];
+    // Search for the magic, which follows the 4 bytes of a record's size.
     let mut at = from + 4;
     while let Some(rest) = bytes.get(at..) {
         at += rest.iter().position(|byte| magic_first_bytes.contains(byte))?;
@@ -251,8 +253,8 @@ pub(super) fn next_candidate(
         let magic = bytes.get(at..at + 4).and_then(|magic| magic.try_into().ok()).map(i32::from_be_bytes);
         let is_candidate = match magic {
             Some(MAGIC_V1 | MAGIC_V2) => {
-                let stated = bytes.get(candidate + PHYSICAL_OFFSET_AT..candidate + PHYSICAL_OFFSET_AT + 8);
-                stated == Some(&position.0.to_be_bytes()[..])
+                let stored_position = bytes.get(candidate + PHYSICAL_OFFSET_AT..candidate + PHYSICAL_OFFSET_AT + 8);
+                stored_position == Some(&position.0.to_be_bytes()[..])
             }
             Some(BLANK_MAGIC) => is_end_of_file_blank(&bytes[candidate..], position, file_end),
             _ => false,
@@ -306,14 +308,14 @@ fn find_in_file(
     from: PhysicalOffset,
     file_end: PhysicalOffset,
 ) -> Result<Option<PhysicalOffset>, Error> {
-    let (mut start, mut zeros) = (from, 0);
-    while start < file_end && zeros < ZERO_BYTES_MAX {
+    let (mut start, mut consecutive_zero_bytes) = (from, 0);
+    while start < file_end && consecutive_zero_bytes < ZERO_BYTES_MAX {
         let bytes = read(log, start, file_end, WINDOW_BYTES)?;
         if bytes.is_empty() {
             break;
         }
         let is_zero = bytes.iter().all(|byte| *byte == 0);
-        zeros = if is_zero { zeros + bytes.len() } else { 0 };
+        consecutive_zero_bytes = if is_zero { consecutive_zero_bytes + bytes.len() } else { 0 };
         let mut at = 0;
         while !is_zero && let Some(candidate) = next_candidate(&bytes, start, at, file_end) {
             let position = start + i64::try_from(candidate).unwrap_or(0);
@@ -322,8 +324,8 @@ fn find_in_file(
             }
             at = candidate + 1;
         }
-        // Windows overlap by the header bytes that identify a record (all before `SYS_FLAG_AT`), because those may span
-        // two windows.
+        // A record is recognized by its first `SYS_FLAG_AT` bytes. Consecutive windows overlap by that many bytes, so
+        // that a record at the boundary is not missed.
         let step = if bytes.len() < WINDOW_BYTES { bytes.len() } else { WINDOW_BYTES - SYS_FLAG_AT };
         start = start + i64::try_from(step).unwrap_or(0);
     }

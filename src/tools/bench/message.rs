@@ -1,6 +1,6 @@
 //! Construction of send requests: random bodies, the properties that a Java client sets, and the `SEND_MESSAGE_V2`
-//! header. At a fixed rate, a request is "due" at its scheduled time, which may be earlier than the time when it is
-//! sent.
+//! header. In a run with a fixed message rate, each request has a scheduled time, its "due time", and may be sent later
+//! than that.
 
 use std::fmt::Write as _;
 

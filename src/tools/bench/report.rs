@@ -1,7 +1,7 @@
 //! The result of a run, rendered as a text table or as JSON. The names of serialized fields are the JSON keys.
 //!
-//! Requests that are still in flight at the end of a run are shown in the table only if `InFlightAtEnd::is_unusual` is
-//! set. That means that one of them had waited longer than any completed request, which suggests a stalled server.
+//! Requests that are still in flight at the end of a run are shown in the table only if one of them has waited longer
+//! than any completed request (`InFlightAtEnd::is_unusual`), which suggests a stalled server.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,7 +18,7 @@ use crate::env::Usage;
 /// The result of one run. Times are in microseconds and sizes in bytes, unless a field's name gives another unit.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Report {
-    /// "send" or "consume".
+    /// The kind of load: "send" or "consume".
     pub(super) load: &'static str,
     /// End time of the run, in RFC 3339 format.
     pub(super) date: String,
@@ -70,9 +70,12 @@ pub(super) struct Totals {
     pub(super) sent_late: u64,
     pub(super) messages_per_s: f64,
     pub(super) mib_per_s: f64,
-    /// For sends, the time until the response, measured from when the request was due (at a fixed rate) or else from
-    /// when it was sent. A request that is still in flight at the end contributes the time that it has waited so far.
-    /// For consumed messages, the time from the born timestamp (millisecond resolution) to arrival.
+    /// For sends, the time until the response. It is measured from the time of sending, or from the scheduled time if a
+    /// late response to an earlier request held the send up. A request that is still in flight at the end contributes
+    /// the time that it has waited so far.
+    ///
+    /// For consumed messages, the time until their arrival. It is measured from the time in the `BENCH_SENT` property,
+    /// or else from the born timestamp, which has millisecond resolution.
     pub(super) latency: Option<Percentiles>,
     /// The sends that were still in flight (had no response) when the measurement ended.
     pub(super) open_at_end: InFlightAtEnd,
@@ -186,9 +189,9 @@ fn per_second(count: u64, elapsed: Duration) -> f64 {
 }
 
 /// Formats one line of live progress.
-pub(super) fn progress_line(second: &SecondSample) -> String {
-    let mut text = format!("{:>5.0} s  {:>9.0} messages/s", second.at_s, second.messages_per_s);
-    if let Some(latency) = &second.latency {
+pub(super) fn progress_line(sample: &SecondSample) -> String {
+    let mut text = format!("{:>5.0} s  {:>9.0} messages/s", sample.at_s, sample.messages_per_s);
+    if let Some(latency) = &sample.latency {
         let _ = write!(
             text,
             "  p50 {:>9}  p99 {:>9}  max {:>9}",
@@ -197,8 +200,8 @@ pub(super) fn progress_line(second: &SecondSample) -> String {
             format_micros(latency.max_us)
         );
     }
-    if second.failed > 0 {
-        let _ = write!(text, "  {} failed", second.failed);
+    if sample.failed > 0 {
+        let _ = write!(text, "  {} failed", sample.failed);
     }
     text
 }
@@ -361,14 +364,14 @@ b                           0 messages/s
 
     #[test]
     fn progress_line_shows_rate_latency_and_failures() {
-        let mut second = report().seconds.remove(0);
+        let mut sample = report().seconds.remove(0);
         assert_eq!(
-            progress_line(&second),
+            progress_line(&sample),
             "    2 s        500 messages/s  p50   5.00 ms  p99   9.90 ms  max  10.01 ms  1 failed"
         );
-        second.latency = None;
-        second.failed = 0;
-        assert_eq!(progress_line(&second), "    2 s        500 messages/s");
+        sample.latency = None;
+        sample.failed = 0;
+        assert_eq!(progress_line(&sample), "    2 s        500 messages/s");
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub(super) struct ImportStats {
     /// Store timestamps of the first and the last record.
     pub(super) store_time_range: Option<(Millis, Millis)>,
     /// The next expected queue offset, by topic and queue ID.
-    topics: HashMap<String, HashMap<i32, QueueOffset>>,
+    next_offsets: HashMap<String, HashMap<i32, QueueOffset>>,
 }
 
 impl ImportStats {
@@ -48,10 +48,10 @@ impl ImportStats {
 
     fn track_offset(&mut self, topic: &str, queue: i32, offset: QueueOffset) {
         // Look the topic up before inserting it, to avoid allocating its name for every record.
-        if !self.topics.contains_key(topic) {
-            self.topics.insert(topic.to_owned(), HashMap::new());
+        if !self.next_offsets.contains_key(topic) {
+            self.next_offsets.insert(topic.to_owned(), HashMap::new());
         }
-        let Some(queues) = self.topics.get_mut(topic) else { return };
+        let Some(queues) = self.next_offsets.get_mut(topic) else { return };
         let next = queues.entry(queue).or_insert(offset);
         self.missing_offsets += u64::try_from(offset.0.saturating_sub(next.0)).unwrap_or(0);
         self.offset_restarts += u64::from(offset < *next);
@@ -60,12 +60,12 @@ impl ImportStats {
 
     /// Returns the number of topics and the number of queues.
     pub(super) fn topic_and_queue_counts(&self) -> (usize, usize) {
-        (self.topics.len(), self.topics.values().map(HashMap::len).sum())
+        (self.next_offsets.len(), self.next_offsets.values().map(HashMap::len).sum())
     }
 
     /// Returns the names of the topics that have messages.
     pub(super) fn topics(&self) -> impl Iterator<Item = &str> {
-        self.topics.keys().map(String::as_str)
+        self.next_offsets.keys().map(String::as_str)
     }
 }
 

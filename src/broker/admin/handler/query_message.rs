@@ -83,10 +83,10 @@ pub(crate) fn query(turn: &Turn, command: &Command) -> Result<Query, Error> {
         request::QUERY_MESSAGE => Query::Key(key_lookup(turn, &QueryMessageRequest::decode(ext)?)),
         request::SEARCH_OFFSET_BY_TIMESTAMP => {
             let header = SearchOffsetRequest::decode(ext)?;
-            let lite =
+            let lite_queue_name =
                 header.lite_topic.filter(|name| !name.is_empty()).map(|name| lite::queue_name(header.topic, name));
             Query::OffsetByTime {
-                topic: lite.as_deref().unwrap_or(header.topic).into(),
+                topic: lite_queue_name.as_deref().unwrap_or(header.topic).into(),
                 queue: header.queue_id,
                 time: header.timestamp,
                 boundary: header.boundary.unwrap_or_default(),
@@ -117,7 +117,7 @@ fn key_lookup(turn: &Turn, header: &QueryMessageRequest<'_>) -> KeyLookup {
 }
 
 impl Query {
-    /// Returns the number of queues that the lookup reads, to which its duration is proportional.
+    /// Returns the number of queues that the lookup reads, as a measure of how long it takes.
     #[must_use]
     pub fn queue_count(&self) -> usize {
         if let Query::Stats(query) = self { query.queue_count() } else { 1 }
@@ -130,9 +130,9 @@ impl Query {
     /// runs the query again on a thread that may block.
     pub fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         match self {
-            Query::Message { physical_offset: at, scope } => Ok(match view.record_at(*at, read_mode)? {
+            Query::Message { physical_offset, scope } => Ok(match view.record_at(*physical_offset, read_mode)? {
                 Some(record) if scope.contains_record(&record) => Command { body: record.into(), ..ok() },
-                _ => Error::Failed { reason: format!("can not find message by the offset, {at}") }.to_response(),
+                _ => Error::Failed { reason: format!("can not find message by the offset, {physical_offset}") }.to_response(),
             }),
             Query::Key(query) => query_by_key(view, query, read_mode),
             Query::OffsetByTime { topic, queue, time, boundary } => {

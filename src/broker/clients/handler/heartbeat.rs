@@ -31,8 +31,8 @@ pub(in crate::broker) fn handle(
     command: &mut Command,
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
-    if let Some(queue) = core.clients.deferred_requests.get_mut(&client.connection) {
-        queue.waiting.push_back((request_id, std::mem::take(command)));
+    if let Some(deferred) = core.clients.deferred_requests.get_mut(&client.connection) {
+        deferred.waiting.push_back((request_id, std::mem::take(command)));
         return Ok(Outcome::Deferred);
     }
     if command.code == request::UNREGISTER_CLIENT {
@@ -47,26 +47,26 @@ pub(in crate::broker) fn handle(
     Ok(Outcome::Deferred)
 }
 
-/// Continues a large heartbeat once it has been decoded, and then the requests that have waited for it.
+/// Finishes a large heartbeat once it has been decoded, and then handles the requests that have waited for it.
 pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, actions: &mut Vec<Action>) {
     let LargeHeartbeat { request_id, client, command } = decoded.request;
-    let mut queue = core.clients.deferred_requests.remove(&client.connection).unwrap_or_default();
+    let mut deferred = core.clients.deferred_requests.remove(&client.connection).unwrap_or_default();
     let response = match decoded.content {
-        Ok(heartbeat) if !queue.is_closed => register(core, &client, &command, heartbeat),
+        Ok(heartbeat) if !deferred.is_closed => register(core, &client, &command, heartbeat),
         // The connection closed during decoding, so do not register the client. Rebalancing would otherwise assign
         // queues to it until its heartbeat times out.
         Ok(_) => ok(),
         Err(error) => error.to_response(),
     };
     actions.push(Action::Reply { to: request_id, response });
-    while let Some((request_id, command)) = queue.waiting.pop_front() {
-        if command.code == request::HEART_BEAT && !queue.is_closed {
+    while let Some((request_id, command)) = deferred.waiting.pop_front() {
+        if command.code == request::HEART_BEAT && !deferred.is_closed {
             // Even a small heartbeat is decoded outside the actor here, because many may be waiting, and together they
             // could exceed a turn's limit on JSON parsing.
-            core.clients.deferred_requests.insert(client.connection, queue);
+            core.clients.deferred_requests.insert(client.connection, deferred);
             return actions.push(Action::Compute(LargeHeartbeat { request_id, client, command }.decode()));
         }
-        let response = match queue.is_closed {
+        let response = match deferred.is_closed {
             true => Ok(ok()),
             false => unregister_client(&mut core.clients, &core.turn, &client, &command),
         };
@@ -114,7 +114,7 @@ fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Hear
 }
 
 /// Creates a consumer group's retry topic if it does not exist.
-fn create_retry_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str, queues: i32, heartbeat: &GroupHeartbeat) {
+fn create_retry_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str, queue_count: i32, heartbeat: &GroupHeartbeat) {
     let retry_topic = topic_name::retry_topic(group);
     if catalogue.topics.get(&retry_topic).is_some() {
         return;
@@ -130,6 +130,6 @@ fn create_retry_topic(catalogue: &mut Catalogue, turn: &Turn, group: &str, queue
         let mut topics = heartbeat.subscriptions.iter().flat_map(|subscriptions| subscriptions.keys());
         let ordered = topics.any(|topic| catalogue.topics.get(topic).is_some_and(|(_, topic)| topic.order));
         let sys_flag = if heartbeat.data.unit_mode { sys_flag::topic::UNIT_SUB } else { 0 };
-        catalogue.topics.get_or_create(turn.time.wall, &retry_topic, queues, ordered, sys_flag);
+        catalogue.topics.get_or_create(turn.time.wall, &retry_topic, queue_count, ordered, sys_flag);
     }
 }

@@ -8,8 +8,8 @@
 //!   ready until each of them has connected or is no longer reported.
 //!
 //! A master that starts empty is ready at once if the NameServers report no other broker with its `brokerName`. The
-//! container does not wait for the NameServers' report if the only NameServer is its own and has just started, because
-//! that NameServer cannot know of any slave yet.
+//! report is not awaited if the only NameServer runs in the same container and has just started, because that
+//! NameServer cannot know of any slave yet.
 
 use std::collections::BTreeMap;
 
@@ -27,22 +27,22 @@ pub struct DivergenceDetector {
     handshakes: BTreeMap<BrokerId, Handshakes>,
     /// For a master that started empty, the members reported by the NameServers that have not connected yet. Empty
     /// until the NameServers' first report, and `None` once there is nothing to wait for.
-    awaited: Option<BTreeMap<BrokerId, String>>,
+    awaited_members: Option<BTreeMap<BrokerId, String>>,
 }
 
 /// The attempts of one slave to start replicating.
 #[derive(Debug, Default)]
 struct Handshakes {
     count: u32,
-    /// Whether the master can stop waiting for this slave: its log is no longer than the master's, or it is known to
+    /// Whether the master can stop waiting for this slave: its log is not longer than the master's, or it is known to
     /// have diverged.
     is_resolved: bool,
     /// The message for operators, if the slave has a different or longer log.
     divergence_reason: Option<String>,
 }
 
-/// Returns whether a link belongs to the member with this id and address. A Java slave sends no id, so it is matched by
-/// host.
+/// Returns whether `replica`, the peer of a replication link, is the group member with this id and address. A Java
+/// slave sends no id, so it is matched by host.
 pub(crate) fn is_link_of(replica: Replica, member: BrokerId, address: &str) -> bool {
     match replica {
         Replica::Broker(id) | Replica::Learner(id) => id == member,
@@ -52,12 +52,12 @@ pub(crate) fn is_link_of(replica: Replica, member: BrokerId, address: &str) -> b
 
 impl DivergenceDetector {
     pub(crate) fn new(started_empty: bool) -> DivergenceDetector {
-        DivergenceDetector { handshakes: BTreeMap::new(), awaited: started_empty.then(BTreeMap::new) }
+        DivergenceDetector { handshakes: BTreeMap::new(), awaited_members: started_empty.then(BTreeMap::new) }
     }
 
     /// Returns why this master is not ready yet, if it still waits for a member.
     pub(super) fn waiting_reason(&self) -> Option<String> {
-        let (id, address) = self.awaited.iter().flatten().next()?;
+        let (id, address) = self.awaited_members.iter().flatten().next()?;
         Some(format!(
             "started with an empty commit log and waits for broker {id} at {address}, which is registered with the \
              NameServers and may have older messages, but has not connected yet"
@@ -73,17 +73,17 @@ impl DivergenceDetector {
     }
 
     fn stop_awaiting(&mut self, is_match: impl Fn(BrokerId, &str) -> bool) {
-        if let Some(awaited) = self.awaited.as_mut().filter(|awaited| !awaited.is_empty()) {
-            awaited.retain(|slave, address| !is_match(*slave, address));
-            if awaited.is_empty() {
-                self.awaited = None;
+        if let Some(awaited_members) = self.awaited_members.as_mut().filter(|awaited_members| !awaited_members.is_empty()) {
+            awaited_members.retain(|slave, address| !is_match(*slave, address));
+            if awaited_members.is_empty() {
+                self.awaited_members = None;
             }
         }
     }
 
     /// Returns whether this master started empty and still waits for the other brokers of its name.
     pub(super) fn is_awaiting_members(&self) -> bool {
-        self.awaited.is_some()
+        self.awaited_members.is_some()
     }
 
     /// Returns why a slave's commit log has diverged from this master's, if one has.
@@ -109,14 +109,14 @@ impl DivergenceDetector {
         }
     }
 
-    /// Handles the member list from the NameServers: the members that have not connected yet become `awaited`.
+    /// Handles the member list from the NameServers: the members that have not connected yet become `awaited_members`.
     pub(super) fn on_members(&mut self, own_id: BrokerId, Members(members): &Members, progress: &Progress) {
         let has_connected = |id: BrokerId, address: &str| {
             self.handshakes.get(&id).is_some_and(|handshakes| handshakes.is_resolved)
                 || progress.sessions().any(|(_, session)| is_link_of(session.replica, id, address))
         };
         let others = members.iter().filter(|(id, address)| **id != own_id && !has_connected(**id, address));
-        let awaited: BTreeMap<_, _> = others.map(|(id, address)| (*id, address.clone())).collect();
-        self.awaited = Some(awaited).filter(|awaited| !awaited.is_empty());
+        let awaited_members: BTreeMap<_, _> = others.map(|(id, address)| (*id, address.clone())).collect();
+        self.awaited_members = Some(awaited_members).filter(|awaited_members| !awaited_members.is_empty());
     }
 }

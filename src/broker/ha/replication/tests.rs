@@ -14,7 +14,7 @@ use crate::protocol::json;
 use crate::replication::LinkEvent;
 use crate::replication::progress::{Replica, Session, SessionId};
 
-fn master(config: &str) -> TestBroker {
+fn sync_master(config: &str) -> TestBroker {
     let mut broker = TestBroker::with_config(&format!("brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 3\n{config}"));
     broker.create_topic("t");
     broker
@@ -24,13 +24,13 @@ fn send(broker: &mut TestBroker, properties: &str) -> RequestId {
     broker.send(command(SEND_MESSAGE_V2, &send_fields("t", "0", properties), "x"))
 }
 
-fn end(broker: &TestBroker) -> PhysicalOffset {
+fn current_log_end(broker: &TestBroker) -> PhysicalOffset {
     broker.machine.core.turn.view.log_range().1
 }
 
-/// Opens the link of a follower that already has the whole log.
+/// Opens the link (replication connection) with the id `session`, for a follower that already has the whole log.
 fn open_link(test_broker: &mut TestBroker, session: u64, broker_id: i64) {
-    let end = end(test_broker);
+    let end = current_log_end(test_broker);
     let info = Session {
         replica: Replica::Broker(BrokerId(broker_id)),
         remote: None,
@@ -49,71 +49,72 @@ fn report_offset(broker: &mut TestBroker, session: u64, end: PhysicalOffset) {
 }
 
 /// Takes the response to a request and returns its code.
-fn code(broker: &mut TestBroker, id: RequestId) -> Option<i32> {
+fn take_response_code(broker: &mut TestBroker, id: RequestId) -> Option<i32> {
     broker.take_response(id).map(|response| response.code)
 }
 
 #[test]
 fn a_send_waits_for_the_configured_number_of_replicas() {
-    let mut broker = master("inSyncReplicas = 3");
+    let mut broker = sync_master("inSyncReplicas = 3");
     open_link(&mut broker, 1, 1);
     open_link(&mut broker, 2, 2);
     let (waiting_send, no_wait_send) = (send(&mut broker, ""), send(&mut broker, "WAIT\u{1}false\u{2}"));
-    let log_end = end(&broker);
-    assert_eq!((code(&mut broker, waiting_send), code(&mut broker, no_wait_send)), (None, Some(0)));
+    let log_end = current_log_end(&broker);
+    assert_eq!((take_response_code(&mut broker, waiting_send), take_response_code(&mut broker, no_wait_send)), (None, Some(0)));
     report_offset(&mut broker, 1, log_end);
-    assert_eq!(code(&mut broker, waiting_send), None);
+    assert_eq!(take_response_code(&mut broker, waiting_send), None);
     // A second link of the same follower does not count as a third replica.
     open_link(&mut broker, 3, 1);
     report_offset(&mut broker, 3, log_end);
-    assert_eq!(code(&mut broker, waiting_send), None);
+    assert_eq!(take_response_code(&mut broker, waiting_send), None);
     report_offset(&mut broker, 2, log_end);
-    assert_eq!(code(&mut broker, waiting_send), Some(0));
+    assert_eq!(take_response_code(&mut broker, waiting_send), Some(0));
 }
 
 #[test]
 fn a_slave_timeout_leaves_the_message_stored_and_visible() {
-    let mut broker = master("inSyncReplicas = 2\nslaveTimeout = 3000");
+    let mut broker = sync_master("inSyncReplicas = 2\nslaveTimeout = 3000");
     let first_send = send(&mut broker, "");
     broker.advance_millis(2_000);
     let second_send = send(&mut broker, "");
     broker.advance_millis(999);
-    assert_eq!(code(&mut broker, first_send), None);
+    assert_eq!(take_response_code(&mut broker, first_send), None);
     broker.advance_millis(1);
-    assert_eq!((code(&mut broker, first_send), code(&mut broker, second_send)), (Some(12), None));
+    assert_eq!((take_response_code(&mut broker, first_send), take_response_code(&mut broker, second_send)), (Some(12), None));
     assert_eq!(broker.machine.core.turn.view.queue_range("t", crate::protocol::ids::QueueId(0)).max.0, 2);
     open_link(&mut broker, 1, 1);
-    assert_eq!(code(&mut broker, second_send), Some(0), "a send that timed out does not block later sends");
+    assert_eq!(take_response_code(&mut broker, second_send), Some(0), "a send that timed out does not block later sends");
 }
 
 #[test]
 fn by_default_a_send_waits_for_no_slave() {
-    let mut broker = master("");
+    let mut broker = sync_master("");
     let id = send(&mut broker, "");
-    assert_eq!(code(&mut broker, id), Some(0));
+    assert_eq!(take_response_code(&mut broker, id), Some(0));
 }
 
 #[test]
 fn a_replicated_send_also_waits_for_the_flush() {
-    let mut broker = master("inSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"");
+    let mut broker = sync_master("inSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"");
     open_link(&mut broker, 1, 1);
+    // Flushes are store jobs, so this holds back the flush.
     broker.store_jobs_enabled = false;
     let id = send(&mut broker, "");
-    let log_end = end(&broker);
+    let log_end = current_log_end(&broker);
     report_offset(&mut broker, 1, log_end);
-    assert_eq!(code(&mut broker, id), None);
+    assert_eq!(take_response_code(&mut broker, id), None);
     broker.store_jobs_enabled = true;
     broker.advance_millis(1);
-    assert_eq!(code(&mut broker, id), Some(0));
+    assert_eq!(take_response_code(&mut broker, id), Some(0));
 }
 
 #[test]
 fn ha_status_and_metrics_report_slave_progress() {
-    let mut broker = master("inSyncReplicas = 2\nhaMaxGapNotInSync = 100");
+    let mut broker = sync_master("inSyncReplicas = 2\nhaMaxGapNotInSync = 100");
     open_link(&mut broker, 1, 1);
-    let initial_end = end(&broker);
+    let initial_end = current_log_end(&broker);
     send(&mut broker, "");
-    let log_end = end(&broker);
+    let log_end = current_log_end(&broker);
     let ha_status = |broker: &mut TestBroker| {
         let response = broker.call(GET_BROKER_HA_STATUS, &[], "");
         let status = json::from_java::<HaRuntimeInfo>(&response.body.to_bytes()).unwrap();
@@ -135,13 +136,13 @@ fn replica_lags(broker: &mut TestBroker) -> (usize, Vec<(String, i64)>) {
 
 #[test]
 fn the_lag_of_a_disconnected_follower_keeps_growing() {
-    let mut broker = master("");
+    let mut broker = sync_master("");
     assert_eq!(replica_lags(&mut broker), (2, vec![]), "the expected number comes from totalReplicas");
     open_link(&mut broker, 1, 1);
-    let initial_end = end(&broker);
+    let initial_end = current_log_end(&broker);
     broker.handle_event(Event::Replication(LinkEvent::FollowerClosed { session: SessionId(1) }));
     send(&mut broker, "");
-    let lag = end(&broker) - initial_end;
+    let lag = current_log_end(&broker) - initial_end;
     assert_eq!(replica_lags(&mut broker), (2, vec![("1".to_owned(), lag)]));
     open_link(&mut broker, 2, 1);
     open_link(&mut broker, 3, 2);
@@ -160,20 +161,20 @@ fn a_java_slave_on_a_new_host_replaces_the_disconnected_one() {
 
 #[test]
 fn a_metadata_change_succeeds_even_if_a_slow_slave_does_not_confirm_it() {
-    let mut broker = master("inSyncReplicas = 2\nslaveTimeout = 10000");
+    let mut broker = sync_master("inSyncReplicas = 2\nslaveTimeout = 10000");
     // Slave 1 starts watching the master's metadata tables, but never confirms a change. `life` is the master's start
     // time as the slave knows it.
     let names = ["brokerId", "life", "topics", "groups", "consumerOffsets", "delayOffsets", "waitMillis"];
     let watch = names.map(|name| (name, if name == "brokerId" { "1" } else { "0" }));
     broker.send(command(crate::protocol::codes::own::WATCH_TABLES, &watch, ""));
-    // Sends a metadata change, and returns its response codes just before and just after 3 s, the longest that such a
-    // change waits for slaves even with a higher `slaveTimeout`.
+    // Sends a metadata change, and returns its response codes just before and just after 3 s. A change waits no longer
+    // than that for slaves, even with a higher `slaveTimeout`.
     let change = |broker: &mut TestBroker, request: i32, fields: &[(&str, &str)], body: &'static str| {
         let id = broker.send(command(request, fields, body));
         broker.advance_millis(2_999);
-        let before = code(broker, id);
+        let before = take_response_code(broker, id);
         broker.advance_millis(1);
-        (before, code(broker, id))
+        (before, take_response_code(broker, id))
     };
     let topic = crate::broker::testing::topic_fields("new");
     assert_eq!(change(&mut broker, UPDATE_AND_CREATE_TOPIC, &topic, ""), (None, Some(0)));
@@ -184,10 +185,10 @@ fn a_metadata_change_succeeds_even_if_a_slow_slave_does_not_confirm_it() {
 
 #[test]
 fn a_stopping_master_waits_briefly_for_in_sync_slaves() {
-    let mut broker = master("");
+    let mut broker = sync_master("");
     open_link(&mut broker, 1, 1);
     send(&mut broker, "");
-    let end = end(&broker);
+    let end = current_log_end(&broker);
     broker.machine.core.begin_ha_shutdown(broker.now);
     assert!(!broker.machine.core.may_stop(), "the slave may become master, so it must catch up first");
     report_offset(&mut broker, 1, end);

@@ -66,7 +66,7 @@ enum FileContent {
 struct FileSearch {
     /// The name and content of the first valid file.
     valid: Option<(String, Vec<u8>)>,
-    /// What was wrong with the primary file.
+    /// What was wrong with the file itself, as opposed to its `.bak` file.
     problem: Option<String>,
     /// The first corruption found, with its file. It prevents startup unless a valid file exists.
     corruption: Option<(ConfigFile, String)>,
@@ -78,14 +78,14 @@ struct FileSearch {
 /// A file is unreadable, or it is corrupt and has no valid backup.
 pub(crate) fn load(disk: &dyn Disk, store: &StoreOptions) -> Result<(LoadedMetadata, Vec<LostFile>), StartError> {
     let mut lost = Vec::new();
-    let mut table = |file| load_file(disk, &store.config_dir(), file, &mut lost);
+    let mut load_table = |file| load_file(disk, &store.config_dir(), file, &mut lost);
     let loaded = LoadedMetadata {
-        topics: table(ConfigFile::Topics)?,
-        groups: table(ConfigFile::Groups)?,
-        consumer_offsets: table(ConfigFile::offsets(store))?,
-        delay_offsets: table(ConfigFile::DelayOffsets)?,
-        request_modes: table(ConfigFile::RequestModes)?,
-        order_info: table(ConfigFile::OrderInfo)?,
+        topics: load_table(ConfigFile::Topics)?,
+        groups: load_table(ConfigFile::Groups)?,
+        consumer_offsets: load_table(ConfigFile::offsets(store))?,
+        delay_offsets: load_table(ConfigFile::DelayOffsets)?,
+        request_modes: load_table(ConfigFile::RequestModes)?,
+        order_info: load_table(ConfigFile::OrderInfo)?,
         ..LoadedMetadata::default()
     };
     Ok((loaded, lost))
@@ -97,22 +97,22 @@ fn load_file(
     file: ConfigFile,
     lost: &mut Vec<LostFile>,
 ) -> Result<Option<Vec<u8>>, StartError> {
-    let primary = find_valid_file(disk, dir, file)?;
-    // Changing `enableLmq` moves the consumer offsets to the other file, and a stale file from before the change may
-    // remain. Read both and use the newer one.
+    let configured_file = find_valid_file(disk, dir, file)?;
+    // Changing `enableLmq` changes the name of the consumer offsets file, and a stale file from before the change may
+    // remain. Read the files of both names and use the newer one.
     let other = match file {
         ConfigFile::ConsumerOffsets => find_valid_file(disk, dir, ConfigFile::LmqConsumerOffsets)?,
         ConfigFile::LmqConsumerOffsets => find_valid_file(disk, dir, ConfigFile::ConsumerOffsets)?,
         _ => FileSearch::default(),
     };
-    let (problem, valid) = match (primary.valid, other.valid) {
-        (Some((_, primary_content)), Some((name, content))) if is_newer(&content, &primary_content) => {
+    let (problem, valid) = match (configured_file.valid, other.valid) {
+        (Some((_, configured_content)), Some((name, content))) if is_newer(&content, &configured_content) => {
             (Some(format!("it is older than {name}")), Some((name, content)))
         }
-        (valid, other) => (primary.problem, valid.or(other)),
+        (valid, other) => (configured_file.problem, valid.or(other)),
     };
     if valid.is_none()
-        && let Some((file, corruption)) = primary.corruption.or(other.corruption)
+        && let Some((file, corruption)) = configured_file.corruption.or(other.corruption)
     {
         return Err(unreadable_error(dir, file, &corruption));
     }
@@ -168,7 +168,7 @@ fn read_and_validate(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io:
     if matches!(text.take(3).collect::<Vec<_>>()[..], [] | [b'{', b'}']) {
         return Ok(FileContent::MissingOrEmpty(EMPTY));
     }
-    let checked = match file {
+    let validation = match file {
         ConfigFile::Topics => Topics::validate_json(&content),
         ConfigFile::Groups => Groups::validate_json(&content),
         ConfigFile::ConsumerOffsets | ConfigFile::LmqConsumerOffsets => ConsumerOffsets::from_json(&content).map(drop),
@@ -177,7 +177,7 @@ fn read_and_validate(disk: &dyn Disk, path: &Path, file: ConfigFile) -> std::io:
         // No message is lost without this file, so it never prevents startup.
         ConfigFile::OrderInfo => Ok(()),
     };
-    Ok(match checked {
+    Ok(match validation {
         Ok(()) => FileContent::Valid(content),
         Err(JsonError::Data(error)) if error.is_data() => {
             FileContent::Corrupt(format!("it holds something else: {error}"))
@@ -288,7 +288,8 @@ fn restore_groups(catalogue: &mut Catalogue, consumption: &Consumption, turn: &T
     let names: BTreeSet<Arc<str>> = groups_with_retry_topics.chain(with_offsets).collect();
     let missing =
         names.iter().filter(|name| catalogue.group_or_light_group(turn, name).is_err()).cloned().collect::<Vec<_>>();
-    missing.iter().filter(|name| catalogue.groups.find_or_create(now, name, true).is_some()).count()
+    let may_create = true;
+    missing.iter().filter(|name| catalogue.groups.find_or_create(now, name, may_create).is_some()).count()
 }
 
 #[cfg(test)]

@@ -1,10 +1,9 @@
 //! The interface between POP and the rest of the broker. The broker's role decides whether the POP service runs, and
 //! POP responses wait for durability like other responses.
 //!
-//! A *turn* is one batch of events processed by the broker's actor, and a *scan* is a store read that runs outside it.
-//! The service's `journal` collects the revive records and responses of a turn. Each start of the service is a new
-//! *run* with its own id, and the service is *loaded* once it has replayed the revive topic. A *lease* is the record of
-//! one in-flight message.
+//! A *scan* is a store read that runs outside the broker's actor. The service's `journal` collects a turn's responses
+//! and revive records (checkpoints and acks). Each start of the service is a new *run* with its own id, and the service
+//! is *loaded* once it has replayed the revive topic. A *lease* is the record of one in-flight message.
 
 pub(crate) mod admin;
 pub mod assignment;
@@ -38,7 +37,8 @@ fn split_core<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut 
     (pop, Context { turn, catalogue, offsets, filters, stats, effects: actions })
 }
 
-/// Accepts a POP request. Its response is produced by `run_maintenance`, in this turn or a later one.
+/// Accepts the POP request with the id `to`. Its response is produced by `run_maintenance`, in this turn or a later
+/// one.
 pub fn handle_request(
     core: &mut Core,
     to: RequestId,
@@ -59,12 +59,12 @@ pub fn handle_request(
         }
         _ if pop.deferred_requests.len() >= DEFERRED_REQUESTS_MAX => Err(not_loaded_error()),
         _ => {
-            let until = cx.turn.time.steady.plus(DEFERRED_TIMEOUT_MILLIS);
+            let deadline = cx.turn.time.steady.plus(DEFERRED_TIMEOUT_MILLIS);
             pop.deferred_requests.push_back(DeferredRequest {
                 request_id: to,
                 client: client.clone(),
                 command: std::mem::take(command),
-                deadline: until,
+                deadline,
             });
             Ok(())
         }
@@ -72,10 +72,10 @@ pub fn handle_request(
 }
 
 /// Passes the result of a store scan to the run of the POP service that started it.
-pub fn on_scan_result(core: &mut Core, scanned: PopScanResult, actions: &mut Vec<Action>) {
+pub fn on_scan_result(core: &mut Core, result: PopScanResult, actions: &mut Vec<Action>) {
     let (pop, mut cx) = split_core(core, actions);
-    if let Some(service) = pop.service_by_id(scanned.service_id) {
-        service.on_scan_result(scanned.output, &mut cx);
+    if let Some(service) = pop.service_by_id(result.service_id) {
+        service.on_scan_result(result.output, &mut cx);
     }
 }
 
@@ -86,9 +86,11 @@ pub fn run_maintenance(core: &mut Core, actions: &mut Vec<Action>) {
     pop.apply_role(serves_consumers, &mut cx);
     if let Some(service) = &mut pop.service {
         service.read_revive_log(&mut cx);
+        // The order info is the state of ordered pops in Java's format (`consumerOrderInfo.json`).
         if let Some(content) = pop.order_info_to_import.take_if(|_| service.is_loaded) {
             service.import_order_info(&content, &cx);
         }
+        // Apply the POP records that acting masters have handed over to this master.
         if service.is_loaded && !pop.handovers.is_empty() {
             std::mem::take(&mut pop.handovers)
                 .into_values()

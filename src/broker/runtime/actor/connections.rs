@@ -1,9 +1,11 @@
-//! Tracking of the client connections that the broker's actor knows, and of their closing.
+//! Registers client connections with the broker's actor, and detects when they close.
 //!
-//! Close notifications travel in the actor's control queue, so they can overtake requests that are still in its
-//! mailbox. A connection's first request therefore registers it only if the connection is still open; otherwise nothing
-//! would ever unregister it. A request of a closed connection is still handled, since it was sent before the close: its
-//! messages and offsets are stored, but any client state it creates is removed at once.
+//! Close notifications reach the actor through its control queue, which is separate from the mailbox for requests. A
+//! notification can therefore overtake the connection's first request. That request registers the connection only if it
+//! is still open, because otherwise nothing would ever unregister it.
+//!
+//! A request of a closed connection is still handled, since it was sent before the close: its messages and offsets are
+//! stored, but any client state it creates is removed at once.
 //!
 //! The close of a registered connection is always detected, either by its notification or, if the control queue was
 //! full, by a sweep of all connections.

@@ -1,9 +1,13 @@
 //! The role state machine of a replica, which follows the Controller's decisions.
 //!
-//! An assignment is the Controller's current choice of master and SyncStateSet. An incarnation is one run of the
-//! broker, from start to stop. A promise is a slave's guarantee to its master not to lead for a short time
-//! (`lease.rs`). A greeting is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO. A
-//! `Term` is a master epoch. Methods push the operations that the broker must perform onto `effects`.
+//! - An *assignment* is the Controller's current choice of master and SyncStateSet. A `Term` is a master epoch.
+//! - An elected master *leads* once it has saved its epoch and appended the epoch's first record.
+//! - In a *handover*, a master stops accepting messages, lets its slaves catch up and then resigns.
+//! - A *promise* is a slave's guarantee to its master that it will not lead for a short time (`lease.rs`).
+//! - A *link* is the replication connection between a slave and its master.
+//! - A *greeting* is the set of extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO.
+//!
+//! Methods push the operations that the broker must perform onto `effects`.
 
 mod queries;
 
@@ -72,6 +76,7 @@ pub struct Replica {
     mode: ControllerMode,
     address: String,
     min_in_sync: usize,
+    /// The id of this incarnation.
     incarnation: i64,
     now: Moment,
     session: ControllerSession,
@@ -82,6 +87,7 @@ pub struct Replica {
     has_had_role: bool,
     /// This replica will not lead in this epoch or any earlier one. The value is reported to the Controller.
     last_unusable_epoch: Term,
+    /// Whether the log may have lost data that this replica has acknowledged.
     suspects_log_loss: bool,
     /// The replica has promised not to lead before this time.
     promised_until: Moment,
@@ -157,6 +163,7 @@ impl Replica {
         let has_caught_up = matches!(self.role_state, RoleState::Slave(Slave { master_end: Some(end), .. }) if broker_state.durable_offset >= end);
         if self.suspects_log_loss && (has_caught_up || self.is_leading()) {
             self.suspects_log_loss = false;
+            // `None` deletes the file that records the suspicion.
             effects.push(Effect::Save(ReplicaFile::LogLossMarker, None));
         }
         let heartbeat = self.prepare_heartbeat(broker_state, is_disk_stalled || !broker_state.has_disk_space);
@@ -165,12 +172,12 @@ impl Replica {
 
     fn prepare_heartbeat(&mut self, broker_state: &BrokerState<'_>, is_disk_unhealthy: bool) -> Heartbeat {
         let (Term(epoch), is_master) = (self.term(), self.as_master().is_some());
+        // A master can still use its current epoch. Any other replica gives up every epoch that it knows.
         self.last_unusable_epoch = self.last_unusable_epoch.max(if is_master {
             Term(epoch - 1)
         } else {
             Term(epoch).max(broker_state.newest_epoch)
         });
-        // The field names are fixed by the heartbeat format.
         let report = ReplicaReport {
             life: self.incarnation,
             known_epoch: epoch,
@@ -216,12 +223,12 @@ impl Replica {
         }
     }
 
-    /// Builds this replica's greeting. `promise` is whether it promises not to lead. A master sets `releases` to tell
-    /// its slaves that they may drop their earlier promises.
-    fn greeting(&self, promise: bool) -> ReplicaGreeting<'_> {
+    /// Builds this replica's greeting. `gives_promise` is whether the replica promises not to lead. A master sets
+    /// `releases` to tell its slaves that they may drop their earlier promises.
+    fn greeting(&self, gives_promise: bool) -> ReplicaGreeting<'_> {
         let broker_id = self.id().unwrap_or_default();
         let releases = self.as_master().is_some_and(|master| master.may_release_promises(self.now));
-        ReplicaGreeting { broker_id, master_epoch: self.term().0, address: Some(&self.address), promise, releases }
+        ReplicaGreeting { broker_id, master_epoch: self.term().0, address: Some(&self.address), promise: gives_promise, releases }
     }
 
     /// Handles another mqcontainer replica's request for the HA address or for a promise, and returns the response
@@ -231,10 +238,11 @@ impl Replica {
         // After a restart there is no assignment yet, so also consider `last_unusable_epoch`, which covers the epochs
         // in the log. Once a Java Controller has sent an assignment, use only the assignment's epoch, because that
         // Controller's epoch numbers can differ from those in the log.
-        let is_under_java = self.session.is_java() && self.assignment.is_some();
-        let newest = if is_under_java { self.term() } else { self.term().max(self.last_unusable_epoch) };
-        let promises = peer.promise && peer.master_epoch >= newest.0 && self.as_master().is_none();
-        if promises {
+        let has_java_assignment = self.session.is_java() && self.assignment.is_some();
+        let newest = if has_java_assignment { self.term() } else { self.term().max(self.last_unusable_epoch) };
+        let is_promise_requested = peer.promise;
+        let gives_promise = is_promise_requested && peer.master_epoch >= newest.0 && self.as_master().is_none();
+        if gives_promise {
             (self.promised_until, self.has_promised) = (self.now.plus(PROMISE_MILLIS), true);
         }
         if peer.master_epoch > self.term().0 {
@@ -243,7 +251,7 @@ impl Replica {
         if let (RoleState::Master(master), Some(address)) = (&mut self.role_state, peer.address) {
             master.record_slave_address(peer.broker_id, address);
         }
-        self.greeting(promises)
+        self.greeting(gives_promise)
     }
 
     /// Sends a heartbeat at once to fetch the current assignment. The content of a role change notification from the
@@ -305,12 +313,12 @@ impl Replica {
                 let is_promoting = response.is_some() && source.is_none();
                 slave.next_query_at =
                     Some(self.now.plus(if is_promoting { PROMOTING_RETRY_MILLIS } else { MASTER_QUERY_RETRY_MILLIS }));
-                // At startup, a replica assumes that its previous incarnation gave a promise. The replica drops that
-                // promise if the master allows it (`releases`), because in a rolling restart the replica may have to
-                // become master within its first second.
-                let releases =
+                // At startup, a replica assumes that its previous incarnation gave a promise. It drops that promise
+                // early if the master allows it. In a rolling restart, the replica may have to become master right
+                // after its start, and the promise would delay that.
+                let releases_promises =
                     |response: Command| ReplicaGreeting::decode(&response.ext).is_ok_and(|master| master.releases);
-                if source.is_some() && !self.has_promised && response.is_some_and(releases) {
+                if source.is_some() && !self.has_promised && response.is_some_and(releases_promises) {
                     self.promised_until = self.now;
                 }
                 if source.is_some() {
@@ -331,7 +339,7 @@ impl Replica {
                     RoleState::Slave(Slave { next_query_at: Some(self.now), ..Slave::default() })
                 }
                 Some((id, _)) if self.accepts_election(&assignment) => {
-                    // `haMaxTimeSlaveNotCatchup`
+                    // `slave_patience` is `haMaxTimeSlaveNotCatchup`.
                     let slave_lag_max_millis = millis(self.mode.slave_patience);
                     let set = SyncStateTracker::new(*id, slave_lag_max_millis, self.min_in_sync);
                     RoleState::Master(Box::new(Master::new(*id, epoch, set)))
@@ -419,20 +427,20 @@ impl Replica {
         }
     }
 
-    /// Sets the master's confirm offset, up to which consumers may read the log.
+    /// On a slave, stores the confirm offset that the master has reported, up to which consumers may read the log.
     pub(super) fn set_confirm_offset(&mut self, end: PhysicalOffset) {
         self.confirm_offset = end;
     }
 
     pub(in crate::broker) fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
-        let role = match &self.role_state {
+        let role_deadline = match &self.role_state {
             RoleState::Waiting => None,
             RoleState::Slave(slave) => slave.next_query_at.filter(|_| !slave.is_linked),
             RoleState::Master(master) => master.next_deadline(written),
         };
         let future_deadlines =
             [Some(self.promised_until), self.shutdown_deadline].into_iter().flatten().filter(|at| *at > self.now);
-        future_deadlines.chain(role).chain(self.session.next_deadline()).min()
+        future_deadlines.chain(role_deadline).chain(self.session.next_deadline()).min()
     }
 }
 
