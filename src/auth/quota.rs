@@ -155,7 +155,7 @@ impl std::error::Error for QuotaExceeded {}
 /// The totals of one user or topic since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// What was charged.
+    /// The messages and bytes that were charged against the quota.
     pub charged: Amount,
     /// Number of requests that this quota refused.
     pub refused: u64,
@@ -339,7 +339,7 @@ mod tests {
     }
 
     /// Offers up to 1000 sends at one instant and returns how many are admitted.
-    fn admitted(buckets: &mut QuotaBuckets, now_millis: u64, (user, topic): (&str, &str), amount: Amount) -> usize {
+    fn count_admitted(buckets: &mut QuotaBuckets, now_millis: u64, (user, topic): (&str, &str), amount: Amount) -> usize {
         let now = Duration::from_millis(now_millis);
         let mut send =
             || buckets.check(now, Some(user), topic).map(|()| buckets.charge(now, Some(user), topic, amount));
@@ -349,26 +349,26 @@ mod tests {
     #[test]
     fn bucket_holds_one_second_and_refills_at_the_rate() {
         let mut buckets = buckets(rates(10, 0), Rates::default());
-        assert_eq!(admitted(&mut buckets, 0, ("ann", "T"), ONE_MESSAGE), 10);
-        assert_eq!(admitted(&mut buckets, 300, ("ann", "U"), ONE_MESSAGE), 3);
-        assert_eq!(admitted(&mut buckets, 300, ("bob", "T"), ONE_MESSAGE), 10);
-        assert_eq!(admitted(&mut buckets, 60_000, ("ann", "T"), ONE_MESSAGE), 10, "the bucket does not overfill");
+        assert_eq!(count_admitted(&mut buckets, 0, ("ann", "T"), ONE_MESSAGE), 10);
+        assert_eq!(count_admitted(&mut buckets, 300, ("ann", "U"), ONE_MESSAGE), 3);
+        assert_eq!(count_admitted(&mut buckets, 300, ("bob", "T"), ONE_MESSAGE), 10);
+        assert_eq!(count_admitted(&mut buckets, 60_000, ("ann", "T"), ONE_MESSAGE), 10, "the bucket does not overfill");
     }
 
     #[test]
     fn oversized_message_passes_and_its_debt_is_repaid() {
         let mut buckets = buckets(Rates::default(), rates(0, 1000));
-        assert_eq!(admitted(&mut buckets, 0, ("ann", "T"), Amount { messages: 1, bytes: 5000 }), 1);
+        assert_eq!(count_admitted(&mut buckets, 0, ("ann", "T"), Amount { messages: 1, bytes: 5000 }), 1);
         let refusal = buckets.check(Duration::from_secs(4), None, "T").unwrap_err();
         assert_eq!(refusal.to_string(), "the send quota of topic T is 1000 bytes per second");
-        assert_eq!(admitted(&mut buckets, 4_500, ("bob", "T"), ONE_MESSAGE), 5);
+        assert_eq!(count_admitted(&mut buckets, 4_500, ("bob", "T"), ONE_MESSAGE), 5);
     }
 
     #[test]
     fn send_refused_by_a_topic_quota_is_not_charged_to_the_user() {
         let mut buckets = buckets(rates(10, 0), rates(4, 0));
         assert_eq!(
-            ["A", "A", "B", "C"].map(|topic| admitted(&mut buckets, 0, ("ann", topic), ONE_MESSAGE)),
+            ["A", "A", "B", "C"].map(|topic| count_admitted(&mut buckets, 0, ("ann", topic), ONE_MESSAGE)),
             [4, 0, 4, 2]
         );
     }
@@ -381,7 +381,7 @@ mod tests {
         let mut buckets = buckets(Rates::default(), topics);
         let names = ["T", "Free", "%RETRY%slow", "%RETRY%g", "%DLQ%g", topic_name::TRACE];
         assert_eq!(
-            names.map(|topic| admitted(&mut buckets, 0, ("ann", topic), ONE_MESSAGE)),
+            names.map(|topic| count_admitted(&mut buckets, 0, ("ann", topic), ONE_MESSAGE)),
             [5, 1000, 2, 1000, 1000, 1000]
         );
     }
@@ -389,13 +389,13 @@ mod tests {
     #[test]
     fn topics_beyond_the_bucket_limit_share_one_bucket_until_idle_ones_are_evicted() {
         let mut buckets = buckets(Rates::default(), rates(1, 0));
-        let total =
-            (0..BUCKETS_MAX + 50).map(|number| admitted(&mut buckets, 0, ("ann", &format!("T{number}")), ONE_MESSAGE));
-        assert_eq!(total.sum::<usize>(), BUCKETS_MAX + 1, "the last 50 topics share one bucket");
+        let admitted_per_topic =
+            (0..BUCKETS_MAX + 50).map(|number| count_admitted(&mut buckets, 0, ("ann", &format!("T{number}")), ONE_MESSAGE));
+        assert_eq!(admitted_per_topic.sum::<usize>(), BUCKETS_MAX + 1, "the last 50 topics share one bucket");
         let usage = buckets.usage();
         assert_eq!(usage.len(), REPORTED_NAMES_MAX + 1);
         assert_eq!(usage.iter().map(|(.., usage)| usage.charged.messages).sum::<u64>(), BUCKETS_MAX as u64 + 1);
-        assert_eq!(admitted(&mut buckets, 5_000, ("ann", "Late"), ONE_MESSAGE), 1);
+        assert_eq!(count_admitted(&mut buckets, 5_000, ("ann", "Late"), ONE_MESSAGE), 1);
         assert_eq!(buckets.topics.by_name.len(), REPORTED_NAMES_MAX + 1, "idle buckets are evicted");
     }
 }

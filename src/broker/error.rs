@@ -286,10 +286,10 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
-    /// The message breaks a limit.
+    /// The message is invalid or exceeds a limit.
     #[error("the message is illegal: {reason}")]
     MessageIllegal {
-        /// The limit that was exceeded.
+        /// What is wrong with the message.
         reason: String,
     },
     /// A producer or operator tried to change a transaction that is already closed.
@@ -456,7 +456,7 @@ impl Error {
             Error::NotFound { .. } => response::QUERY_NOT_FOUND,
             Error::ConsumerNotOnline { .. } => response::CONSUMER_NOT_ONLINE,
             Error::ConsumerTimeout { .. } => response::CONSUME_MSG_TIMEOUT,
-            Error::Append(error) => append_code(error),
+            Error::Append(error) => append_error_code(error),
         }
     }
 
@@ -478,7 +478,7 @@ impl Error {
 }
 
 /// Returns the response code of a failed append (Java: `SendMessageProcessor.handlePutMessageResult`).
-fn append_code(error: &AppendError) -> i32 {
+fn append_error_code(error: &AppendError) -> i32 {
     match error {
         AppendError::MessageTooLarge { .. } | AppendError::PropertiesTooLarge { .. } => response::MESSAGE_ILLEGAL,
         AppendError::Empty => response::MESSAGE_ILLEGAL,

@@ -46,7 +46,7 @@ pub enum Error {
         message: String,
     },
     /// The TOML file has an unknown table.
-    #[error("{place}: unknown table or key {name}{}", hint(.nearest))]
+    #[error("{place}: unknown table or key {name}{}", spelling_hint(.nearest))]
     UnknownTable {
         /// Location of the table.
         place: SourceLocation,
@@ -66,7 +66,7 @@ pub enum Error {
         expected: &'static str,
     },
     /// A key that neither mqcontainer nor Java defines for this table.
-    #[error("{place}: unknown key {key} in {section}{}", hint_or_section(.nearest, .elsewhere))]
+    #[error("{place}: unknown key {key} in {section}{}", section_or_spelling_hint(.nearest, .elsewhere))]
     UnknownKey {
         /// Location of the key.
         place: SourceLocation,
@@ -262,12 +262,12 @@ fn location_prefix(place: &Option<SourceLocation>) -> String {
     place.as_ref().map_or_else(String::new, |place| format!("{place}: "))
 }
 
-fn hint(nearest: &Option<&'static str>) -> String {
+fn spelling_hint(nearest: &Option<&'static str>) -> String {
     nearest.map_or_else(String::new, |name| format!(", did you mean {name}?"))
 }
 
-fn hint_or_section(nearest: &Option<&'static str>, elsewhere: &Option<&'static str>) -> String {
-    elsewhere.map_or_else(|| hint(nearest), |section| format!(", it belongs in {section}"))
+fn section_or_spelling_hint(nearest: &Option<&'static str>, elsewhere: &Option<&'static str>) -> String {
+    elsewhere.map_or_else(|| spelling_hint(nearest), |section| format!(", it belongs in {section}"))
 }
 
 /// All errors from loading a configuration, sorted by file and line. Never empty when returned as an error.
@@ -340,7 +340,7 @@ pub struct Warning {
 
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}: {}{}", self.place, self.key, self.message, hint(&self.nearest))?;
+        write!(f, "{}: {}: {}{}", self.place, self.key, self.message, spelling_hint(&self.nearest))?;
         if self.more > 0 {
             write!(f, " (and {} more)", self.more)?;
         }
@@ -348,7 +348,7 @@ impl fmt::Display for Warning {
     }
 }
 
-/// Warnings, one for each key.
+/// Warnings, at most one for each combination of key and message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Warnings(pub Vec<Warning>);
 

@@ -122,8 +122,9 @@ impl Core {
         }
     }
 
-    /// Handles a request. Responses for clients contain the brokers' addresses for `network`, and responses for brokers
-    /// always contain internal addresses.
+    /// Handles a request. `network` names the client's network, for which brokers may have registered separate
+    /// addresses. Responses to clients contain those addresses, and responses to brokers always contain internal
+    /// addresses.
     ///
     /// # Errors
     /// Returns the error to send to the peer.
@@ -196,8 +197,8 @@ impl Core {
         }
         let (network, topic) = key;
         // `order_message` is the setting `orderMessageEnable`, with which a route includes its `orderTopicConf`.
-        let order = self.settings.rules.order_message.then(|| self.kv.get(ORDER_TOPICS, &topic)).flatten();
-        let Some(mut route) = self.table.route(&topic, order, &self.settings.rules) else {
+        let order_topic_conf = self.settings.rules.order_message.then(|| self.kv.get(ORDER_TOPICS, &topic)).flatten();
+        let Some(mut route) = self.table.route(&topic, order_topic_conf, &self.settings.rules) else {
             return Err(Error::NoRoute { topic });
         };
         for broker in &mut route.broker_datas {
@@ -299,15 +300,15 @@ impl Core {
             TopicsRequest::ByUnit(filter) => topic_list(self.table.unit_topics(filter), None),
             TopicsRequest::Register { topic, queues } => {
                 // Java responds with success even if the topic is ignored.
-                if let Err(refused) = self.table.register_topic(&topic, &queues) {
-                    effects.log_lines.push(format!("ignored: {refused}"));
+                if let Err(refusal) = self.table.register_topic(&topic, &queues) {
+                    effects.log_lines.push(format!("ignored: {refusal}"));
                 }
                 Response::default()
             }
             TopicsRequest::Delete { topic, cluster } => {
                 self.table.delete_topic(&topic, cluster.as_deref());
-                // Also delete the topic's queue layout, in which Proxies record the queues that message groups are
-                // hashed over. The layout would otherwise use space forever and apply to a new topic of this name.
+                // Also delete the topic's queue layout: the list of queues over which Proxies distribute its message
+                // groups. The layout would otherwise use space forever and apply to a new topic of this name.
                 if !self.table.has_topic(&topic) && self.kv.get(header::QUEUE_LAYOUTS, &topic).is_some() {
                     self.kv.delete(header::QUEUE_LAYOUTS, &topic);
                     effects.persist = Some(File::KeyValues);

@@ -78,15 +78,17 @@ pub fn start_with_file(file: Option<&LogFile>, filter: Option<&str>, env_filter:
 /// The same as for [`start`].
 pub fn start_with_copy(copy: &LogFile, filter: Option<&str>, env_filter: Option<&str>) -> Result<(), Error> {
     let mut file = RotatedFile::new(&copy.path, copy.size, copy.files);
-    let opened = file.open();
-    let output = opened.is_ok().then(|| Output::start_file("log", file, dropped_lines_notice)).transpose()?;
+    let open_result = file.open();
+    let output = open_result.is_ok().then(|| Output::start_file("log", file, dropped_lines_notice)).transpose()?;
     start_outputs(None, output, filter, env_filter)?;
-    if let Err(error) = opened {
+    if let Err(error) = open_result {
         tracing::warn!(path = %copy.path.display(), %error, "the log file cannot be written; logging to stderr only");
     }
     Ok(())
 }
 
+/// Starts the writer threads and installs the global subscriber. Log events go to `file` instead of stderr, or to
+/// `copy` in addition to stderr. At most one of the two is given.
 fn start_outputs(
     file: Option<&LogFile>,
     copy: Option<Output>,
@@ -97,7 +99,7 @@ fn start_outputs(
     let on_terminal = file.is_none() && !has_copy && io::stderr().is_terminal();
     let default = if on_terminal { TERMINAL_FILTER } else { DEFAULT_FILTER };
     let filter = filter.or(env_filter).filter(|filter| !filter.is_empty()).unwrap_or(default);
-    let parsed = parse_filter(filter)?;
+    let targets = parse_filter(filter)?;
     let stderr = Output::start("stderr", io::stderr(), dropped_lines_notice)?;
     let file = match file {
         None => copy,
@@ -118,9 +120,9 @@ fn start_outputs(
         // Turn off the subscriber's reports of its own errors. It writes them directly to stderr, which panics in the
         // thread that logs the event if stderr is closed.
         .log_internal_errors(false);
-    let started = tracing_subscriber::registry().with(parsed).with(event_layer).try_init();
+    let init_result = tracing_subscriber::registry().with(targets).with(event_layer).try_init();
     // Only tests call this twice. The second call keeps the first filter.
-    if started.is_ok() {
+    if init_result.is_ok() {
         std::panic::set_hook(Box::new(log_panic));
     }
     Ok(())

@@ -41,9 +41,9 @@ impl EpochLog {
         self.epochs = Arc::new(epochs);
     }
 
-    /// Starts a new epoch at `end`, the end of the log, when no election provides a usable number, as in master-slave
-    /// mode. The number is derived from the seed. Drops epochs that start beyond `end`: they were adopted from a former
-    /// leader, but none of their bytes were replicated.
+    /// Starts a new epoch at `end`, the end of the log, with a number derived from the seed. This is for masters that
+    /// get no usable epoch number from an election, as in master-slave mode. Drops epochs that start beyond `end`: they
+    /// were adopted from a former leader, but none of their bytes were replicated.
     pub fn begin_next_epoch(&mut self, end: PhysicalOffset) {
         Arc::make_mut(&mut self.epochs).truncate(end + 1);
         self.begin(Epoch { number: self.epochs.next_number(self.seed), start: end });

@@ -16,12 +16,12 @@ pub(crate) fn single_voter_leader(now: Moment) -> (ReplicatedLog, Vec<String>) {
 
 /// Like `single_voter_leader`, but in a group of `voters` members. The others grant their votes and then stay silent.
 pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<String>) {
-    let me = MemberId(0);
+    let own_id = MemberId(0);
     let hard_state = HardState { membership: Membership::initial((0..voters).map(MemberId)), ..HardState::default() };
     // The member started a minute ago, so its election timer has expired. The last argument is the random seed.
-    let raft = Raft::new(Options::default(), me, hard_state, PhysicalOffset(0), now.plus(-60_000), 1);
+    let raft = Raft::new(Options::default(), own_id, hard_state, PhysicalOffset(0), now.plus(-60_000), 1);
     let mut log = ReplicatedLog::new(EpochLog::new(Epochs::default(), EpochSeed::new(Millis(0), 1)));
-    log.raft_member = Some(Member::new(raft, me, "g", now));
+    log.raft_member = Some(Member::new(raft, own_id, "g", now));
     let extent_at =
         |end: i64| LogExtent { end: PhysicalOffset(end), durable: PhysicalOffset(end), has_disk_space: true };
     let (mut effect_names, mut end, mut effects) = (Vec::new(), 0, Vec::new());
@@ -30,15 +30,15 @@ pub(crate) fn elected_leader(now: Moment, voters: u32) -> (ReplicatedLog, Vec<St
         for effect in std::mem::take(&mut effects) {
             effect_names.push(format!("{effect:?}").split(' ').next().unwrap_or_default().to_owned());
             match effect {
-                // The recipient of each vote request grants it, and so becomes the sender (`from`) of the response.
-                Effect::Send { to: from, message: Message::PreVote { term, membership, .. } } => {
+                // Every voter grants the pre-vote and the vote.
+                Effect::Send { to: voter, message: Message::PreVote { term, membership, .. } } => {
                     // The field `term` is the voter's own term, and `asked` is the term that the candidate proposed.
                     let message = Message::PreVoteAnswer { term: Term(0), asked: term, granted: true, membership };
-                    log.handle_event(extent_at(end), Event::Message { from, message }, &mut effects);
+                    log.handle_event(extent_at(end), Event::Message { from: voter, message }, &mut effects);
                 }
-                Effect::Send { to: from, message: Message::Vote { term, .. } } => {
+                Effect::Send { to: voter, message: Message::Vote { term, .. } } => {
                     let message = Message::VoteAnswer { term, granted: true };
-                    log.handle_event(extent_at(end), Event::Message { from, message }, &mut effects);
+                    log.handle_event(extent_at(end), Event::Message { from: voter, message }, &mut effects);
                 }
                 Effect::Save { hard_state } => {
                     log.handle_event(extent_at(end), Event::Saved { hard_state }, &mut effects)

@@ -13,31 +13,32 @@ use super::{MemberId, Raft};
 use crate::protocol::ids::Moment;
 
 impl Raft {
-    /// Returns the latest send time such that a majority has acknowledged a heartbeat sent then or later. `acked_at`
-    /// gives the send time of the newest heartbeat that a member has acknowledged.
-    fn quorum_acked_at(&self, now: Moment, acked_at: impl Fn(MemberId) -> Option<Moment>) -> Option<Moment> {
+    /// Returns when the leader sent the newest heartbeat that a majority has acknowledged. Acknowledging a heartbeat
+    /// counts for all earlier ones too. `acked_send_time` returns when the leader sent the newest heartbeat that one
+    /// member has acknowledged. For the leader itself, that time is `now`.
+    fn quorum_acked_send_time(&self, now: Moment, acked_send_time: impl Fn(MemberId) -> Option<Moment>) -> Option<Moment> {
         self.saved_hard_state
             .membership
-            .quorum_value(|member| if member == self.me { Some(now) } else { acked_at(member) })
+            .quorum_value(|member| if member == self.me { Some(now) } else { acked_send_time(member) })
             .flatten()
     }
 
     /// Returns whether the leader's lease is valid, so that no other member can have been elected.
     pub(super) fn holds_lease(&self, now: Moment, leader_state: &LeaderState) -> bool {
-        let acked_at =
+        let acked_send_time =
             |member: MemberId| leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat_sent_at);
-        self.quorum_acked_at(now, acked_at).is_some_and(|since| now.since(since) < self.options.lease_millis())
+        self.quorum_acked_send_time(now, acked_send_time).is_some_and(|sent_at| now.since(sent_at) < self.options.lease_millis())
     }
 
     /// Returns when the leader must step down if it gets no further acknowledgements. Every voter is treated as having
     /// acknowledged at `voters_since`, the time of the election or of the last membership change. This gives new voters
     /// a full election timeout to respond.
     pub(super) fn step_down_deadline(&self, now: Moment, leader_state: &LeaderState) -> Moment {
-        let acked_at = |member: MemberId| {
-            let acked_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat_sent_at);
-            Some(acked_at.map_or(leader_state.voters_since, |acked_at| acked_at.max(leader_state.voters_since)))
+        let acked_send_time = |member: MemberId| {
+            let sent_at = leader_state.progress.get(&member).and_then(|progress| progress.acked_heartbeat_sent_at);
+            Some(sent_at.map_or(leader_state.voters_since, |sent_at| sent_at.max(leader_state.voters_since)))
         };
-        self.quorum_acked_at(now, acked_at).unwrap_or(leader_state.voters_since).plus(self.options.election_min_millis)
+        self.quorum_acked_send_time(now, acked_send_time).unwrap_or(leader_state.voters_since).plus(self.options.election_min_millis)
     }
 
     /// Returns whether this voter has received a leader's heartbeat so recently that it must still refuse to vote.

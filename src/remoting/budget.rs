@@ -35,7 +35,7 @@ impl Budget {
 
     /// Creates a budget that wakes its waiters only after 1/256 of the limit has been released, which avoids constant
     /// wakeups when many connections wait and bytes are held only briefly. Call [`Budget::wake_waiters`] periodically
-    /// for waiters that need less than that.
+    /// as well, because a waiter that needs fewer bytes might otherwise not be woken.
     pub(super) fn with_batched_wakeups(limit: usize) -> Budget {
         Budget { wake_after_bytes: limit / 256, ..Budget::new(limit) }
     }
@@ -54,11 +54,11 @@ impl Budget {
     }
 
     pub(super) fn release(&self, bytes: usize) {
-        let before = self.used.fetch_sub(bytes, Ordering::SeqCst);
-        assert!(before >= bytes, "released {bytes} bytes, but only {before} were acquired");
-        if self.has_waiters.load(Ordering::SeqCst) && before - bytes < self.limit {
+        let used_before = self.used.fetch_sub(bytes, Ordering::SeqCst);
+        assert!(used_before >= bytes, "released {bytes} bytes, but only {used_before} were acquired");
+        if self.has_waiters.load(Ordering::SeqCst) && used_before - bytes < self.limit {
             let released = self.released.fetch_add(bytes, Ordering::SeqCst) + bytes;
-            if released >= self.wake_after_bytes || before == bytes {
+            if released >= self.wake_after_bytes || used_before == bytes {
                 self.wake_waiters();
             }
         }
@@ -153,12 +153,12 @@ mod tests {
     #[test]
     fn one_port_cannot_exhaust_the_budget() {
         let (budget, ports) = (Budget::new(128), [AtomicUsize::new(0), AtomicUsize::new(0), AtomicUsize::new(0)]);
-        let acquire = |port: &AtomicUsize, bytes| {
+        let count_acquisitions = |port: &AtomicUsize, bytes| {
             let port_budget = PortBudget { budget: &budget, port_used: port };
             std::iter::repeat_with(|| port_budget.try_acquire(bytes)).take_while(|acquired| *acquired).count()
         };
         // Each port gets seven eighths of what is still available.
-        assert_eq!(ports.each_ref().map(|port| acquire(port, 2)), [56, 7, 1]);
+        assert_eq!(ports.each_ref().map(|port| count_acquisitions(port, 2)), [56, 7, 1]);
         assert_eq!(budget.used(), 128);
         let first = PortBudget { budget: &budget, port_used: &ports[0] };
         first.release(112);

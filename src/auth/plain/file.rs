@@ -74,9 +74,9 @@ impl PlainAcl {
     ) -> Result<PlainAcl, PlainAclError> {
         let mut acl = PlainAcl::default();
         for (name, content) in files {
-            let (file, first_warning) = (name.as_ref(), acl.warnings.len());
+            let (file, first_new_warning) = (name.as_ref(), acl.warnings.len());
             acl.add_file(content.as_ref()).map_err(|reason| PlainAclError { file: file.to_owned(), reason })?;
-            acl.warnings[first_warning..].iter_mut().for_each(|warning| *warning = format!("{file}: {warning}"));
+            acl.warnings[first_new_warning..].iter_mut().for_each(|warning| *warning = format!("{file}: {warning}"));
         }
         Ok(acl)
     }
@@ -87,7 +87,7 @@ impl PlainAcl {
         }
         // The parser's message is left out because it quotes the file, which holds secret keys.
         let file: Option<File> = serde_saphyr::from_str(content).map_err(|error| match error.location() {
-            Some(at) => format!("malformed YAML or unexpected value at line {}, column {}", at.line(), at.column()),
+            Some(location) => format!("malformed YAML or unexpected value at line {}, column {}", location.line(), location.column()),
             None => "malformed YAML".to_owned(),
         })?;
         let File { global_white_remote_addresses, accounts } = file.unwrap_or_default();
@@ -116,35 +116,35 @@ impl PlainAcl {
     }
 
     fn add_account(&mut self, entry: AccountEntry) -> Result<(), String> {
-        let key = |key: Option<String>, name: &str| {
+        let validate_key = |key: Option<String>, name: &str| {
             key.filter(|key| key.chars().count() >= KEY_LENGTH_MIN)
                 .ok_or_else(|| format!("{name} must have at least {KEY_LENGTH_MIN} characters"))
         };
-        let access_key = key(entry.access_key, "accessKey")?;
-        let mut permission = |word: &str| {
-            parse_permission(word).unwrap_or_else(|| {
-                self.warnings.push(format!("account {access_key:?}: the unknown permission {word:?} counts as DENY"));
+        let access_key = validate_key(entry.access_key, "accessKey")?;
+        let mut parse_or_deny = |permission: &str| {
+            parse_permission(permission).unwrap_or_else(|| {
+                self.warnings.push(format!("account {access_key:?}: the unknown permission {permission:?} counts as DENY"));
                 Actions::default()
             })
         };
-        let mut grants = |word: Option<String>| Grants {
-            default: word.as_deref().map(&mut permission).unwrap_or_default(),
+        let mut grants_with_default = |permission: Option<String>| Grants {
+            default: permission.as_deref().map(&mut parse_or_deny).unwrap_or_default(),
             ..Grants::default()
         };
-        let (mut topics, mut groups) = (grants(entry.default_topic_perm), grants(entry.default_group_perm));
+        let (mut topics, mut groups) = (grants_with_default(entry.default_topic_perm), grants_with_default(entry.default_group_perm));
         for item in entry.group_perms.unwrap_or_default() {
-            let (name, word) = split_item(&item)?;
-            groups.by_name.insert(name.to_owned(), permission(word));
+            let (name, permission) = split_item(&item)?;
+            groups.by_name.insert(name.to_owned(), parse_or_deny(permission));
         }
         for item in entry.topic_perms.unwrap_or_default() {
-            let (name, word) = split_item(&item)?;
+            let (name, permission) = split_item(&item)?;
             match name.strip_prefix(RETRY_PREFIX) {
-                Some(group) => groups.by_name.insert(group.to_owned(), permission(word)),
-                None => topics.by_name.insert(name.to_owned(), permission(word)),
+                Some(group) => groups.by_name.insert(group.to_owned(), parse_or_deny(permission)),
+                None => topics.by_name.insert(name.to_owned(), parse_or_deny(permission)),
             };
         }
         let account = Account {
-            secret: key(entry.secret_key, "secretKey")?.into(),
+            secret: validate_key(entry.secret_key, "secretKey")?.into(),
             addresses: parse_addresses(entry.white_remote_address.as_deref())?,
             is_admin: entry.admin.unwrap_or(false),
             topics,
@@ -175,13 +175,13 @@ fn parse_addresses(text: Option<&str>) -> Result<Option<AddressPattern>, String>
 /// Splits an item of `topicPerms` or `groupPerms`, such as `orders=PUB`, into the name and the permission.
 fn split_item(item: &str) -> Result<(&str, &str), String> {
     match item.split('=').filter(|part| !part.is_empty()).collect::<Vec<_>>()[..] {
-        [name, word] => Ok((name.trim(), word)),
+        [name, permission] => Ok((name.trim(), permission)),
         _ => Err(format!("{item:?} is not a permission such as orders=PUB|SUB")),
     }
 }
 
-fn parse_permission(word: &str) -> Option<Actions> {
-    match word.trim() {
+fn parse_permission(permission: &str) -> Option<Actions> {
+    match permission.trim() {
         "PUB" => Some(Action::Pub.into()),
         "SUB" => Some(Action::Sub.into()),
         "PUB|SUB" | "SUB|PUB" => Some(Action::Pub | Action::Sub),

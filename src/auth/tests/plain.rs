@@ -32,14 +32,14 @@ fn parse(text: &str) -> Result<PlainAcl, PlainAclError> {
     PlainAcl::parse([("plain_acl.yml", text)])
 }
 
-fn signed(user: &str, code: i32, topic: &str, group: &str) -> Command {
+fn signed_request(user: &str, code: i32, topic: &str, group: &str) -> Command {
     let mut request = any_request(code, topic, group);
     Credentials::new(user, "12345678").sign(&mut request);
     request
 }
 
 #[test]
-fn whitelisted_addresses_are_admitted_by_address_without_a_signature() {
+fn whitelisted_addresses_are_admitted_without_a_signature() {
     let acl = parse(FILE).unwrap();
     let mut request = any_request(DELETE_TOPIC_IN_BROKER, "t", "g");
     assert_eq!(acl.check(&request, ip("10.10.103.7")), Ok(PlainAdmission::GlobalAddress));
@@ -52,7 +52,7 @@ fn whitelisted_addresses_are_admitted_by_address_without_a_signature() {
 #[test]
 fn every_way_to_send_or_consume_is_checked() {
     let acl = parse(FILE).unwrap();
-    let allows = |code, topic, group| acl.check(&signed("shipping", code, topic, group), ip("::1")).is_ok();
+    let allows = |code, topic, group| acl.check(&signed_request("shipping", code, topic, group), ip("::1")).is_ok();
     for code in [SEND_MESSAGE, SEND_MESSAGE_V2, SEND_BATCH_MESSAGE, SEND_REPLY_MESSAGE, RECALL_MESSAGE] {
         let topics = ["orders", "RMQ_SYS_TRACE_TOPIC", "%RETRY%g", "other", "typo", "%RETRY%h"];
         assert_eq!(topics.map(|topic| allows(code, topic, "g")), [true, true, true, false, false, false], "{code}");
@@ -143,7 +143,7 @@ fn migration_reports_what_it_leaves_out() {
 const PERMISSION: &str = "(PUB|SUB|PUB\\|SUB|DENY|ANY|pub)";
 const TOPIC: &str = "(a|ab|%RETRY%a|%DLQ%a|RMQ_SYS_TRACE_TOPIC)";
 
-fn matching(pattern: &str) -> impl Strategy<Value = String> + use<> {
+fn strings_matching(pattern: &str) -> impl Strategy<Value = String> + use<> {
     prop::string::string_regex(pattern).unwrap()
 }
 
@@ -154,8 +154,8 @@ proptest! {
     fn migration_grants_no_new_rights_and_keeps_the_rights_to_send_and_consume(
         is_admin in any::<bool>(),
         defaults in [PERMISSION, PERMISSION],
-        topics in prop::collection::vec(matching(&format!("({TOPIC}|a\\*|\\*)={PERMISSION}")), 0..4),
-        groups in prop::collection::vec(matching(&format!("(a|b|a\\*)={PERMISSION}")), 0..3),
+        topics in prop::collection::vec(strings_matching(&format!("({TOPIC}|a\\*|\\*)={PERMISSION}")), 0..4),
+        groups in prop::collection::vec(strings_matching(&format!("(a|b|a\\*)={PERMISSION}")), 0..3),
         (topic, group) in (TOPIC, "(a|b|ab)"),
     ) {
         let acl = parse(&format!(
@@ -164,16 +164,16 @@ proptest! {
             defaults[0], defaults[1],
         )).unwrap();
         let (table, _) = acl.migrate();
-        let request = signed("account", 0, &topic, &group);
+        let request = signed_request("account", 0, &topic, &group);
         let user = table.authenticate(&Signature::from_command(&request).unwrap()).unwrap();
         for code in served_codes(Port::Broker) {
-            let request = signed("account", code, &topic, &group);
+            let request = signed_request("account", code, &topic, &group);
             let was_allowed = acl.check(&request, ip("::1")).is_ok();
             let is_allowed = user.authorize(&required_rights(Port::Broker, &request, "c").unwrap(), ip("::1")).is_ok();
             prop_assert!(was_allowed || !is_allowed, "code {code} is allowed only after the migration");
-            let must_keep =
+            let must_keep_right =
                 matches!(code, SEND_MESSAGE | PULL_MESSAGE | POP_MESSAGE | HEART_BEAT | UPDATE_AND_CREATE_TOPIC);
-            prop_assert!(!must_keep || was_allowed == is_allowed, "code {code} is no longer allowed");
+            prop_assert!(!must_keep_right || was_allowed == is_allowed, "code {code} is no longer allowed");
         }
     }
 

@@ -84,11 +84,11 @@ impl SqlSearch {
         read_mode: ReadMode,
     ) -> Result<ReadBatch, ReadError> {
         let (mut records, mut lengths) = (Vec::new(), Vec::new());
-        let mut last: Option<ReadResult> = None;
+        let mut last_read: Option<ReadResult> = None;
         let mut budget = FilterBudget::new(read_mode);
         let messages_max = READ_MESSAGES_MAX.min(self.messages_left);
         loop {
-            let from = last.as_ref().map_or(start, |read| read.next);
+            let from = last_read.as_ref().map_or(start, |read| read.next);
             let request = ReadRequest {
                 topic,
                 queue,
@@ -98,9 +98,11 @@ impl SqlSearch {
                 max_bytes: READ_BYTES_TARGET,
                 filter: None,
             };
-            let batch = match (view.read_batch(&request, read_mode), last) {
+            let batch = match (view.read_batch(&request, read_mode), last_read) {
                 (Ok(batch), _) if has_advanced(&batch.read, from) => batch,
-                (batch, None) => return batch,
+                // The read failed or made no progress. If it was the first read, its result is returned unchanged.
+                // Otherwise the matches of the earlier reads are returned.
+                (result, None) => return result,
                 (_, Some(read)) => return Ok(filtered_batch(read, records, lengths)),
             };
             let next = self.filter_batch(&batch, &request, &mut budget, &mut records, &mut lengths)?;
@@ -111,12 +113,13 @@ impl SqlSearch {
             if is_enough || budget.is_spent() || read.next - start >= messages_max {
                 return Ok(filtered_batch(read, records, lengths));
             }
-            last = Some(read);
+            last_read = Some(read);
         }
     }
 
-    /// Appends the matching records of `batch`, the result of `request`, to `records`, and stops early if the budget is
-    /// spent. Returns the queue offset at which the next read starts.
+    /// Appends the matching records of `batch`, the result of `request`, to `records` and their sizes to `lengths`.
+    /// Stops early once `budget`, the limit on the filtering work of one read, is spent. Returns the queue offset at
+    /// which the next read starts.
     fn filter_batch(
         &self,
         batch: &ReadBatch,
@@ -126,19 +129,19 @@ impl SqlSearch {
         lengths: &mut Vec<usize>,
     ) -> Result<QueueOffset, ReadError> {
         let mut rest = &batch.records[..];
-        for (examined, length) in (1..).zip(&batch.lengths) {
+        for (examined_count, length) in (1..).zip(&batch.lengths) {
             let (record, remaining) = rest.split_at(*length);
             rest = remaining;
-            let Ok(view) = RecordView::parse(record, BodyCrc::Trust) else { continue };
-            if budget.evaluate_and_charge(&self.filter, &view)? {
+            let Ok(record_view) = RecordView::parse(record, BodyCrc::Trust) else { continue };
+            if budget.evaluate_and_charge(&self.filter, &record_view)? {
                 records.extend_from_slice(record);
                 lengths.push(*length);
             }
             if budget.is_spent() {
                 // The next read continues after this record. No checksum covers the queue offset that the record
                 // stores, so it may be corrupt. Clamp the result to the batch's range.
-                let offset = crate::protocol::lmq::offset_in(&view, request.topic);
-                return Ok((offset + 1).max(request.from + examined).min(batch.read.next));
+                let offset = crate::protocol::lmq::offset_in(&record_view, request.topic);
+                return Ok((offset + 1).max(request.from + examined_count).min(batch.read.next));
             }
         }
         Ok(batch.read.next)
@@ -152,9 +155,9 @@ fn has_advanced(read: &ReadResult, from: QueueOffset) -> bool {
     is_within_queue && read.next > from
 }
 
-fn filtered_batch(last: ReadResult, records: Vec<u8>, lengths: Vec<usize>) -> ReadBatch {
+fn filtered_batch(last_read: ReadResult, records: Vec<u8>, lengths: Vec<usize>) -> ReadBatch {
     let status = if lengths.is_empty() { GetStatus::NoMatchedMessage } else { GetStatus::Found };
-    ReadBatch { read: ReadResult { status, bytes: records.len(), ..last }, records: records.into(), lengths }
+    ReadBatch { read: ReadResult { status, bytes: records.len(), ..last_read }, records: records.into(), lengths }
 }
 
 /// A cache of parsed SQL92 expressions.
@@ -167,13 +170,14 @@ pub struct FilterCache {
 }
 
 impl FilterCache {
-    /// Returns the filter of a subscription, or `None` for a tag expression. `is_enabled` is `enablePropertyFilter`.
+    /// Returns the filter of a subscription, or `None` for a tag expression. `is_sql_enabled` is
+    /// `enablePropertyFilter`.
     ///
     /// # Errors
     /// Fails if the expression type is unknown or disabled, or the expression cannot be parsed.
     pub fn get_or_parse_filter(
         &mut self,
-        is_enabled: bool,
+        is_sql_enabled: bool,
         kind: &str,
         expression: &str,
     ) -> Result<Option<Arc<Filter>>, Error> {
@@ -181,7 +185,7 @@ impl FilterCache {
         self.turn_cost += expression.len();
         match kind {
             _ if is_tag_type(Some(kind)) => Ok(None),
-            "SQL92" if is_enabled => {
+            "SQL92" if is_sql_enabled => {
                 let filter = self.get_or_parse(expression);
                 filter.map(Some).map_err(|error| Error::SubscriptionIllegal { reason: error.to_string() })
             }
@@ -232,23 +236,23 @@ mod tests {
     #[test]
     fn search_ends_at_message_limit_or_deadline() {
         let search = || SqlSearch::new(Arc::new(Filter::parse("a = 1").unwrap()), Moment(10));
-        let (mut one, mut other) = (search(), search());
-        assert!(!one.has_skipped());
-        assert!(one.record_skipped(Moment(9), SKIPPED_MESSAGES_MAX - 1) && one.has_skipped());
-        assert!(!one.record_skipped(Moment(9), 1));
-        assert!(!other.record_skipped(Moment(10), 1));
+        let (mut by_count, mut by_deadline) = (search(), search());
+        assert!(!by_count.has_skipped());
+        assert!(by_count.record_skipped(Moment(9), SKIPPED_MESSAGES_MAX - 1) && by_count.has_skipped());
+        assert!(!by_count.record_skipped(Moment(9), 1));
+        assert!(!by_deadline.record_skipped(Moment(10), 1));
     }
 
     #[test]
     fn expressions_are_cached_until_the_cache_is_full() {
         let mut filters = FilterCache::default();
-        let mut find = |expression: &str| filters.get_or_parse_filter(true, "SQL92", expression).unwrap().unwrap();
-        let first = find("a = 1");
-        assert!(Arc::ptr_eq(&first, &find("a = 1")));
+        let mut get_filter = |expression: &str| filters.get_or_parse_filter(true, "SQL92", expression).unwrap().unwrap();
+        let first = get_filter("a = 1");
+        assert!(Arc::ptr_eq(&first, &get_filter("a = 1")));
         for number in 0..=CACHE_BYTES_MAX / 60_000 {
-            find(&format!("a = {number}{}", " ".repeat(60_000)));
+            get_filter(&format!("a = {number}{}", " ".repeat(60_000)));
         }
-        assert!(!Arc::ptr_eq(&first, &find("a = 1")));
+        assert!(!Arc::ptr_eq(&first, &get_filter("a = 1")));
         assert!(filters.expression_bytes <= CACHE_BYTES_MAX && filters.by_expression.len() < 10);
     }
 }

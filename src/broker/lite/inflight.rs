@@ -36,7 +36,7 @@ impl PopClock {
     }
 
     /// Returns the pop time for a further handle of the same delivery, as after a change of its invisible time.
-    /// `previous` is the pop time in the handle that is replaced.
+    /// `previous` is the pop time in the delivery's newest handle so far.
     pub(super) fn next_after(&mut self, previous: Millis, now: Millis) -> Millis {
         if self.time == previous {
             self.tick();
@@ -59,8 +59,9 @@ pub(super) struct InFlightMessage {
     /// The number of deliveries, excluding those that `QueueLease::suspend` exempted from counting as an attempt.
     pub(super) deliveries: u32,
     pub(super) visible_at: Moment,
-    /// The pop time in the first handle of this delivery. `last_pop_time` is the one in the newest handle.
+    /// The pop time in the first receipt handle of this delivery.
     pub(super) first_pop_time: Millis,
+    /// The pop time in the newest receipt handle. Each change of the invisible time issues a new handle.
     pub(super) last_pop_time: Millis,
 }
 
@@ -122,13 +123,13 @@ impl Leases {
 
     /// Returns whether an unexpired lease keeps the group from receiving further messages of the queue.
     pub(super) fn is_blocked(&self, pair: &TopicGroup, now: Moment) -> bool {
-        self.get(pair).and_then(QueueLease::expires_at).is_some_and(|until| now < until)
+        self.get(pair).and_then(QueueLease::expires_at).is_some_and(|expires_at| now < expires_at)
     }
 
     /// Stores a lease, unless all its messages are acknowledged.
     pub(super) fn insert(&mut self, pair: &TopicGroup, lease: QueueLease) {
-        if let Some(until) = lease.expires_at() {
-            self.by_expiry.insert((until, pair.clone()));
+        if let Some(expires_at) = lease.expires_at() {
+            self.by_expiry.insert((expires_at, pair.clone()));
             self.all.insert(pair.clone(), lease);
         }
     }
@@ -159,12 +160,12 @@ impl Leases {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Moment> {
-        self.by_expiry.first().map(|(until, _)| *until)
+        self.by_expiry.first().map(|(expires_at, _)| *expires_at)
     }
 
     /// Returns the queue and group of an expired lease. Each expiry is reported once.
     pub(super) fn pop_expired(&mut self, now: Moment) -> Option<TopicGroup> {
-        self.next_deadline().filter(|until| *until <= now)?;
+        self.next_deadline().filter(|expires_at| *expires_at <= now)?;
         self.clock.tick();
         self.by_expiry.pop_first().map(|(_, pair)| pair)
     }

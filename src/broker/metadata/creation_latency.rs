@@ -49,6 +49,7 @@ impl CreationHistogram {
 pub struct CreationLatency {
     /// Kind and start time of each request that has no response yet. Bounded by the number of requests in flight.
     in_flight: BTreeMap<RequestId, (CreationKind, Moment)>,
+    /// Keyed by the kind of request and by whether it succeeded.
     histograms: BTreeMap<(CreationKind, bool), CreationHistogram>,
 }
 

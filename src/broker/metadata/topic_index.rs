@@ -13,8 +13,8 @@ use crate::protocol::body::topic::TopicConfig;
 /// Two indexes that always hold the same topics.
 #[derive(Debug, Default)]
 pub(super) struct TopicIndex {
-    /// Each topic with the revision of its last change. This index exists because every send looks up its topic, and a
-    /// lookup in `sorted` needs 14 string comparisons for 10,000 topics.
+    /// Maps a topic's name to its configuration and the revision of its last change. This index exists because every
+    /// send looks up its topic, and a lookup in `sorted` needs 14 string comparisons for 10,000 topics.
     by_hash: HashMap<Arc<str>, (Arc<TopicConfig>, u64)>,
     sorted: Entries<TopicConfig>,
 }

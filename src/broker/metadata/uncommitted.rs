@@ -12,13 +12,14 @@ use crate::protocol::ids::PhysicalOffset;
 /// Maximum number of uncommitted changes. It equals the limit for uncommitted messages.
 const CHANGES_MAX: usize = 10_000;
 
-/// An uncommitted change whose record is in the commit log or about to be appended. `sequence` numbers the changes of
-/// this member. `is_topic` is false for a change of a subscription group, and `deleted_topic` is set if the change
-/// deletes a topic.
+/// An uncommitted change whose record is in the commit log or about to be appended.
 #[derive(Debug)]
 pub struct PendingChange {
+    /// The number of this change among those that this DLedger member has made.
     pub(in crate::broker) sequence: u64,
+    /// Whether the change concerns a topic rather than a subscription group.
     pub(in crate::broker) is_topic: bool,
+    /// The topic that the change deletes, if any.
     pub(in crate::broker) deleted_topic: Option<Arc<str>>,
     /// The commit log offset of the change's record; `None` until it is appended.
     pub(in crate::broker) record_offset: Option<PhysicalOffset>,
@@ -65,7 +66,7 @@ pub struct UncommittedChanges {
 impl UnsavedChanges {
     /// Records a change whose commit log record starts at `start`.
     pub(in crate::broker) fn record(&mut self, start: PhysicalOffset) {
-        self.oldest_unwritten = Some(self.oldest_unwritten.map_or(start, |since| since.min(start)));
+        self.oldest_unwritten = Some(self.oldest_unwritten.map_or(start, |oldest| oldest.min(start)));
     }
 
     pub(in crate::broker) fn on_write_started(&mut self) {
@@ -74,8 +75,8 @@ impl UnsavedChanges {
     }
 
     pub(in crate::broker) fn on_write_finished(&mut self, is_saved: bool) {
-        let writing = self.oldest_in_write.take();
-        if let Some(start) = writing.filter(|_| !is_saved) {
+        let oldest_in_write = self.oldest_in_write.take();
+        if let Some(start) = oldest_in_write.filter(|_| !is_saved) {
             self.record(start);
         }
     }
@@ -129,27 +130,27 @@ impl UncommittedChanges {
 mod tests {
     use super::*;
 
-    fn check(unsaved: UnsavedChanges, oldest: Option<i64>) {
+    fn assert_oldest(unsaved: UnsavedChanges, oldest: Option<i64>) {
         assert_eq!(unsaved.oldest(), oldest.map(PhysicalOffset));
     }
 
     #[test]
     fn oldest_unsaved_change_is_tracked_across_writes() {
         let mut unsaved = UnsavedChanges::default();
-        check(unsaved, None);
+        assert_oldest(unsaved, None);
         unsaved.record(PhysicalOffset(10));
         unsaved.record(PhysicalOffset(20));
         unsaved.on_write_started();
         unsaved.record(PhysicalOffset(30));
-        check(unsaved, Some(10));
+        assert_oldest(unsaved, Some(10));
         unsaved.on_write_finished(true);
-        check(unsaved, Some(30));
+        assert_oldest(unsaved, Some(30));
         unsaved.on_write_started();
         unsaved.record(PhysicalOffset(40));
         unsaved.on_write_finished(false);
-        check(unsaved, Some(30));
+        assert_oldest(unsaved, Some(30));
         unsaved.on_write_started();
         unsaved.on_write_finished(true);
-        check(unsaved, None);
+        assert_oldest(unsaved, None);
     }
 }

@@ -59,8 +59,8 @@ pub struct Snapshot {
     pub topics: usize,
     /// Number of configured consumer groups.
     pub groups: usize,
-    /// Messages stored. As in Java, sends to retry and dead letter topics are excluded, but deliveries to them after a
-    /// delay are included.
+    /// Messages stored, by topic. As in Java, a message in a retry or dead letter topic is counted if it arrived there
+    /// after a delay, but not if it was sent there directly.
     pub incoming: Vec<TopicCounts>,
     /// Messages delivered to consumers and sent back by them.
     pub outgoing: Vec<GroupCounts>,
@@ -177,8 +177,8 @@ pub struct ConsumerConnections {
     pub connections: usize,
 }
 
-/// The position at which the next chunk of a snapshot starts. The variants are the phases of a snapshot, in order, and
-/// `None` is the start of a phase.
+/// The position at which the next chunk of a snapshot starts. The variants are the phases of a snapshot, in order. Each
+/// says what remains to be collected in its phase. A position of `None` is the start of the phase.
 #[derive(Debug)]
 pub enum SnapshotCursor {
     /// The incoming counts of these remaining topics.

@@ -11,7 +11,8 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::json;
 use crate::remoting::ConnectionId;
 
-/// Group, topic, retry flag, message counts (lag, in flight, ready) and ages (lag, queueing).
+/// The group, the topic, whether it is a retry topic, the message counts [lag, in flight, ready], and the ages in
+/// milliseconds of the [oldest unconsumed, oldest undelivered] message.
 type Lag = (String, String, bool, [i64; 3], [Option<i64>; 2]);
 
 fn lags(broker: &mut TestBroker) -> Vec<Lag> {
@@ -22,8 +23,7 @@ fn lags(broker: &mut TestBroker) -> Vec<Lag> {
     rows.collect()
 }
 
-/// Returns the expected lag of group `g`. `messages` is [lag, in flight, ready], and `ages` is [lag, queueing] in
-/// milliseconds.
+/// Returns the expected lag of group `g`. `messages` and `ages` are the arrays of `Lag`.
 fn lag(topic: &str, messages: [i64; 3], ages: [i64; 2]) -> Lag {
     ("g".to_owned(), topic.to_owned(), topic.starts_with("%RETRY%"), messages, ages.map(Some))
 }
@@ -67,8 +67,8 @@ fn lag_counts_unconsumed_messages_after_consumers_disconnect() {
     broker.produce("t", 0, "one", "");
     broker.produce("t", 0, "two", "");
     let retry = lag("%RETRY%g", [0; 3], [0; 2]);
-    let all = lag("t", [2, 0, 2], [0; 2]);
-    assert_eq!(lags(&mut broker), [retry.clone(), all], "nothing is committed yet, so nothing is consumed");
+    let before_commit = lag("t", [2, 0, 2], [0; 2]);
+    assert_eq!(lags(&mut broker), [retry.clone(), before_commit], "nothing is committed yet, so nothing is consumed");
     broker.commit_offset("t", "g", 1);
     broker.advance_millis(3_000);
     let after_commit = lag("t", [1, 0, 1], [3_000; 2]);
@@ -152,14 +152,14 @@ fn counters_are_exported_as_zero_before_their_first_use() {
         let delivered = snapshot.outgoing.iter().find(|counts| (&*counts.topic, &*counts.group) == ("t", "g"));
         (stored, delivered.map(|counts| counts.totals))
     };
-    let nothing = GroupTotals::default();
-    assert_eq!(counts(&mut broker), (vec![("normal", 0)], Some(nothing)));
+    let zero_totals = GroupTotals::default();
+    assert_eq!(counts(&mut broker), (vec![("normal", 0)], Some(zero_totals)));
     broker.produce("t", 0, "x", "");
     let send_back =
         [("offset", "0"), ("group", "g"), ("delayLevel", "-1"), ("originTopic", "t"), ("maxReconsumeTimes", "16")];
     assert_eq!(broker.call(CONSUMER_SEND_MSG_BACK, &send_back, "").code, 0);
-    let dead = GroupTotals { sent_back: 1, dead_lettered: 1, ..nothing };
-    assert_eq!(counts(&mut broker), (vec![("normal", 1)], Some(dead)));
+    let one_dead_letter = GroupTotals { sent_back: 1, dead_lettered: 1, ..zero_totals };
+    assert_eq!(counts(&mut broker), (vec![("normal", 1)], Some(one_dead_letter)));
 }
 
 /// Simulates the restart of a broker that has more topics and groups than can have their own Prometheus series. The
@@ -197,11 +197,11 @@ fn aggregated_topic_totals_never_decrease() {
         let topic = format!("t{number}").into();
         broker.machine.core.stats.record_put(broker.now.steady, &topic, Some(MessageKind::Normal), 1, 1);
     }
-    let others = |broker: &mut TestBroker| {
+    let aggregated_message_count = |broker: &mut TestBroker| {
         let snapshot = broker.snapshot();
         snapshot.incoming.iter().filter(|counts| &*counts.topic == OTHERS).map(|counts| counts.messages).sum::<u64>()
     };
-    assert_eq!(others(&mut broker), 2);
+    assert_eq!(aggregated_message_count(&mut broker), 2);
     broker.machine.core.stats.remove_topic(&format!("t{}", TOPIC_SERIES_MAX + 1));
-    assert_eq!(others(&mut broker), 2);
+    assert_eq!(aggregated_message_count(&mut broker), 2);
 }

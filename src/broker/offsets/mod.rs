@@ -1,12 +1,12 @@
 //! Consumer offsets (Java: `ConsumerOffsetManager`, `ConsumerManageProcessor`, `consumerOffset.json`).
 //!
 //! Commits and resets change the table, `file.rs` loads and saves it, and `merge.rs` merges it with the table of a
-//! master or of a slave that was acting master. A DLedger leader also writes its changes to the commit log; until then
-//! they are "unlogged".
+//! master or of a slave that was acting master. A DLedger leader also writes its changes to the commit log, as *offset
+//! records*. A change is "unlogged" until it has been written there.
 //!
-//! The table is keyed by topic and consumer group, called a pair. This is a shared module, which every feature of the
-//! broker may use. `reset_plan.rs` classifies a reset as a skip (forwards) or a rewind (backwards); the request that
-//! resets offsets is in `handler/reset.rs`.
+//! The table is keyed by topic and consumer group, called a pair. An entry is a pair's offset in one queue. This is a
+//! shared module, which every feature of the broker may use. `reset_plan.rs` classifies a reset as a skip (forwards) or
+//! a rewind (backwards); the request that resets offsets is in `handler/reset.rs`.
 //!
 //! Invariant: merging an older copy of the table never undoes the rewind or deletion of an offset (`resets.rs`).
 
@@ -118,7 +118,8 @@ pub struct ConsumerOffsets {
     log_position: Option<PhysicalOffset>,
     /// On a DLedger leader, the entries whose changes have not been written to the commit log yet.
     unlogged: Option<UnloggedEntries>,
-    /// The number of times that an appended record has left no entry unlogged.
+    /// Incremented whenever an offset record is appended and no unlogged change remains. If it has grown since some
+    /// moment, all changes from before that moment are in the commit log.
     fully_logged_count: u64,
 }
 
@@ -182,13 +183,13 @@ impl ConsumerOffsets {
         if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(&key) {
             return false;
         }
-        let before = self.committed.update(&key, |queues| queues.insert(queue, offset));
-        if before != Some(offset)
+        let previous_offset = self.committed.update(&key, |queues| queues.insert(queue, offset));
+        if previous_offset != Some(offset)
             && let Some(unlogged) = &mut self.unlogged
         {
             unlogged.extend([(key.clone(), queue)]);
         }
-        if before > Some(offset) {
+        if previous_offset > Some(offset) {
             self.record_rewind(now, [key]);
         }
         self.mark_changed(now);
@@ -229,12 +230,12 @@ impl ConsumerOffsets {
     pub fn reset(&mut self, now: Millis, topic: &str, group: &str, queue: QueueId, offset: QueueOffset) {
         let key = TopicGroup::key(topic, group);
         self.pending_resets.update(&key, |queues| queues.insert(queue, offset));
-        let before = self.committed.update(&key, |queues| queues.insert(queue, offset));
+        let previous_offset = self.committed.update(&key, |queues| queues.insert(queue, offset));
         self.pulled.remove(&key);
         if let Some(unlogged) = &mut self.unlogged {
             unlogged.extend([(key.clone(), queue)]);
         }
-        if before > Some(offset) {
+        if previous_offset > Some(offset) {
             self.record_rewind(now, [key]);
         }
         self.mark_changed(now);
@@ -339,8 +340,8 @@ impl ConsumerOffsets {
     /// Removes the offsets of a deleted topic, including those of its lite topics.
     pub fn remove_topic(&mut self, now: Millis, topic: &str) {
         self.remove_pairs(now, |table| {
-            let own = table.of_topic(topic).map(|(key, _)| key);
-            let candidates = own.chain(table.with_topic_prefix(lite::queue_name(topic, "")));
+            let topic_pairs = table.of_topic(topic).map(|(key, _)| key);
+            let candidates = topic_pairs.chain(table.with_topic_prefix(lite::queue_name(topic, "")));
             candidates.filter(|key| lite::topic_of(&key.topic) == topic).cloned().collect()
         });
     }
@@ -348,9 +349,9 @@ impl ConsumerOffsets {
     /// Removes the offsets of the lite topics with these queue names, and of all lite topics of these parent topics.
     pub fn remove_lite_topics(&mut self, now: Millis, queues: &[&str], parents: &[&str]) {
         self.remove_pairs(now, |table| {
-            let named = queues.iter().flat_map(|queue| table.of_topic(queue)).map(|(key, _)| key);
-            let children = parents.iter().flat_map(|parent| table.with_topic_prefix(lite::queue_name(parent, "")));
-            named.chain(children).filter(|key| lite::split(&key.topic).is_some()).cloned().collect()
+            let named_queue_pairs = queues.iter().flat_map(|queue| table.of_topic(queue)).map(|(key, _)| key);
+            let child_topic_pairs = parents.iter().flat_map(|parent| table.with_topic_prefix(lite::queue_name(parent, "")));
+            named_queue_pairs.chain(child_topic_pairs).filter(|key| lite::split(&key.topic).is_some()).cloned().collect()
         });
     }
 
@@ -423,10 +424,10 @@ impl ConsumerOffsets {
             taken_bytes += key.topic.len() + key.group.len() + ENTRY_OVERHEAD_BYTES;
             table.entry(key).or_default().insert(queue, offset.unwrap_or(DELETED_OFFSET));
         }
-        // A member that applies this record may meanwhile have deleted some of its lite topics, and the record would
-        // bring their offsets back. The record therefore says how many lite topic deletions it reflects, so that the
-        // member can repeat the later ones (see `apply`). That count is stored as a consumer offset in the queue
-        // `LITE_DELETIONS_QUEUE` of the topic `LITE_JOURNAL`.
+        // The record may contain offsets of lite topics that a member has already deleted by the time it applies the
+        // record. Those offsets would then reappear. The record therefore says how many lite topic deletions it
+        // reflects, so that the member can repeat the later ones (see `apply`). That count is stored as a consumer
+        // offset in the queue `LITE_DELETIONS_QUEUE` of the topic `LITE_JOURNAL`.
         if table.keys().any(|key| lite::split(&key.topic).is_some()) {
             let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
             let count = self.committed(&key, LITE_DELETIONS_QUEUE).unwrap_or(DELETED_OFFSET);
@@ -440,7 +441,8 @@ impl ConsumerOffsets {
         self.fully_logged_count += u64::from(!self.has_unlogged());
     }
 
-    /// Returns a value that stands for all changes so far, for [`ConsumerOffsets::is_logged`].
+    /// Returns a mark with which [`ConsumerOffsets::is_logged`] can later check whether all changes made so far are in
+    /// the commit log.
     #[must_use]
     pub fn logging_mark(&self) -> u64 {
         self.fully_logged_count

@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use super::TopicGroup;
 use crate::protocol::ids::Millis;
 
-/// The number of newest rewinds that are kept when the map is trimmed, which happens once it holds more than twice as
-/// many. If a broker misses more rewinds than this while it is offline, merging its offset table may undo a rewind that
-/// has been forgotten.
+/// When `Rewinds` holds more than twice this many rewinds, only this many of the newest are kept. If a broker misses
+/// more rewinds than this while it is offline, merging its offset table may undo a rewind that has been forgotten.
 const REWINDS_RETAINED: usize = 500;
 
 /// The time of the last rewind or deletion of each topic-group pair.
@@ -22,30 +21,30 @@ impl Rewinds {
     /// Converts from the file format `{"topic@group":time}`.
     #[must_use]
     pub fn from_file(table: BTreeMap<String, i64>) -> Rewinds {
-        Rewinds(table.into_iter().filter_map(|(key, at)| Some((TopicGroup::parse_key(&key)?, Millis(at)))).collect())
+        Rewinds(table.into_iter().filter_map(|(key, rewound_at)| Some((TopicGroup::parse_key(&key)?, Millis(rewound_at)))).collect())
     }
 
     /// Converts to the file format `{"topic@group":time}`.
     #[must_use]
     pub fn to_file(&self) -> BTreeMap<String, i64> {
-        self.0.iter().map(|(key, at)| (key.to_string(), at.0)).collect()
+        self.0.iter().map(|(key, rewound_at)| (key.to_string(), rewound_at.0)).collect()
     }
 
     /// Records a rewind or deletion of `keys` at `now`. A pair's timestamp still increases if the clock has gone
     /// backwards.
     pub fn record(&mut self, now: Millis, keys: impl IntoIterator<Item = TopicGroup>) {
         for key in keys {
-            let last = self.0.entry(key).or_default();
-            *last = if now < *last { Millis(last.0 + 1) } else { now };
+            let last_rewind = self.0.entry(key).or_default();
+            *last_rewind = if now < *last_rewind { Millis(last_rewind.0 + 1) } else { now };
         }
         self.trim();
     }
 
     /// Merges another table's rewinds, keeping the later time for each pair.
     pub fn merge(&mut self, other: Rewinds) {
-        for (key, at) in other.0 {
-            let last = self.0.entry(key).or_default();
-            *last = at.max(*last);
+        for (key, rewound_at) in other.0 {
+            let last_rewind = self.0.entry(key).or_default();
+            *last_rewind = rewound_at.max(*last_rewind);
         }
         self.trim();
     }
@@ -64,7 +63,7 @@ impl Rewinds {
 
     /// Returns the pairs whose latest rewind is missing from `other`.
     pub fn missing_from<'a>(&'a self, other: &'a Rewinds) -> impl Iterator<Item = &'a TopicGroup> {
-        self.0.iter().filter(|(key, at)| other.last_rewind(key) < **at).map(|(key, _)| key)
+        self.0.iter().filter(|(key, rewound_at)| other.last_rewind(key) < **rewound_at).map(|(key, _)| key)
     }
 
     fn trim(&mut self) {
@@ -72,7 +71,7 @@ impl Rewinds {
             return;
         }
         let mut newest: Vec<_> = std::mem::take(&mut self.0).into_iter().collect();
-        newest.sort_by_key(|(_, at)| std::cmp::Reverse(*at));
+        newest.sort_by_key(|(_, rewound_at)| std::cmp::Reverse(*rewound_at));
         newest.truncate(REWINDS_RETAINED);
         self.0 = newest.into_iter().collect();
     }

@@ -2,7 +2,8 @@
 //!
 //! `table` builds the offsets of queue 0 of topic `t` from (group, offset) pairs. Groups are named after what happens
 //! to them: `reset` is reset by an operator, `back` commits a lower offset, `gone` is deleted, `again` is deleted and
-//! recreated, and `on` keeps consuming. `%LMQ%$t$a` is lite topic `a` of topic `t`.
+//! recreated, and `on` keeps consuming. `%LMQ%$t$a` is lite topic `a` of topic `t`. `merge_from_slave` returns the
+//! number of changes that it made.
 //!
 //! In a DLedger group, the leader writes offset changes to the commit log as records, and a change is "unlogged" until
 //! then. A table's log position is the commit log offset up to which it reflects those records. The offset of
@@ -97,7 +98,7 @@ fn committed_offset(offsets: &ConsumerOffsets, group: &str) -> Option<i64> {
 }
 
 /// Serializes and reloads the table, as replication or a restart does.
-fn copy(offsets: &ConsumerOffsets) -> ConsumerOffsets {
+fn reload(offsets: &ConsumerOffsets) -> ConsumerOffsets {
     ConsumerOffsets::from_json(&offsets.to_json()).unwrap()
 }
 
@@ -112,7 +113,7 @@ fn table(offsets: &[(&str, i64)]) -> ConsumerOffsets {
 #[test]
 fn a_stale_slave_does_not_undo_resets_or_deletions() {
     let mut master = table(&[("reset", 500), ("back", 500), ("gone", 500), ("again", 500), ("on", 500)]);
-    let mut slave = copy(&master);
+    let mut slave = reload(&master);
     master.reset(Millis(10), "t", "reset", QUEUE, QueueOffset(100));
     // This is how `mqadmin` resets a group that has no online consumers.
     master.commit(Millis(10), "t", "back", QUEUE, QueueOffset(100));
@@ -130,20 +131,20 @@ fn a_stale_slave_does_not_undo_resets_or_deletions() {
     let java_slave = ConsumerOffsets {
         lacks_rewind_records: true,
         version: DataVersion::new(Millis(1)),
-        ..copy(&table(&[("reset", 500), ("gone", 500)]))
+        ..reload(&table(&[("reset", 500), ("gone", 500)]))
     };
-    for slave in [java_slave, copy(&slave)] {
-        let mut restarted_master = copy(&master);
+    for slave in [java_slave, reload(&slave)] {
+        let mut restarted_master = reload(&master);
         restarted_master.merge_from_slave(Millis(30), slave, |_| true);
         master = restarted_master;
     }
     check(&master);
-    let mut slave = copy(&slave);
-    slave.sync_from_master(copy(&master));
+    let mut slave = reload(&slave);
+    slave.sync_from_master(reload(&master));
     check(&slave);
     // The opposite case: the master has lost its latest changes and recovers them from the slave.
     let mut older = table(&[("reset", 500), ("back", 500), ("gone", 500), ("again", 500), ("on", 500)]);
-    older.merge_from_slave(Millis(40), copy(&slave), |_| true);
+    older.merge_from_slave(Millis(40), reload(&slave), |_| true);
     check(&older);
 }
 
@@ -151,15 +152,15 @@ fn a_stale_slave_does_not_undo_resets_or_deletions() {
 fn slave_commits_are_merged_despite_a_higher_master_version() {
     let mut master = table(&[("g", 1)]);
     master.commit(Millis(2), "t", "g", QUEUE, QueueOffset(0));
-    let mut slave = copy(&master);
+    let mut slave = reload(&master);
     for _ in 0..1_000 {
         master.commit(Millis(3), "t", "h", QUEUE, QueueOffset(7));
     }
     slave.commit(Millis(4), "t", "g", QUEUE, QueueOffset(9));
     assert!(slave.version < master.version);
-    let java_slave = ConsumerOffsets { rewinds: Rewinds::default(), lacks_rewind_records: true, ..copy(&slave) };
-    for slave in [copy(&slave), java_slave] {
-        let mut restarted_master = copy(&master);
+    let java_slave = ConsumerOffsets { rewinds: Rewinds::default(), lacks_rewind_records: true, ..reload(&slave) };
+    for slave in [reload(&slave), java_slave] {
+        let mut restarted_master = reload(&master);
         assert_eq!(
             (
                 restarted_master.merge_from_slave(Millis(5), slave, |_| true),
@@ -176,7 +177,7 @@ fn a_follower_mirrors_the_offsets_of_its_leader() {
     let table_at_position = |offsets: &[(&str, i64)], position: i64| {
         let mut table = table(offsets);
         table.set_log_position(Some(PhysicalOffset(position)));
-        copy(&table)
+        reload(&table)
     };
     // Group `gone` was deleted while the member was offline, and the leader's table arrives before the deletion record.
     let mut member = table_at_position(&[("gone", 5), ("g", 5)], 10);
@@ -211,9 +212,9 @@ fn lite_offsets_of_a_slave_that_missed_a_deletion_are_dropped() {
         offsets
     };
     let (slave, master) = (|| table("%LMQ%$t$a", "g", 3), || table(LITE_JOURNAL, LITE_JOURNAL_GROUP, 1));
-    let mut copy = slave();
-    copy.sync_from_master(master());
-    assert_eq!(copy.committed, master().committed);
+    let mut synced_slave = slave();
+    synced_slave.sync_from_master(master());
+    assert_eq!(synced_slave.committed, master().committed);
     assert_eq!(master().merge_from_slave(Millis(2), slave(), |_| true), 0);
     assert_eq!(ConsumerOffsets::default().merge_from_slave(Millis(2), slave(), |_| true), 1);
 }
@@ -241,7 +242,7 @@ fn an_older_offset_record_lowers_the_count_of_applied_lite_deletions() {
     let record = leader.take_unlogged(usize::MAX);
     leader.remove_lite_topics(Millis(2), &[], &["t"]);
     leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, QueueOffset(1));
-    let mut member = copy(&leader);
+    let mut member = reload(&leader);
     assert_eq!(member.applied_lite_deletion_count(), QueueOffset(1));
     member.apply(record);
     assert_eq!(member.applied_lite_deletion_count(), QueueOffset(0));
@@ -265,8 +266,9 @@ fn a_slow_reset_does_not_undo_a_later_clone_or_deletion() {
         broker.create_topic("t");
         broker.create_group("g");
         broker.commit_offset("t", "source", 0);
-        let reset = [("topic", "t"), ("group", "g"), ("timestamp", "0"), ("isForce", "true")];
-        let (reset, events) = broker.send_in_single_turn(command(INVOKE_BROKER_TO_RESET_OFFSET, &reset, ""));
+        let reset_fields = [("topic", "t"), ("group", "g"), ("timestamp", "0"), ("isForce", "true")];
+        let (reset_id, events) = broker.send_in_single_turn(command(INVOKE_BROKER_TO_RESET_OFFSET, &reset_fields, ""));
+        // Delay the reset by holding back the results of its offset lookup until the other request has completed.
         let (lookup_results, other_events): (Vec<_>, Vec<_>) =
             events.into_iter().partition(|event| matches!(event, Event::OffsetsFound { .. }));
         other_events.into_iter().for_each(|event| broker.handle_event(event));
@@ -274,7 +276,7 @@ fn a_slow_reset_does_not_undo_a_later_clone_or_deletion() {
         broker.create_topic("t");
         broker.create_group("g");
         lookup_results.into_iter().for_each(|event| broker.handle_event(event));
-        assert_eq!(broker.take_response(reset).unwrap().code == 0, reset_succeeds, "{fields:?}");
+        assert_eq!(broker.take_response(reset_id).unwrap().code == 0, reset_succeeds, "{fields:?}");
     }
 }
 
@@ -290,7 +292,7 @@ fn cloning_a_group_logs_the_offsets_that_it_removes() {
 }
 
 #[test]
-fn changes_are_not_logged_after_a_partial_or_failed_record() {
+fn changes_do_not_count_as_logged_after_a_partial_or_failed_record() {
     let mut offsets = ConsumerOffsets::default();
     offsets.set_change_logging(true);
     offsets.reset(Millis(1), "t", "g", QUEUE, QueueOffset(1));

@@ -6,8 +6,8 @@
 //! newer handle. The exception is a request with `exactHandle`, a field that only mqcontainer has: its handle must have
 //! the lease's current expiry time.
 //!
-//! A cursor holds a group's leases in one queue and its next offset to pop there. `cx` holds the parts of the broker
-//! that POP borrows for a call.
+//! A checkpoint is a set of leases in one queue that share an invisible time. A cursor holds a group's leases in one
+//! queue and its next offset to pop there. `cx` holds the parts of the broker that POP borrows for a call.
 
 use std::sync::Arc;
 
@@ -100,15 +100,16 @@ impl PopService {
     /// Ends the lease of a message, and wakes waiting polls if that unblocks the queue or brings it within the
     /// in-flight limit.
     pub fn finish_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
-        let blocked_and_over_limit = |service: &PopService| {
+        // The state is a pair: whether the queue is blocked, and whether it is over the in-flight limit.
+        let blocking_state = |service: &PopService| {
             service
                 .leases
                 .cursor(queue)
                 .map(|cursor| (cursor.is_blocked(), is_over_in_flight_limit(cursor, &cx.turn.config.pop)))
         };
-        let before = blocked_and_over_limit(self);
+        let state_before = blocking_state(self);
         self.release_in_order(queue, offset);
-        if before != Some((false, false)) && blocked_and_over_limit(self) != before {
+        if state_before != Some((false, false)) && blocking_state(self) != state_before {
             self.polls.wake_for_physical_topic(&queue.topic_group);
         }
         self.on_cursor_moved(queue, cx);
@@ -123,6 +124,7 @@ impl PopService {
             || Error::NoMessage { reason: "the message was acknowledged, or its invisible time is over".to_owned() };
         let is_exact_handle = ExactHandle::decode(&command.ext)?.exact_handle;
         let (previous_key, lease, attempt_id) = match self.leases.find(&handle_key.queue, offset) {
+            // The handle belongs to an earlier delivery of the message.
             Some((.., lease)) if handle_key.pop_time < lease.delivered_at => return Err(lease_ended()),
             Some((_, checkpoint, lease)) if self.is_ordered_handle_stale(checkpoint, lease) => {
                 return Err(lease_ended());
@@ -130,10 +132,10 @@ impl PopService {
             Some((_, checkpoint, _)) if is_exact_handle && checkpoint.key.visible_at() != handle_key.visible_at() => {
                 return Err(lease_ended());
             }
-            // The new checkpoint inherits the attempt id only if the pop was ordered. A consumer that missed a pop's
-            // response repeats the pop with that id to get the same messages. Meanwhile a Proxy may keep extending
-            // their invisible time. If that dropped the id, the repeated pop would get nothing, and the unacknowledged
-            // messages would keep blocking the ordered queue.
+            // The checkpoint that is created below keeps the attempt id of an ordered pop. A consumer that missed the
+            // pop's response repeats the pop with that id to get the same messages, and a Proxy may extend their
+            // invisible time in between. If the extension dropped the id, the repeated pop would get nothing, and the
+            // unacknowledged messages would keep blocking the queue.
             Some((_, checkpoint, lease)) => {
                 (checkpoint.key.clone(), lease, checkpoint.attempt_id.clone().filter(|_| checkpoint.key.is_ordered))
             }

@@ -2,8 +2,9 @@
 //! which the broker serves POP consumers without interruption.
 //!
 //! A *lease* is the record of one in-flight message. The *journal* collects a turn's changes to leases and writes them
-//! to the revive topic as checkpoints and acks. A *scan* is a store read outside the turn. A *commit round* commits
-//! consumer offsets once the checkpoints of the messages popped below those offsets are durable.
+//! to the revive topic as checkpoints and acks. A *scan* is a store read outside the turn. A *commit round* notes how
+//! far each group has popped, waits until the checkpoints of those messages are durable, and then commits the consumer
+//! offsets. To *revive* a message is to make it available again after its invisible time has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -133,6 +134,8 @@ impl PopService {
             self.apply_admin_change(&change, cx);
         }
         self.finish_commit_round(progress, cx);
+        // The journal counts the bytes of the responses that wait for durability. If no response is waiting, all have
+        // been sent; otherwise only those whose records end at or before `respondable_end`.
         self.journal.on_responses_sent(if progress.has_waiters { progress.respondable_end } else { self.journal.end });
         for read_result in std::mem::take(&mut self.read_results) {
             self.deliver(read_result, cx);
@@ -183,6 +186,7 @@ impl PopService {
         if self.needs_commit_round() && (self.is_stopping || is_due && !self.offset_commits.is_round_in_progress()) {
             self.rewrite_old_checkpoints();
             self.forget_early_acks(progress);
+            // The round also commits the positions from which a restart replays the revive topic.
             let mut replay_starts = self.revive_log.take_replay_starts(&self.leases);
             self.timer_records.lower_replay_starts(&mut replay_starts);
             self.offset_commits.begin(&self.leases, replay_starts);
@@ -199,9 +203,9 @@ impl PopService {
         let Some(round) = self.offset_commits.finish_if_durable(cx.turn.view.log_range().1, durable_end) else {
             return;
         };
-        for (queue, position) in round.offsets {
+        for (queue, offset) in round.offsets {
             let cursor = self.leases.cursor_mut(&queue);
-            if !offset_commit::commit(cx.turn.time.wall, &queue, position, cursor, cx.offsets) {
+            if !offset_commit::commit(cx.turn.time.wall, &queue, offset, cursor, cx.offsets) {
                 // Something other than POP has changed the consumer offset, so continue from that offset.
                 self.reset_to_committed(&queue, cx);
             }
@@ -215,7 +219,7 @@ pub(super) fn not_loaded_error() -> Error {
 }
 
 impl PopState {
-    /// Wakes the readers of a message that has just become readable.
+    /// Notifies the waiting polls and the reader of the revive topic that a message has become readable.
     pub fn on_arrival(&mut self, arrival: &Arrival) {
         if let Some(service) = &mut self.service {
             service.on_arrival(arrival);
@@ -238,8 +242,8 @@ impl PopState {
     /// Resumes the polls of a congested connection that has buffer space again.
     pub fn on_connection_drained(&mut self, connection: ConnectionId) {
         let Some(PopService { congested_connections, polls, .. }) = self.service.as_deref_mut() else { return };
-        if let Some(skipped_groups) = congested_connections.remove(&connection) {
-            skipped_groups.iter().for_each(|topic_group| polls.wake(topic_group));
+        if let Some(skipped_topic_groups) = congested_connections.remove(&connection) {
+            skipped_topic_groups.iter().for_each(|topic_group| polls.wake(topic_group));
         }
     }
 
@@ -277,8 +281,8 @@ impl PopState {
             tracing::warn!(broker = %turn.identity,
                 "stopped acting as master with POP messages in flight; some acknowledged messages may be redelivered");
         }
-        let unwritten = self.service.take().into_iter().flat_map(|service| service.journal.responses);
-        effects.extend(unwritten.map(|(to, _)| PopEffect::Reply { to, response: not_loaded_error().to_response() }));
+        let unsent_responses = self.service.take().into_iter().flat_map(|service| service.journal.responses);
+        effects.extend(unsent_responses.map(|(to, _)| PopEffect::Reply { to, response: not_loaded_error().to_response() }));
     }
 
     /// Returns the next time at which POP has work to do even if no event occurs.

@@ -17,9 +17,12 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::QueueId;
 use crate::protocol::record::{BodyCrc, records};
 
-/// Returns the header fields of a pull by group `g`. `sys_flag` is a sum of the flags 1 (also commit the consumer
-/// offset, here 1), 2 (long poll for 15 s) and 4 (use the header's subscription `a || b` instead of the one from the
-/// heartbeat).
+/// Returns the header fields of a pull by group `g`. `from` is the queue offset, and `sys_flag` is a sum of these
+/// flags:
+///
+/// - 1: also commit the consumer offset 1.
+/// - 2: long poll for 15 s.
+/// - 4: use the header's subscription `a || b` instead of the one from the heartbeat.
 fn pull_fields<'a>(topic: &'a str, queue: &'a str, from: &'a str, sys_flag: &'a str) -> Vec<(&'a str, &'a str)> {
     vec![
         ("consumerGroup", "g"),
@@ -62,11 +65,11 @@ fn pulls_are_validated_in_the_same_order_as_in_java() {
     let mut broker = broker_with_consumer();
     broker.create_topic("u");
     broker.call(UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], r#"{"groupName":"off","consumeEnable":false}"#);
-    let mut check = |changes: &[(&str, &str)], code: i32, forbidden: Option<&str>| {
+    let mut check = |changes: &[(&str, &str)], code: i32, forbidden_type: Option<&str>| {
         let response = broker.call(PULL_MESSAGE, &with_changed_fields(pull_fields("t", "0", "0", "0"), changes), "");
         assert_eq!(
             (response.code, response.ext.get("forbiddenType")),
-            (code, forbidden),
+            (code, forbidden_type),
             "{changes:?} {:?}",
             response.remark
         );
@@ -89,13 +92,13 @@ fn pulls_are_validated_in_the_same_order_as_in_java() {
 fn a_newer_subscription_is_rejected_only_shortly_after_a_heartbeat() {
     let mut broker = broker_with_consumer();
     // Version 1 of the subscription selects tag `b`, whose hash code is 98.
-    let old = r#"{"topic":"t","subString":"b","tagsSet":["b"],"codeSet":[98],"subVersion":1,"expressionType":"TAG"}"#;
-    let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{old}]}}"#);
+    let old_subscription = r#"{"topic":"t","subString":"b","tagsSet":["b"],"codeSet":[98],"subVersion":1,"expressionType":"TAG"}"#;
+    let group = format!(r#"{{"groupName":"g","messageModel":"CLUSTERING","subscriptionDataSet":[{old_subscription}]}}"#);
     broker.call(HEART_BEAT, &[], &format!(r#"{{"clientID":"client-1","consumerDataSet":[{group}]}}"#));
     broker.produce("t", 0, "one", "TAGS\u{1}a\u{2}");
-    let mut check = |elapsed_millis: i64, version: &str, kind: &str, code: i32| {
+    let mut check = |elapsed_millis: i64, version: &str, expression_type: &str, code: i32| {
         broker.advance_millis(elapsed_millis);
-        let changes = [("subVersion", version), ("expressionType", kind)];
+        let changes = [("subVersion", version), ("expressionType", expression_type)];
         let response = broker.call(PULL_MESSAGE, &with_changed_fields(pull_fields("t", "0", "0", "0"), &changes), "");
         assert_eq!(response.code, code, "{:?}", response.remark);
     };

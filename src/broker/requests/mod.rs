@@ -65,8 +65,8 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// Responds to `request` with a whole table, compressed if it does not fit into a frame and the client accepts
-    /// compression.
+    /// Responds to `request` with a whole metadata table, such as all topics. The response is compressed if it does not
+    /// fit into a frame and the client accepts compression.
     fn whole_table(request: &Command, response: Computation<Command>) -> Outcome {
         match oversized::accepts_compression(request) {
             true => Outcome::Compute(response.map(oversized::compress_if_too_long)),
@@ -232,7 +232,8 @@ pub(super) fn deferred(result: Result<(), Error>) -> Result<Outcome, Error> {
     result.map(|()| Outcome::Deferred)
 }
 
-/// Returns the maximum number of retries: the client's value if it sent one, otherwise the group's.
+/// Returns the maximum number of retries: `requested` if the client sent it and has version 3.4.9 or later, otherwise
+/// the group's setting.
 pub(super) fn reconsume_times_max(command: &Command, requested: Option<i32>, group: &SubscriptionGroupConfig) -> i32 {
     match requested {
         Some(times) if command.version >= CLIENT_RECONSUME_TIMES_MIN_VERSION => times,

@@ -36,10 +36,12 @@ impl EscapeMessage {
     /// Converts a message that the broker would have stored; `write_queue_count` is the topic's queue count on that
     /// broker.
     ///
-    /// The schedule topic, in which delayed messages wait, accepts no sends. A message for it therefore goes to its
-    /// real topic and keeps its delay level. The delay of any other message has already elapsed, so its delay
-    /// properties are removed. A dead letter goes to its group's retry topic with the retry limit exceeded, so that the
-    /// master creates the dead letter topic by its own rules.
+    /// The schedule topic, in which delayed messages wait, accepts no sends. A message that was bound for that topic is
+    /// therefore sent to its real topic and keeps its delay level. Any other message is already due, so its delay
+    /// properties are removed.
+    ///
+    /// A dead letter goes to its group's retry topic with the retry limit exceeded, so that the master creates the dead
+    /// letter topic by its own rules.
     pub fn new(message: &NewMessage, identity: &BrokerIdentity, write_queue_count: i32) -> EscapeMessage {
         let mut properties = String::from_utf8_lossy(&message.properties).into_owned();
         let (mut topic, mut queue) = (message.topic.to_string(), message.queue);
@@ -53,10 +55,10 @@ impl EscapeMessage {
         let retry_topic = topic.strip_prefix(topic_name::DLQ_PREFIX).map(topic_name::retry_topic);
         let is_dead_letter = retry_topic.is_some();
         topic = retry_topic.unwrap_or(topic);
-        // A message that a consumer sent back (a dead letter or a delayed retry) keeps its property `WAIT=false`,
-        // because a send-back does not wait for the flush or replication. This broker treats any other message as
-        // delivered once the other master responds, so the message must be safely stored by then. Removing `WAIT` makes
-        // the other master wait for its usual flush and replication.
+        // This broker treats the message as delivered once the other master responds, so it must be safely stored by
+        // then. Removing the property `WAIT=false` makes that master wait for its usual flush and replication. The
+        // exception is a message that a consumer sent back (a dead letter or a delayed retry), because a send-back
+        // waits for neither.
         if !is_dead_letter && *message.topic != *topic_name::SCHEDULE {
             properties::remove(&mut properties, key::WAIT_STORE_MSG_OK);
         }

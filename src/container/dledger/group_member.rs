@@ -23,8 +23,8 @@ pub(crate) struct DledgerMember {
     transport: DledgerTransport,
     /// The group's name and this member's id, which identify the member in the transport.
     group_member: GroupMember,
-    /// The member's DLedger port and the channel that forwards replication connections to the broker. `None` once
-    /// `register` has passed both to the transport.
+    /// The listener of the member's DLedger port, and the channel through which the transport hands the replication
+    /// connections accepted there over to the broker. `None` once `register` has passed both to the transport.
     port: Option<(TcpListener, HandoffSender)>,
     /// Sends the broker its in-process replication links to the other members that run in this container.
     local_links: watch::Sender<LocalLinks>,
@@ -58,12 +58,12 @@ impl DledgerMember {
         (Listener::Forwarded(handoff_receiver), local_links_receiver, Some(dledger_member))
     }
 
-    /// Makes the started broker reachable for the other members. `owner` is its name in logs.
-    pub(crate) async fn register(&mut self, owner: &Arc<str>, started: &StartedBroker) {
+    /// Makes the started broker reachable for the other members. `broker_label` is its name in logs.
+    pub(crate) async fn register(&mut self, broker_label: &Arc<str>, started: &StartedBroker) {
         let sink = Arc::new(started.handle.clone());
         self.transport.register(&self.group_member, self.peers.clone(), sink, &started.local_link).await;
         if let Some((port, handoff_sender)) = self.port.take() {
-            self.transport.listen(owner, port, &started.replication_tasks, handoff_sender);
+            self.transport.listen(broker_label, port, &started.replication_tasks, handoff_sender);
         }
     }
 

@@ -212,11 +212,11 @@ struct LifecycleTask {
 impl LifecycleTask {
     async fn run(mut self, policy: FirstFailurePolicy) {
         let mut backoff = RestartBackoff::default();
-        let mut gives_up = policy == FirstFailurePolicy::GiveUp;
+        let mut should_give_up = policy == FirstFailurePolicy::GiveUp;
         loop {
             let stop_reason = match self.start().await {
                 Ok(running) => {
-                    gives_up = false;
+                    should_give_up = false;
                     backoff.apply(self.now(), Event::Started);
                     self.serve(running).await
                 }
@@ -230,7 +230,7 @@ impl LifecycleTask {
                 }
                 StopReason::Failed(reason) => reason,
             };
-            if !self.wait_for_restart(&mut backoff, &reason, gives_up).await {
+            if !self.wait_for_restart(&mut backoff, &reason, should_give_up).await {
                 return;
             }
             self.restarts.send_modify(|restarts| *restarts += 1);
@@ -239,16 +239,16 @@ impl LifecycleTask {
     }
 
     /// Publishes the failure and waits for the restart backoff. Returns false if the broker is not to be restarted.
-    async fn wait_for_restart(&self, backoff: &mut RestartBackoff, reason: &str, gives_up: bool) -> bool {
+    async fn wait_for_restart(&self, backoff: &mut RestartBackoff, reason: &str, should_give_up: bool) -> bool {
         let now = self.now();
-        let Action::StartAt(at) = backoff.apply(now, Event::Failed) else { return false };
-        let restart_at = (!gives_up && self.duplicate_master_refusals < DUPLICATE_MASTER_STARTS_MAX).then_some(at);
+        let Action::StartAt(start_at) = backoff.apply(now, Event::Failed) else { return false };
+        let restart_at = (!should_give_up && self.duplicate_master_refusals < DUPLICATE_MASTER_STARTS_MAX).then_some(start_at);
         self.state.send_replace(State::Failed { reason: reason.into(), restart_at });
-        if gives_up {
+        if should_give_up {
             return false;
         }
-        let restart_in = restart_at.map(|at| at.saturating_sub(now));
-        tracing::error!(broker = %self.label, reason, restart_in_s = restart_in.map(|pause| pause.as_secs()), "broker failed");
+        let restart_in = restart_at.map(|start_at| start_at.saturating_sub(now));
+        tracing::error!(broker = %self.label, reason, restart_in_s = restart_in.map(|delay| delay.as_secs()), "broker failed");
         tokio::select! {
             () = self.tasks.cancelled() => {
                 self.state.send_replace(State::Stopped);
@@ -306,8 +306,9 @@ impl LifecycleTask {
                     return Err(StopReason::Failed(reason));
                 }
             };
-        // A master with an empty store looks for other brokers with its name, unless the only NameServer has just
-        // started and cannot know them yet.
+        // A master with an empty store checks for other brokers with its broker name, because they may hold messages
+        // that it lacks. The check is skipped if the only NameServer is the embedded one and has just started, because
+        // that NameServer cannot know those brokers yet.
         started.must_check_for_replicas &= self.shared.is_namesrv_warm();
         if self.tasks.is_cancelled() {
             tokio::join!(ports.close(), started.handle.stop());
@@ -319,8 +320,8 @@ impl LifecycleTask {
         }
         let waiting_for = pre_online_reason(&started);
         if let Err(reason) = self.open_to_clients(&started, &gate, waiting_for.is_none()).await {
-            let unregistered = self.shared.registrar.remove(&self.config.identity);
-            tokio::join!(ports.close(), started.handle.stop(), unregistered);
+            let unregistration = self.shared.registrar.remove(&self.config.identity);
+            tokio::join!(ports.close(), started.handle.stop(), unregistration);
             stop_replication(&started, dledger_member.as_ref()).await;
             return Err(StopReason::Failed(reason));
         }
@@ -342,39 +343,41 @@ impl LifecycleTask {
         // up, so in the opposite order it could briefly be reported as ready.
         self.update_upstream();
         self.state.send_replace(State::Serving(serving));
-        // Without `enableSlaveActingMaster` (`group.acting_master`), slaves in this process must find this broker even
-        // while it is pre-online, because they initiate the connection for which a pre-online master is waiting.
+        // Without `enableSlaveActingMaster` (`group.acting_master`), a pre-online master waits for its slaves to
+        // connect to it. Slaves in this process must therefore be able to find it before it is online.
         let is_visible_to_local_slaves = !is_pre_online || !self.config.group.acting_master;
         self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_visible_to_local_slaves);
         Ok(RunningBroker { started, ports, members, dledger_member })
     }
 
-    /// Binds the client ports, behind a guard if the broker has access control or quotas. `users` is the table in which
-    /// the broker publishes its ACL users. The container's Proxy is given access to these users too.
+    /// Binds the client ports. If the broker has access control or quotas, a guard checks each request on them. `users`
+    /// is the table in which the broker publishes its ACL users. The container's Proxy is given access to these users
+    /// too.
     async fn open_ports(&self, gate: &Arc<StartupGate>, users: &SharedTable, env: &Env) -> Result<BrokerPorts, String> {
         let guard = self.shared.access.guard_broker(&self.label, &self.config, users, env).await?;
-        let registration = self.shared.access.register_broker(&self.config, users, guard.as_ref());
+        let proxy_registration = self.shared.access.register_broker(&self.config, users, guard.as_ref());
         let dispatch = self.shared.dispatch.with_tasks(&env.tasks).with_guard(guard);
-        BrokerPorts::open(&dispatch, self.shared.bind, &self.label, &self.config, gate, &env.clock, registration)
+        BrokerPorts::open(&dispatch, self.shared.bind, &self.label, &self.config, gate, &env.clock, proxy_registration)
             .await
             .map_err(|error| error.reason())
     }
 
-    /// Opens the startup gate and registers the broker. If the previous start found a duplicate master, the gate opens
-    /// only after the duplicate check has passed, so that no client can send to this broker before then.
+    /// Opens the startup gate and, if the broker is online, registers it with the NameServers. If the previous start
+    /// found a duplicate master, the gate opens only after the duplicate check has passed, so that no client can send
+    /// to this broker before then.
     async fn open_to_clients(
         &mut self,
         started: &StartedBroker,
         gate: &StartupGate,
-        online: bool,
+        is_online: bool,
     ) -> Result<(), String> {
         self.shared.access.set_users_loaded(&self.config.identity);
         let previous_refusals = std::mem::take(&mut self.duplicate_master_refusals);
         if previous_refusals == 0 {
             gate.open(started.handle.clone());
         }
-        let registration = registration(&self.shared, &self.config, started, online);
-        if online {
+        let registration = registration(&self.shared, &self.config, started, is_online);
+        if is_online {
             self.shared.registrar.update_and_wait(registration).await;
         } else if self.config.group.acting_master {
             self.shared.registrar.update(registration).await;
@@ -401,7 +404,7 @@ impl LifecycleTask {
         started.raft_status.mark_changed();
         started.is_following.mark_changed();
         local_links.mark_changed();
-        let mut online = self.is_online();
+        let mut is_online = self.is_online();
         self.update_upstream();
         let failure = loop {
             tokio::select! {
@@ -410,9 +413,10 @@ impl LifecycleTask {
                 task_result = &mut started.join_handle => break Some(
                     failure_reason(task_result).unwrap_or_else(|| "the broker stopped unexpectedly".to_owned())
                 ),
+                // The broker's topics or configuration have changed.
                 Ok(()) = started.registrations.changed() => {
-                    let previous = self.keep_updated_config(&started);
-                    apply_address_changes(&self.shared, &ports, &previous, &self.config).await;
+                    let previous_config = self.keep_updated_config(&started);
+                    apply_address_changes(&self.shared, &ports, &previous_config, &self.config).await;
                     if let Some(member) = &mut dledger_member {
                         member.update_peers(&self.shared.env, &self.config).await;
                     }
@@ -420,21 +424,21 @@ impl LifecycleTask {
                     // `DLedgerRoleChangeHandler`). With `enableSlaveActingMaster`, the registrar still gets the update,
                     // marked as pre-online, because it must still ask the NameServers for the members of this broker's
                     // group.
-                    if online || self.config.group.acting_master {
-                        self.shared.registrar.update(registration(&self.shared, &self.config, &started, online)).await;
+                    if is_online || self.config.group.acting_master {
+                        self.shared.registrar.update(registration(&self.shared, &self.config, &started, is_online)).await;
                     }
                 }
-                Ok(()) = started.presence.changed() => match online {
+                Ok(()) = started.presence.changed() => match is_online {
                     true => self.publish_divergence(&started),
-                    false => online = self.try_go_online(&started).await,
+                    false => is_online = self.try_go_online(&started).await,
                 },
                 Ok(()) = started.raft_status.changed(), if dledger_member.is_some() => {
                     self.raft_status.send_replace(Some(started.raft_status.clone()));
-                    match online {
+                    match is_online {
                         // A member that loses its leader stays registered; only its status shows what it is waiting
                         // for.
                         true => self.publish_pre_online_reason(pre_online_reason(&started)),
-                        false => online = self.try_go_online(&started).await,
+                        false => is_online = self.try_go_online(&started).await,
                     }
                 }
                 Ok(()) = local_links.changed() => {
@@ -479,6 +483,7 @@ impl LifecycleTask {
         Some(reason)
     }
 
+    /// Logs the result of a requested stop and converts it to a `StopReason`.
     fn log_stopped(&self, failure_reason: Option<String>) -> StopReason {
         match failure_reason {
             None => {
@@ -515,6 +520,7 @@ impl LifecycleTask {
         });
         match failure {
             None => {
+                // A master in Controller mode first hands its role over to another replica.
                 started.handle.hand_over().await;
                 self.shared.registrar.remove(&self.config.identity).await;
                 // Start closing the ports before stopping the broker, so that accepted requests get a response and no
@@ -535,14 +541,14 @@ impl LifecycleTask {
     /// whether it is online.
     async fn try_go_online(&self, started: &StartedBroker) -> bool {
         let waiting_for = pre_online_reason(started);
-        let online = waiting_for.is_none();
-        if online {
+        let is_online = waiting_for.is_none();
+        if is_online {
             tracing::info!(broker = %self.label, "joined its group");
-            self.shared.registrar.update(registration(&self.shared, &self.config, started, online)).await;
-            self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, online);
+            self.shared.registrar.update(registration(&self.shared, &self.config, started, is_online)).await;
+            self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_online);
         }
         self.publish_pre_online_reason(waiting_for);
-        online
+        is_online
     }
 
     /// Publishes whether the broker's commit log has diverged from that of its master or a slave. The status field

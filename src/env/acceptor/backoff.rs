@@ -96,8 +96,8 @@ mod tests {
 
     /// A test event. The first field is its time in milliseconds.
     ///
-    /// - `Error`: then the OS error, and the expected (delay in milliseconds, whether the error is logged).
-    /// - `Accepted`: then the expected number of errors in the streak that has ended, if one has.
+    /// - `Error` also holds the OS error and the expected decision: (delay in milliseconds, whether to log).
+    /// - `Accepted` also holds the expected number of errors in the streak that has ended, or `None` if none has.
     enum Event {
         Error(u64, Errno, (u64, bool)),
         Accepted(u64, Option<u64>),

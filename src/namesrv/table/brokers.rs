@@ -142,20 +142,22 @@ impl Table {
             return Ok(Registered { outdated: true, ..Registered::default() });
         }
 
-        let lowest_before = self.groups.get(registration.name.as_str()).and_then(Group::lowest_id);
+        let previous_lowest_id = self.groups.get(registration.name.as_str()).and_then(Group::lowest_id);
         let known_version = self.known_version(&registration);
         let (name, is_new) = self.put_member(&registration, connection, now);
         let group = &self.groups[&name];
+        // A group's topics come from its master or, if it has none, from the slave with the lowest id. Slaves before
+        // 5.0 (`acting_master` is `None`) are excluded.
         let provides_topics = registration.id == MASTER
             || (registration.acting_master.is_some() && group.lowest_id() == Some(registration.id));
         if provides_topics {
-            let changed = is_new || known_version != Some(registration.version);
-            self.put_topics(&name, &registration, changed, rules);
+            let is_version_changed = is_new || known_version != Some(registration.version);
+            self.put_topics(&name, &registration, is_version_changed, rules);
         }
 
         let group = &self.groups[&name];
-        let lowest_changed = lowest_before.is_some_and(|lowest| registration.id < lowest);
-        let min_id_change = (lowest_changed && rules.notify_min_broker_id_changed)
+        let has_lowest_id_changed = previous_lowest_id.is_some_and(|lowest| registration.id < lowest);
+        let min_id_change = (has_lowest_id_changed && rules.notify_min_broker_id_changed)
             .then(|| MinBrokerChanged::online(&name, group, &registration.ha_address))
             .flatten();
         let master = (registration.id != MASTER)
@@ -187,11 +189,11 @@ impl Table {
             return Err(Refused::BadId { id: registration.id });
         }
         let group = self.groups.get(registration.name.as_str());
-        let known = group.is_some_and(|group| group.members.contains_key(&registration.id));
-        if !known && registration.topics.len() == 1 {
+        let is_known_member = group.is_some_and(|group| group.members.contains_key(&registration.id));
+        if !is_known_member && registration.topics.len() == 1 {
             return Err(Refused::SingleTopic { name: registration.name.clone(), id: registration.id });
         }
-        if !known && self.member_count >= self.limits.members {
+        if !is_known_member && self.member_count >= self.limits.members {
             return Err(Refused::TooManyBrokers { limit: self.limits.members });
         }
         self.check_queue_limit(registration)
@@ -214,7 +216,8 @@ impl Table {
     /// registered. A failover is not a conflict: the registering broker then has a different state version (term or
     /// epoch), or was registered as a slave before it was elected or began to act as master.
     ///
-    /// A master that changes its advertised address at run time is recognized by its `connection` and HA address.
+    /// A master that changes its advertised address at run time does not conflict with its own earlier registration,
+    /// because it is recognized by its `connection` and HA address.
     #[must_use]
     pub fn conflicting_master(&self, registration: &Registration, connection: ConnectionId) -> Option<&str> {
         let group = self.groups.get(registration.name.as_str())?;
@@ -237,7 +240,7 @@ impl Table {
         })
     }
 
-    /// Returns the topic version last registered from this address, under any id.
+    /// Returns the version of the topic table that was last registered from this address, under any id.
     fn known_version(&self, registration: &Registration) -> Option<DataVersion> {
         let group = self.groups.get(registration.name.as_str())?;
         let mut members = group.members.values();
@@ -248,10 +251,10 @@ impl Table {
     /// another address remains.
     fn remove_address(&mut self, name: &str, address: &str) {
         let Some(group) = self.groups.get_mut(name) else { return };
-        let before = group.members.len();
+        let count_before = group.members.len();
         group.members.retain(|_, member| member.address != address);
         assert!(!group.members.is_empty(), "the holder of the newer version has another address");
-        self.member_count -= before - group.members.len();
+        self.member_count -= count_before - group.members.len();
         self.revision += 1;
     }
 
@@ -276,7 +279,7 @@ impl Table {
             is_acting_master_enabled,
             members: BTreeMap::new(),
         });
-        let mut changed = group.cluster != registration.cluster
+        let mut has_route_changed = group.cluster != registration.cluster
             || group.zone != registration.zone
             || group.is_acting_master_enabled != is_acting_master_enabled;
         group.cluster.clone_from(&registration.cluster);
@@ -284,20 +287,20 @@ impl Table {
         group.is_acting_master_enabled = is_acting_master_enabled;
 
         // A slave that became master registers the same address under another id.
-        let before = group.members.len();
+        let count_before = group.members.len();
         group.members.retain(|id, other| other.address != member.address || *id == registration.id);
-        changed |= before != group.members.len();
-        self.member_count -= before - group.members.len();
+        has_route_changed |= count_before != group.members.len();
+        self.member_count -= count_before - group.members.len();
         let previous = group.members.insert(registration.id, member);
         if previous.is_none() {
             self.member_count += 1;
         }
-        changed |= previous.as_ref().is_none_or(|previous| {
+        has_route_changed |= previous.as_ref().is_none_or(|previous| {
             previous.address != registration.address
                 || previous.network_addresses != registration.network_addresses
                 || previous.filter_servers != registration.filter_servers
         });
-        self.revision += u64::from(changed);
+        self.revision += u64::from(has_route_changed);
         (name, previous.is_none())
     }
 
@@ -345,9 +348,9 @@ impl Table {
                 self.queue_count += 1;
                 self.revision += 1;
             }
-            Some(known) => {
-                if overwrite && *known != queues {
-                    *known = queues;
+            Some(existing) => {
+                if overwrite && *existing != queues {
+                    *existing = queues;
                     self.revision += 1;
                 }
             }
@@ -357,14 +360,14 @@ impl Table {
     /// Removes the broker name's queues from every topic that is not in `topics`.
     fn retain_topics(&mut self, name: &Arc<str>, topics: &BTreeMap<String, TopicConfig>) {
         let listed_topics: BTreeSet<_> = topics.iter().map(|(key, config)| topic_name(key, config)).collect();
-        let before = self.queue_count;
+        let count_before = self.queue_count;
         for (topic, entry) in &mut self.topics {
             if !listed_topics.contains(&**topic) && entry.queues.remove(name).is_some() {
                 entry.mappings.remove(name);
                 self.queue_count -= 1;
             }
         }
-        if self.queue_count != before {
+        if self.queue_count != count_before {
             self.topics.retain(|_, entry| !entry.queues.is_empty());
             self.revision += 1;
         }

@@ -107,8 +107,8 @@ header! {
     CorrectionOffsetRequest<'a> = "QueryCorrectionOffsetHeader" {
         /// The groups to leave out, separated by `,`.
         filter_groups: Option<&'a str> => "filterGroups",
-        /// The group to compare with the smallest offset. In a queue where this group's offset is lower still, the
-        /// result is `Long.MAX_VALUE` instead.
+        /// For each queue in which this group's offset is below the smallest offset found, the response has
+        /// `Long.MAX_VALUE` instead of that smallest offset.
         compare_group: &'a str => "compareGroup" or "",
         /// Topic.
         topic: &'a str => "topic",

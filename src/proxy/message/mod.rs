@@ -37,13 +37,14 @@ fn is_reserved(name: &str) -> bool {
 }
 
 /// Derives a message's type from its properties. If several types apply, the first in Java's order of precedence wins.
+/// The field holds the winning type so far, with its precedence.
 #[derive(Default)]
 struct TypeDetector(Option<(u8, MessageType)>);
 
 impl TypeDetector {
     fn observe(&mut self, name: &str, value: &str) {
-        if let Some(ranked) = type_with_precedence(name, value).filter(|_| !value.is_empty()) {
-            self.0 = Some(self.0.map_or(ranked, |current| current.min(ranked)));
+        if let Some(candidate) = type_with_precedence(name, value).filter(|_| !value.is_empty()) {
+            self.0 = Some(self.0.map_or(candidate, |current| current.min(candidate)));
         }
     }
 

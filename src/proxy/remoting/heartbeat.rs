@@ -52,13 +52,14 @@ struct Content {
 
 impl Heartbeat {
     /// Decodes a request of `frame_bytes` bytes, or returns the error response. If its body equals that of the client's
-    /// `last` heartbeat, it is neither decoded nor charged again, so a full budget does not affect registered clients.
+    /// `previous` heartbeat, the body is not decoded or charged to the budget again. A client can therefore repeat its
+    /// heartbeat even when the budget is exhausted.
     pub(super) async fn decode(
         shared: &Shared,
         command: &Command,
         frame_bytes: usize,
         requester: &Requester,
-        last: Option<&Heartbeat>,
+        previous: Option<&Heartbeat>,
     ) -> Result<Heartbeat, Box<Command>> {
         let (body, received_at) = (command.body.to_bytes(), shared.monotonic_now());
         if body.len() > BODY_BYTES_MAX || frame_bytes > body.len() + HEADER_BYTES_MAX {
@@ -68,8 +69,8 @@ impl Heartbeat {
             );
             return Err(Box::new(error_response(response::SYSTEM_ERROR, remark)));
         }
-        let content = match last {
-            Some(last) if last.content.body == body => Arc::clone(&last.content),
+        let content = match previous {
+            Some(previous) if previous.content.body == body => Arc::clone(&previous.content),
             _ => {
                 let budget = Arc::clone(&shared.heartbeat_budget);
                 let decode = Computation::for_json(body.len(), move || Content::new(&body, parse(&body)?, &budget));
@@ -103,9 +104,9 @@ impl Heartbeat {
         })
     }
 
-    /// Returns whether this heartbeat equals `last` and arrived shortly after it.
-    pub(super) fn is_duplicate_of(&self, last: &Heartbeat) -> bool {
-        Arc::ptr_eq(&self.content, &last.content) && self.received_at < last.received_at + DEDUP_WINDOW
+    /// Returns whether this heartbeat equals `previous` and arrived shortly after it.
+    pub(super) fn is_duplicate_of(&self, previous: &Heartbeat) -> bool {
+        Arc::ptr_eq(&self.content, &previous.content) && self.received_at < previous.received_at + DEDUP_WINDOW
     }
 
     /// Returns the subscribed topics of each consumer group, with the retry topic last.
@@ -116,21 +117,21 @@ impl Heartbeat {
 
 impl Content {
     fn new(body: &[u8], data: HeartbeatData, budget: &Arc<Budget>) -> Result<Content, Box<Command>> {
-        let (mut topics_by_group, mut bytes) = (HashMap::new(), body.len());
+        let (mut topics_by_group, mut charged_bytes) = (HashMap::new(), body.len());
         for consumer in data.consumer_data_set {
             let mut topics: Vec<String> =
                 consumer.subscription_data_set.iter().map(|data| data.topic.clone()).collect();
-            // Descending order puts the retry topic, which starts with `%`, last. Requests about the group try the
-            // brokers in the order of these topics, and a broker that hosts only the retry topic may not know a new
-            // group member yet.
+            // Descending order puts the retry topic, which starts with `%`, last. The order matters because the Proxy
+            // tries the topics' brokers in this order for a request about the group. A broker that hosts only the retry
+            // topic may not know a new group member yet.
             topics.sort_by(|one, other| other.cmp(one));
             // Each name counts twice, because the heartbeat's `Requester` may hold a copy.
             let names = topics.iter().chain([&consumer.group_name]);
-            bytes += 2 * names.map(|name| size_of::<String>() + name.len()).sum::<usize>();
+            charged_bytes += 2 * names.map(|name| size_of::<String>() + name.len()).sum::<usize>();
             topics_by_group.entry(consumer.group_name).or_insert(topics);
         }
         let mut charge = budget.new_account().new_charge();
-        charge.grow(bytes).map_err(|error| Box::new(error_response(response::SYSTEM_BUSY, error)))?;
+        charge.grow(charged_bytes).map_err(|error| Box::new(error_response(response::SYSTEM_BUSY, error)))?;
         // The body is copied, because a slice would keep the connection's whole receive buffer allocated.
         Ok(Content { body: Bytes::copy_from_slice(body), topics_by_group, _charge: charge })
     }

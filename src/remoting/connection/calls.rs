@@ -80,8 +80,8 @@ impl Connection {
             let _guard = guard;
             match tokio::time::timeout(timeout, receiver).await {
                 Ok(Ok(response)) => response,
-                Ok(Err(_)) => Err(CallError::Closed(CloseReason::Panicked)),
-                Err(_) => Err(CallError::Timeout { remote: self.remote(), timeout }),
+                Ok(Err(_sender_dropped)) => Err(CallError::Closed(CloseReason::Panicked)),
+                Err(_elapsed) => Err(CallError::Timeout { remote: self.remote(), timeout }),
             }
         })
     }
@@ -106,6 +106,7 @@ impl Connection {
         }
     }
 
+    /// Queues the request of a call and returns its opaque. The response will be passed to `sender`.
     fn send_request(
         &self,
         mut command: Command,
@@ -128,6 +129,7 @@ impl Connection {
         Ok(opaque)
     }
 
+    /// Checks that the connection is open, that `command` fits in a frame and that the outbox has room.
     fn check_capacity(&self, outbox: &Outbox, command: &Command) -> Result<(), PushError> {
         let limits = self.shared.transport.limits();
         if outbox.closed {
@@ -141,8 +143,8 @@ impl Connection {
             return Err(PushError::TooLong { length });
         }
         let has_too_many_frames = outbox.commands.len() >= limits.outbox_frames && !self.has_unlimited_calls();
-        // Responses with messages from the store do not count here. Their reads are throttled to the speed of the peer,
-        // so they cannot pile up.
+        // `unthrottled_bytes` excludes responses that carry messages from the store. Their reads are throttled to the
+        // speed of the peer, so they cannot pile up.
         if has_too_many_frames || outbox.unthrottled_bytes >= limits.outbox_bytes {
             return Err(PushError::Full { remote: self.remote(), frames: outbox.commands.len(), bytes: outbox.bytes });
         }

@@ -27,8 +27,8 @@ pub(crate) const UNIT_BYTES: usize = 20;
 /// Largest jump in queue offsets that is filled with blank entries. A larger jump restarts the queue at the new offset.
 pub(crate) const GAP_UNITS_MAX: i64 = 1 << 20;
 
-/// A tail with at least this many entries is "long" and is written to its file on its own. Shorter tails wait until all
-/// tails are written together, since nothing needs them in the file earlier.
+/// A tail with at least this many entries is "long" and is written to its file without waiting for other queues.
+/// Shorter tails wait until all tails are written together, since nothing needs them in the file earlier.
 const TAIL_UNITS_LONG: usize = 64;
 
 /// One entry of a consume queue.
@@ -131,7 +131,7 @@ struct State {
     /// Whether the queue has high traffic: it was last written because its tail was long, rather than in a write of all
     /// tails. The tail of such a queue gets its own allocation instead of a part of a slab, the memory block that small
     /// tails share.
-    is_busy: bool,
+    has_high_traffic: bool,
 }
 
 /// The bounds of a queue as recovery found them on disk.
@@ -243,7 +243,7 @@ impl Queue {
             truncations: 0,
             is_on_dirty_list: false,
             is_on_long_list: false,
-            is_busy: false,
+            has_high_traffic: false,
         };
         Queue { topic, id, serial, state: Mutex::new(state) }
     }
@@ -271,9 +271,10 @@ impl Queue {
         QueueOffset(self.lock().next_offset)
     }
 
-    /// Called when a record that deletes this queue is dispatched; `offset_source` is that record's origin. Returns the
-    /// next offset for the new queue that replaces this one, or `None` if the new queue can start at 0. It cannot if
-    /// messages later in the log may already have their queue offsets, which must not be assigned twice.
+    /// Called when a record that deletes this queue is dispatched; `offset_source` is that record's origin. Messages
+    /// later in the log may already have their queue offsets, which must not be assigned twice. In that case, returns
+    /// the next offset for the new queue that replaces this one. Otherwise returns `None`, and the new queue starts at
+    /// 0.
     pub(super) fn next_offset_for_replacement(&self, offset_source: OffsetSource) -> Option<QueueOffset> {
         let state = self.lock();
         let may_have_later_messages = match offset_source {
@@ -302,7 +303,7 @@ impl Queue {
         slabs: &Slabs,
     ) -> PushResult {
         let mut state = self.lock();
-        let before = state.tail.len();
+        let tail_len_before = state.tail.len();
         let outcome = state.seek_to(offset.0, offset_source, slabs);
         if matches!(outcome, PushOutcome::Gap { .. }) {
             return PushResult { outcome, lists: WriteLists::default(), tail_growth: 0 };
@@ -310,8 +311,8 @@ impl Queue {
         if state.min == state.max() {
             state.min_physical = unit.physical.0;
         }
-        let is_busy = state.is_busy;
-        state.tail.push(unit, slabs, is_busy);
+        let has_high_traffic = state.has_high_traffic;
+        state.tail.push(unit, slabs, has_high_traffic);
         match offset_source {
             OffsetSource::Replicated | OffsetSource::Recovered => state.next_offset = state.max(),
             OffsetSource::Local => {
@@ -324,7 +325,7 @@ impl Queue {
             // so `next_offset` follows the max offset.
             OffsetSource::Inherited => state.next_offset = state.max(),
         }
-        let tail_growth = state.tail.len().cast_signed() - before.cast_signed();
+        let tail_growth = state.tail.len().cast_signed() - tail_len_before.cast_signed();
         PushResult { outcome, lists: state.mark_for_write_lists(), tail_growth }
     }
 
@@ -394,10 +395,10 @@ impl Queue {
     /// Drops the entries from `offset` on after a log truncation, and returns how many of them were in memory.
     pub(crate) fn truncate(&self, offset: i64) -> usize {
         let mut state = self.lock();
-        let before = state.tail.len();
+        let tail_len_before = state.tail.len();
         state.truncate(offset);
         state.next_offset = state.max();
-        before - state.tail.len()
+        tail_len_before - state.tail.len()
     }
 
     /// Returns how often the queue was truncated or restarted.
@@ -439,7 +440,7 @@ impl Queue {
         if state.tail.len() < min_units {
             return None;
         }
-        state.is_busy = selection == TailSelection::Long;
+        state.has_high_traffic = selection == TailSelection::Long;
         Some(QueueWrite {
             queue: Arc::clone(self),
             from: state.written_end,
@@ -488,8 +489,8 @@ impl Queue {
     pub(crate) fn locate_units(&self, from: i64, count: usize) -> UnitLocations {
         let state = self.lock();
         let in_files = usize::try_from(state.written_end - from).unwrap_or(0).min(count);
-        let skip = usize::try_from(from - state.written_end).unwrap_or(0);
-        let tail = state.tail.units(skip, count - in_files);
+        let entries_to_skip = usize::try_from(from - state.written_end).unwrap_or(0);
+        let tail = state.tail.units(entries_to_skip, count - in_files);
         let is_available = from >= state.first_file_start.unwrap_or(state.written_end);
         let (in_files, tail) = if is_available { (in_files, tail) } else { (0, Vec::new()) };
         UnitLocations { in_files, tail, truncations: state.truncations }
@@ -590,12 +591,12 @@ impl State {
             OffsetSource::Recovered if offset != 0 => return PushOutcome::Gap { expected },
             _ => {}
         }
-        let missing = offset - expected;
-        if missing < 0 {
+        let offset_jump = offset - expected;
+        if offset_jump < 0 {
             self.truncate(offset);
             PushOutcome::Restarted
-        } else if missing <= GAP_UNITS_MAX {
-            (0..missing).for_each(|_| self.tail.push(Unit::BLANK, slabs, self.is_busy));
+        } else if offset_jump <= GAP_UNITS_MAX {
+            (0..offset_jump).for_each(|_| self.tail.push(Unit::BLANK, slabs, self.has_high_traffic));
             PushOutcome::Appended
         } else {
             self.restart(offset);
@@ -614,8 +615,8 @@ impl State {
 
     /// Drops the entries from `offset` on.
     fn truncate(&mut self, offset: i64) {
-        let keep = usize::try_from(offset - self.written_end).unwrap_or(0);
-        self.tail.truncate(keep);
+        let entries_to_keep = usize::try_from(offset - self.written_end).unwrap_or(0);
+        self.tail.truncate(entries_to_keep);
         self.written_end = self.written_end.min(offset);
         self.min = self.min.min(offset);
         if self.first_file_start.is_some_and(|first| first > offset) {

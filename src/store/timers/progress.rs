@@ -13,9 +13,9 @@
 //!
 //! A burst is a tick with very many timers. Later ticks do not wait for it, so they may be done before it is.
 //!
-//! A single timestamp would not be enough, because a timer may reach the wheel after its slot was delivered, or after
-//! the clock was set back. A progress value has the same meaning on every replica, and two values can be merged without
-//! knowing which is newer.
+//! Storing only the time up to which timers were delivered would not be enough, because a timer may reach the wheel
+//! after its slot was delivered, or after the clock was set back. A progress value has the same meaning on every
+//! replica, and two values can be merged without knowing which is newer.
 
 use std::ops::Range;
 
@@ -62,8 +62,8 @@ pub struct TimerProgress {
 impl TimerProgress {
     /// Returns the queue offset below which the timers of `tick` are done.
     pub(super) fn done_below(&self, tick: Tick) -> QueueOffset {
-        let started = &self.steps[..self.steps.partition_point(|(from, _)| *from <= tick)];
-        started.last().map_or(QueueOffset(0), |(_, below)| *below)
+        let steps_up_to_tick = &self.steps[..self.steps.partition_point(|(start_tick, _)| *start_tick <= tick)];
+        steps_up_to_tick.last().map_or(QueueOffset(0), |(_, done_below)| *done_below)
     }
 
     /// Returns whether the timer with this tick and queue offset is done.
@@ -71,16 +71,16 @@ impl TimerProgress {
         offset < self.done_below(tick)
     }
 
-    /// Marks the timers of `ticks` with queue offsets less than `below` as done.
-    pub(super) fn mark_done_below(&mut self, ticks: Range<Tick>, below: QueueOffset) {
+    /// Marks the timers of `ticks` with queue offsets less than `done_below` as done.
+    pub(super) fn mark_done_below(&mut self, ticks: Range<Tick>, done_below: QueueOffset) {
         if !ticks.is_empty() {
-            self.merge(&TimerProgress { steps: vec![(ticks.start, below), (ticks.end, QueueOffset(0))] });
+            self.merge(&TimerProgress { steps: vec![(ticks.start, done_below), (ticks.end, QueueOffset(0))] });
         }
     }
 
     /// Adds all timers that are done in `other`.
     pub(super) fn merge(&mut self, other: &TimerProgress) {
-        let mut ticks: Vec<Tick> = self.steps.iter().chain(&other.steps).map(|(from, _)| *from).collect();
+        let mut ticks: Vec<Tick> = self.steps.iter().chain(&other.steps).map(|(start_tick, _)| *start_tick).collect();
         ticks.sort_unstable();
         self.steps = ticks.into_iter().map(|tick| (tick, self.done_below(tick).max(other.done_below(tick)))).collect();
         self.coalesce();
@@ -94,13 +94,13 @@ impl TimerProgress {
     /// Caps all offsets at `end`, the end of the timer topic, because new timers will get the offsets from `end` on and
     /// must not count as done.
     pub(super) fn cap_offsets_at(&mut self, end: QueueOffset) {
-        self.steps.iter_mut().for_each(|(_, below)| *below = end.min(*below));
+        self.steps.iter_mut().for_each(|(_, done_below)| *done_below = end.min(*done_below));
         self.coalesce();
     }
 
     /// Marks all timers from `tick` on as not done.
     pub(super) fn clear_from(&mut self, tick: Tick) {
-        self.steps.retain(|(from, _)| *from < tick);
+        self.steps.retain(|(start_tick, _)| *start_tick < tick);
         self.steps.push((tick, QueueOffset(0)));
         self.coalesce();
     }
@@ -108,20 +108,20 @@ impl TimerProgress {
     /// Removes the steps that have the same offset as their predecessor.
     fn coalesce(&mut self) {
         let mut previous_offset = QueueOffset(0);
-        self.steps.retain(|(_, below)| std::mem::replace(&mut previous_offset, *below) != *below);
+        self.steps.retain(|(_, done_below)| std::mem::replace(&mut previous_offset, *done_below) != *done_below);
     }
 
     /// Encodes the body of a progress record: the tick and queue offset of each step, 64 bits each.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        self.steps.iter().flat_map(|(from, below)| [from.0, below.0]).flat_map(i64::to_be_bytes).collect()
+        self.steps.iter().flat_map(|(start_tick, done_below)| [start_tick.0, done_below.0]).flat_map(i64::to_be_bytes).collect()
     }
 
     /// Decodes the body of a progress record. Returns `None` if it is malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<TimerProgress> {
         let step =
-            |[from, below]: &[[u8; 8]; 2]| (Tick(i64::from_be_bytes(*from)), QueueOffset(i64::from_be_bytes(*below)));
+            |[start_tick, done_below]: &[[u8; 8]; 2]| (Tick(i64::from_be_bytes(*start_tick)), QueueOffset(i64::from_be_bytes(*done_below)));
         let steps: Vec<_> = bytes.as_chunks().0.as_chunks().0.iter().map(step).collect();
         let is_valid = bytes.len() == steps.len() * 16 && steps.is_sorted_by(|one, next| one.0 < next.0);
         is_valid.then_some(TimerProgress { steps })
@@ -140,15 +140,15 @@ mod tests {
         #[test]
         fn matches_a_naive_per_tick_table(marks in vec((0..12_i64, 0..12_i64, 0..6_i64), 0..8), end in 0..7_i64) {
             let mut progress = TimerProgress::default();
-            for &(from, until, below) in &marks {
+            for &(start_tick, end_tick, done_below) in &marks {
                 let before = progress.clone();
-                progress.mark_done_below(Tick(from)..Tick(until), QueueOffset(below));
+                progress.mark_done_below(Tick(start_tick)..Tick(end_tick), QueueOffset(done_below));
                 prop_assert!(progress.includes(&before));
                 prop_assert_eq!(before.includes(&progress), before == progress);
             }
             progress.cap_offsets_at(QueueOffset(end));
             for tick in 0..13 {
-                let covering = marks.iter().filter(|(from, until, _)| (*from..*until).contains(&tick));
+                let covering = marks.iter().filter(|(start_tick, end_tick, _)| (*start_tick..*end_tick).contains(&tick));
                 let expected = covering.map(|mark| mark.2.min(end)).max().unwrap_or(0);
                 prop_assert_eq!(progress.done_below(Tick(tick)).0, expected);
             }

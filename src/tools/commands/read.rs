@@ -139,32 +139,32 @@ pub(super) async fn print_topic(
     out: &mut Output,
 ) -> Result<(), Error> {
     let options = selection.options(admin)?;
-    let (is_finite, is_file) = (!options.follow, out.is_file());
+    let (is_following, writes_to_file) = (options.follow, out.is_file());
     let mut reader = admin.read(topic, options).await?;
     // Show no progress bar if stdout is a pipe. The program that reads it may write to the same terminal, which would
     // garble the bar.
     let scan_progress =
-        Some(reader.progress()).filter(|_| is_finite && (is_file || out.is_terminal()) && io::stderr().is_terminal());
+        Some(reader.progress()).filter(|_| !is_following && (writes_to_file || out.is_terminal()) && io::stderr().is_terminal());
     let mut stdout_closed = pin!(pipe_closed());
-    let mut printed = 0;
-    while selection.count != Some(printed) {
-        let mut next = pin!(reader.next());
+    let mut printed_count = 0;
+    while selection.count != Some(printed_count) {
+        let mut next_event = pin!(reader.next());
         // The output is flushed only when the next message is not available yet, so that a backlog is written in large
         // blocks.
-        let event = match next.as_mut().now_or_never() {
+        let event = match next_event.as_mut().now_or_never() {
             Some(event) => event,
             None => {
                 out.flush()?;
                 let event = tokio::select! {
-                    event = next => event,
+                    event = next_event => event,
                     // When following, watch for the pipe to close. On an idle topic nothing is written, so no failed
                     // write would reveal it.
-                    error = &mut stdout_closed, if !is_finite => return Err(error),
+                    error = &mut stdout_closed, if is_following => return Err(error),
                     never = show_progress(scan_progress.as_ref(), out) => match never {},
                 };
                 // Hide the bar again before printing to a terminal, so that it appears only during a long search for
                 // the next match.
-                if !is_file {
+                if !writes_to_file {
                     out.set_progress(Progress::hidden());
                 }
                 event
@@ -173,7 +173,7 @@ pub(super) async fn print_topic(
         match event {
             Some(ReadEvent::Message(message)) => {
                 print_message(&message, style, out)?;
-                printed += 1;
+                printed_count += 1;
             }
             Some(ReadEvent::Gap(error)) => {
                 out.warn(format_args!("messages may be missing: {error}{}", as_group_hint(&error)))
@@ -183,7 +183,7 @@ pub(super) async fn print_topic(
         }
     }
     match selection.id {
-        Some(id) if printed == 0 => Err(Error::Failed(format!("no message with the id {id} was found in {topic}"))),
+        Some(id) if printed_count == 0 => Err(Error::Failed(format!("no message with the id {id} was found in {topic}"))),
         _ => Ok(()),
     }
 }

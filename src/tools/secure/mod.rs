@@ -2,7 +2,7 @@
 //! use them.
 //!
 //! The command never changes an existing file and never prints a secret. Running it again creates only what is missing,
-//! which is also how a certificate is renewed.
+//! so a certificate is renewed by deleting it and its key first.
 
 mod certificates;
 mod instructions;
@@ -110,12 +110,12 @@ pub fn run(
     let instructions = instructions::text(dir_text.ok_or_else(|| Error::Path(dir.clone()))?.trim_end_matches('/'));
     let hosts = certificates::host_names(&arguments.host, local_address)?;
     let mut files = new_credentials(&dir)?;
-    if has_pair(&dir, [SERVER_CERTIFICATE, SERVER_KEY])? {
+    if both_files_exist(&dir, [SERVER_CERTIFICATE, SERVER_KEY])? {
         log(&format!(
             "kept {SERVER_CERTIFICATE}; for other hosts or a new expiry date, delete it and {SERVER_KEY} first"
         ));
     } else {
-        let authority = authority(&dir, now, &mut files)?;
+        let authority = load_or_generate_authority(&dir, now, &mut files)?;
         log(&format!("the new certificate names only these hosts (see --host): {}", hosts.join(", ")));
         let (certificate, key) = authority.issue(hosts, now, arguments.days)?;
         files.extend([(SERVER_KEY, key), (SERVER_CERTIFICATE, certificate)]);
@@ -162,8 +162,8 @@ fn new_credentials(dir: &Path) -> Result<Vec<NewFile>, Error> {
 }
 
 /// Loads the certificate authority in `dir`, or generates one and adds it to `files`.
-fn authority(dir: &Path, now: Duration, files: &mut Vec<NewFile>) -> Result<Authority, Error> {
-    if has_pair(dir, [CA_CERTIFICATE, CA_KEY])? {
+fn load_or_generate_authority(dir: &Path, now: Duration, files: &mut Vec<NewFile>) -> Result<Authority, Error> {
+    if both_files_exist(dir, [CA_CERTIFICATE, CA_KEY])? {
         return Authority::load(&read_text(&dir.join(CA_CERTIFICATE))?, &read_text(&dir.join(CA_KEY))?);
     }
     let (authority, certificate, key) = Authority::generate(now)?;
@@ -172,7 +172,7 @@ fn authority(dir: &Path, now: Duration, files: &mut Vec<NewFile>) -> Result<Auth
 }
 
 /// Returns whether both files exist. It is an error if only one does.
-fn has_pair(dir: &Path, [first, second]: [&'static str; 2]) -> Result<bool, Error> {
+fn both_files_exist(dir: &Path, [first, second]: [&'static str; 2]) -> Result<bool, Error> {
     match [first, second].map(|name| SystemDisk.exists(&dir.join(name))) {
         [true, false] => Err(Error::Incomplete { present: dir.join(first), missing: second }),
         [false, true] => Err(Error::Incomplete { present: dir.join(second), missing: first }),

@@ -93,14 +93,14 @@ impl ProgressSource {
         for ReportedTopic { topic, queues, consume_tps } in topics {
             for queue_id in 0..*queues {
                 let queue = MessageQueue { broker_name: self.broker_name.clone(), queue_id, topic: topic.to_string() };
-                let committed = self.offsets.get(topic, group, QueueId(queue_id)).unwrap_or_default();
-                let pulled = self.offsets.pull_offset(topic, group, QueueId(queue_id)).unwrap_or_default();
+                let consumer_offset = self.offsets.get(topic, group, QueueId(queue_id)).unwrap_or_default();
+                let pull_offset = self.offsets.pull_offset(topic, group, QueueId(queue_id)).unwrap_or_default();
                 let offsets = OffsetWrapper {
                     broker_offset: view.queue_range(topic, QueueId(queue_id)).max.0,
-                    consumer_offset: committed.0,
+                    consumer_offset: consumer_offset.0,
                     // The store time of the last consumed message, or 0 if none was consumed or it has been deleted.
-                    last_timestamp: store_time_at(view, &queue, committed.0 - 1, read_mode)?.unwrap_or(0),
-                    pull_offset: pulled.max(committed).0,
+                    last_timestamp: store_time_at(view, &queue, consumer_offset.0 - 1, read_mode)?.unwrap_or(0),
+                    pull_offset: pull_offset.max(consumer_offset).0,
                 };
                 progress.offset_table.insert(queue, offsets);
             }

@@ -65,18 +65,18 @@ pub(crate) fn consumer_status(
         return Err(Error::Failed { reason });
     }
     let client_filter = header.client_address.filter(|client| !client.trim().is_empty());
-    let clients: Vec<(Arc<str>, ConnectionId)> = members
+    let recipients: Vec<(Arc<str>, ConnectionId)> = members
         .iter()
         .filter(|(_, member)| client_filter.is_none_or(|client_filter| *member.client_id == *client_filter))
         .map(|(connection, member)| (Arc::clone(&member.client_id), *connection))
         .collect();
-    if clients.is_empty() {
+    if recipients.is_empty() {
         actions.push(Action::Reply { to: reply_to, response: merge_consumer_status(Vec::new()) });
         return Ok(Outcome::Deferred);
     }
     let mut command = Command { code: request::GET_CONSUMER_STATUS_FROM_CLIENT, ..Command::default() };
     ConsumerStatusRequest { topic: header.topic, group: header.group, client_address: None }.encode(&mut command.ext);
-    actions.push(Action::CallClients { clients, command, reply_to });
+    actions.push(Action::CallClients { clients: recipients, command, reply_to });
     Ok(Outcome::Deferred)
 }
 
@@ -116,6 +116,7 @@ pub(in crate::broker) fn on_consume_directly_record(
     record: Result<Option<Bytes>, String>,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
+    // If access control authorized the request for one topic only, a message of another topic counts as not found.
     let scope = RecordScope::new(&command, ConsumeDirectlyRequest::decode(&command.ext)?.topic);
     let record = record.map_err(|reason| Error::Read { reason })?;
     let record = record.filter(|record| scope.contains_record(record)).ok_or_else(|| {

@@ -48,7 +48,7 @@ impl Core {
     }
 
     fn apply_replica_effect(&mut self, effect: Effect, actions: &mut Vec<Action>) {
-        let (Some(replica), Some(mode)) = (self.ha.controller_replica(), &self.turn.config.controller_mode) else {
+        let (Some(replica), Some(controller_config)) = (self.ha.controller_replica(), &self.turn.config.controller_mode) else {
             return;
         };
         let (now, id) = (self.turn.time.wall, replica.id().unwrap_or_default());
@@ -60,7 +60,7 @@ impl Core {
             Effect::Save(file, content) => {
                 actions.push(Action::SaveReplicaFile {
                     file,
-                    path: file.path(&self.turn.config.store.root, mode),
+                    path: file.path(&self.turn.config.store.root, controller_config),
                     content,
                 });
             }
@@ -106,11 +106,12 @@ impl Core {
         let metadata_replicated =
             self.ha.is_handing_over() && self.responses.slave_sync.is_synced(now, ALL_IN_SYNC_STATE_SET, revisions);
         let (view, log) = (&self.turn.view, &self.ha.log);
-        let ends = LogEnds { written: view.log_range().1, flushed: view.flushed() };
+        let log_ends = LogEnds { written: view.log_range().1, flushed: view.flushed() };
         let broker_state = BrokerState {
-            log_ends: ends,
+            log_ends,
             durable_offset: self.turn.durable_offset(),
-            last_epoch: Term(log.epoch_log.epochs().newest_before(ends.written).map_or(0, |epoch| epoch.number)),
+            // `last_epoch` is the epoch of the last byte in the log. `newest_epoch` may have no bytes yet.
+            last_epoch: Term(log.epoch_log.epochs().newest_before(log_ends.written).map_or(0, |epoch| epoch.number)),
             newest_epoch: self.ha.newest_epoch(),
             epochs_saved: log.epoch_log.is_saved(),
             has_disk_space: view.has_disk_space(),
@@ -122,18 +123,18 @@ impl Core {
         self.with_replica(actions, |replica, effects| replica.tick(&broker_state, effects));
 
         if let Some(replica) = self.ha.controller_replica.as_ref().filter(|replica| replica.is_leading()) {
-            let end = replica.replication_state().confirmed;
+            let confirm_offset = replica.replication_state().confirmed;
             self.responses.slave_sync.set_eligible_slaves(
                 replica.as_master().into_iter().flat_map(|master| master.sync_state.electable_slaves()),
             );
-            if end > previously_confirmed {
-                actions.push(Action::Commit { end });
+            if confirm_offset > previously_confirmed {
+                actions.push(Action::Commit { end: confirm_offset });
             }
             self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
             // Progress that the broker saves outside the commit log, such as delay offsets, must refer only to records
             // that survive both a power failure and an election. An offset therefore counts as committed only once it
             // is flushed and confirmed.
-            self.on_committed(end.min(ends.flushed), actions);
+            self.on_committed(confirm_offset.min(log_ends.flushed), actions);
         }
         let presence = self.ha.presence();
         actions.extend(self.ha.group.update_presence(presence).map(Action::SetPresence));
@@ -226,15 +227,15 @@ impl HaState {
     pub(in crate::broker) fn open_epoch(&mut self, turn: &Turn, end: PhysicalOffset) {
         let Some(replica) = &mut self.controller_replica else { return };
         replica.on_log_promoted(end);
-        let (Term(number), epochs) = (replica.term(), &mut self.log.epoch_log);
-        match epochs.epochs().newest() {
+        let (Term(number), epoch_log) = (replica.term(), &mut self.log.epoch_log);
+        match epoch_log.epochs().newest() {
             // The first epoch of a log begins at the start of the log. Otherwise the existing messages would belong to
             // no epoch, and an empty slave would not receive them.
-            None => epochs.begin(Epoch { number, start: turn.view.log_range().0 }),
-            Some(newest) if newest.number < number => epochs.begin(Epoch { number, start: end }),
+            None => epoch_log.begin(Epoch { number, start: turn.view.log_range().0 }),
+            Some(newest) if newest.number < number => epoch_log.begin(Epoch { number, start: end }),
             // The log already has this epoch number or a higher one, so continue the log's own numbering. This happens
             // because the Java Controller numbers epochs from 1, regardless of what is in the log.
-            Some(_) => epochs.begin_next_epoch(end),
+            Some(_) => epoch_log.begin_next_epoch(end),
         }
     }
 
@@ -265,8 +266,8 @@ impl HaState {
 /// this mode adds no requirement. `is_send` is true if the response is for a sent message rather than an admin
 /// request.
 pub(in crate::broker) fn slaves_required_for_metadata(turn: &Turn, is_send: bool) -> Option<usize> {
-    let mode = turn.config.controller_mode.as_ref()?;
-    (mode.all_ack || !is_send).then_some(ALL_IN_SYNC_STATE_SET)
+    let controller_config = turn.config.controller_mode.as_ref()?;
+    (controller_config.all_ack || !is_send).then_some(ALL_IN_SYNC_STATE_SET)
 }
 
 /// Handles a greeting: the extra fields that mqcontainer replicas add to EXCHANGE_BROKER_HA_INFO (906).
@@ -277,13 +278,14 @@ pub(in crate::broker) fn handle_replica_greeting(
     request: &Command,
     response: &mut Command,
 ) {
-    let (Some(replica), Ok(peer)) = (&mut ha.controller_replica, ReplicaGreeting::decode(&request.ext)) else {
+    let (Some(replica), Ok(greeting)) = (&mut ha.controller_replica, ReplicaGreeting::decode(&request.ext)) else {
         return;
     };
-    replica.on_greeting(&peer).encode(&mut response.ext);
+    replica.on_greeting(&greeting).encode(&mut response.ext);
     // A master sets `promise` to ask its peer not to become master for a short time. A greeting without it comes from a
-    // slave that is connecting and will soon poll for metadata, so responses start to wait for that slave now.
-    if replica.is_leading() && !peer.promise {
-        responses.slave_sync.expect_watch(turn.time.steady, peer.broker_id);
+    // slave that is connecting and will soon start to poll for metadata changes (a "watch"). From now on, responses
+    // that wait for metadata to reach the slaves wait for this slave too.
+    if replica.is_leading() && !greeting.promise {
+        responses.slave_sync.expect_watch(turn.time.steady, greeting.broker_id);
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! The Controller elects no other replica while the lease lasts. If the lease is not renewed, the master repeatedly
 //! asks every electable slave for a promise not to become master for a short time, and may keep writing while it holds
-//! all their promises. The group therefore stays writable even if all Controllers are down. The master measures both
-//! leases and promises from the time at which it sent the request.
+//! all their promises. The group therefore stays writable even if all Controllers are down. The master counts the
+//! duration of a lease or promise from the time at which it asked for it, which is never later than the time at which
+//! it was granted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +27,7 @@ pub(super) struct MasterLease {
     expires_at: Moment,
     /// Whether `enableElectUncleanMaster` is set. A replica outside the SyncStateSet can then be elected, so promises
     /// guarantee nothing.
-    elects_unclean: bool,
+    allows_unclean_election: bool,
     promise_expiries: BTreeMap<BrokerId, Moment>,
     last_request_at: Option<Moment>,
     /// The slaves with a promise request in flight.
@@ -34,21 +35,21 @@ pub(super) struct MasterLease {
 }
 
 impl MasterLease {
-    /// Records a lease of `millis` that the Controller granted in response to a request sent at `sent_at`.
-    pub fn record_grant(&mut self, (sent_at, millis): (Moment, i64), elects_unclean: bool) {
-        self.expires_at = self.expires_at.max(safe_expiry(sent_at, millis));
-        self.elects_unclean = elects_unclean;
+    /// Records a lease of `duration_millis` that the Controller granted in response to a request sent at `sent_at`.
+    pub fn record_grant(&mut self, (sent_at, duration_millis): (Moment, i64), allows_unclean_election: bool) {
+        self.expires_at = self.expires_at.max(safe_expiry(sent_at, duration_millis));
+        self.allows_unclean_election = allows_unclean_election;
     }
 
     pub fn record_promise(&mut self, slave: BrokerId, sent_at: Moment) {
-        let until = self.promise_expiries.entry(slave).or_default();
-        *until = safe_expiry(sent_at, PROMISE_MILLIS).max(*until);
+        let expires_at = self.promise_expiries.entry(slave).or_default();
+        *expires_at = safe_expiry(sent_at, PROMISE_MILLIS).max(*expires_at);
     }
 
     /// Returns whether it is certain that none of the `electable` slaves leads at the time `now`.
     pub fn is_valid(&self, now: Moment, mut electable: impl Iterator<Item = BrokerId>) -> bool {
-        let has_promised = |slave| self.promise_expiries.get(&slave).is_some_and(|until| now < *until);
-        now < self.expires_at || !self.elects_unclean && electable.all(has_promised)
+        let has_promised = |slave| self.promise_expiries.get(&slave).is_some_and(|expires_at| now < *expires_at);
+        now < self.expires_at || !self.allows_unclean_election && electable.all(has_promised)
     }
 
     /// Returns whether every promise that the master has requested has expired, including any whose response has not
@@ -86,9 +87,9 @@ impl MasterLease {
     }
 }
 
-/// Returns until when the master may rely on a lease or promise of `millis`.
-fn safe_expiry(sent_at: Moment, millis: i64) -> Moment {
-    sent_at.plus(millis * SAFE_DURATION_PERCENT / 100)
+/// Returns until when the master may rely on a lease or promise of `duration_millis`.
+fn safe_expiry(sent_at: Moment, duration_millis: i64) -> Moment {
+    sent_at.plus(duration_millis * SAFE_DURATION_PERCENT / 100)
 }
 
 #[cfg(test)]
@@ -119,17 +120,17 @@ mod tests {
     #[test]
     fn expired_lease_needs_promises_from_all_electable_slaves() {
         let mut lease = MasterLease::default();
-        let valid = |lease: &MasterLease, now, slaves: &[i64]| {
+        let is_valid_at = |lease: &MasterLease, now, slaves: &[i64]| {
             lease.is_valid(Moment(now), slaves.iter().copied().map(BrokerId))
         };
-        // The last argument is `elects_unclean`. The master relies on 90% of the lease, that is, 1800 ms.
+        // The last argument is `allows_unclean_election`. The master relies on 90% of the lease, that is, 1800 ms.
         lease.record_grant((Moment(0), 2_000), false);
-        assert!(valid(&lease, 1_799, &[2, 3]) && !valid(&lease, 1_800, &[2, 3]) && valid(&lease, 9_000, &[]));
+        assert!(is_valid_at(&lease, 1_799, &[2, 3]) && !is_valid_at(&lease, 1_800, &[2, 3]) && is_valid_at(&lease, 9_000, &[]));
         lease.record_promise(BrokerId(2), Moment(1_500));
-        assert!(!valid(&lease, 1_800, &[2, 3]));
+        assert!(!is_valid_at(&lease, 1_800, &[2, 3]));
         lease.record_promise(BrokerId(3), Moment(1_700));
-        assert!(valid(&lease, 2_399, &[2, 3]) && !valid(&lease, 2_400, &[2, 3]));
+        assert!(is_valid_at(&lease, 2_399, &[2, 3]) && !is_valid_at(&lease, 2_400, &[2, 3]));
         lease.record_grant((Moment(0), 2_000), true);
-        assert!(!valid(&lease, 1_800, &[]), "with unclean elections, any replica may be elected");
+        assert!(!is_valid_at(&lease, 1_800, &[]), "with unclean elections, any replica may be elected");
     }
 }

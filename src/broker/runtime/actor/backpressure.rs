@@ -1,5 +1,5 @@
-//! Backpressure for POP responses. Their messages count against the `outbound_bytes` limit from before they are read
-//! from the store until they are written to the socket.
+//! Backpressure for POP responses. The messages of a response count against the `outbound_bytes` limit. Capacity is
+//! reserved before they are read from the store, and is released when they are written to the socket.
 //!
 //! A *scan* is a store read for POP. A *permit* reserves outbound capacity on a connection. A *charge* counts bytes
 //! against the limit until it is dropped. A *turn* is the actor's current batch of inputs.

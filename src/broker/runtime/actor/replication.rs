@@ -33,12 +33,12 @@ impl ActorHost {
         }
     }
 
-    /// Publishes changes of the log state to the replication links. Also publishes whether this broker is replicating
-    /// from another and whether it is the acting master; the latter stays true until the delayed deliveries begun in
-    /// that role have finished.
+    /// Publishes changes of the log state to the replication links. Also publishes two flags: whether this broker
+    /// replicates from another broker, and whether it is the acting master. After the broker stops acting as master,
+    /// the second flag stays set until the deliveries of delayed messages that it began have finished.
     pub(super) fn publish_log_state(&mut self, machine: &Machine) {
         let publish_flag =
-            |to: &watch::Sender<bool>, value| to.send_if_modified(|current| std::mem::replace(current, value) != value);
+            |sender: &watch::Sender<bool>, value| sender.send_if_modified(|current| std::mem::replace(current, value) != value);
         publish_flag(&self.resources.is_following, machine.core.ha.is_following());
         let Core { ha, schedule, .. } = &machine.core;
         let is_acting_master =

@@ -40,24 +40,24 @@ pub(crate) fn prepare_for_store(
     schedule: &Schedule,
     turn: &Turn,
     header: &SendRequest<'_>,
-    config: &TopicConfig,
+    topic_config: &TopicConfig,
     message: &mut NewMessage,
 ) -> Result<(), Error> {
     if can_store_unchanged(&message.properties) {
         return Ok(());
     }
     let client_properties = String::from_utf8_lossy(&message.properties);
-    let mut text = resend::without_stale_properties(turn, header, &client_properties)
+    let mut properties = resend::without_stale_properties(turn, header, &client_properties)
         .unwrap_or_else(|| client_properties.into_owned());
-    let directives = Directives::parse(&text);
+    let directives = Directives::parse(&properties);
     if crate::broker::transactions::handler::begins_transaction(header, &directives)? {
         return Err(Error::MessageIllegal { reason: "a batch cannot contain a transactional message".to_owned() });
     }
-    let level = directives.delay_level;
-    crate::broker::lite::attributes::set_dispatch_queue(turn, config, &mut text)?;
-    light_queues::check_dispatch_list(turn, header.topic, &text)?;
-    handler::apply_delay_level(schedule, level, &mut message.topic, &mut message.queue, &mut text);
-    message.properties = text.into();
+    let delay_level = directives.delay_level;
+    crate::broker::lite::attributes::set_dispatch_queue(turn, topic_config, &mut properties)?;
+    light_queues::check_dispatch_list(turn, header.topic, &properties)?;
+    handler::apply_delay_level(schedule, delay_level, &mut message.topic, &mut message.queue, &mut properties);
+    message.properties = properties.into();
     enqueue::transform_timer_message(turn, message).map(drop)
 }
 
@@ -70,8 +70,9 @@ pub(crate) fn record_stats(
     stored_topics: &[Arc<str>],
     appended: &Appended,
 ) {
-    let ends = appended.physical.iter().skip(1).chain([&appended.end]);
-    for (topic, (start, end)) in stored_topics.iter().zip(appended.physical.iter().zip(ends)) {
+    // `physical` holds the commit log offset at which each record starts. A record ends where the next one starts.
+    let record_ends = appended.physical.iter().skip(1).chain([&appended.end]);
+    for (topic, (start, end)) in stored_topics.iter().zip(appended.physical.iter().zip(record_ends)) {
         let kind = if **topic == *sent_to { MessageKind::Normal } else { MessageKind::Delay };
         stats.record_put(turn.time.steady, topic, Some(kind), 1, (*end - *start).unsigned_abs());
     }

@@ -43,7 +43,7 @@ use crate::broker::engine::request::{Client, RequestId, ok};
 #[derive(Debug)]
 pub struct PendingReply {
     /// The replier's request, which waits for the response.
-    to: RequestId,
+    request_id: RequestId,
     /// The queue id reported to the replier.
     queue: QueueId,
     kind: MessageKind,
@@ -58,7 +58,7 @@ impl Core {
     pub(crate) fn handle_reply_message(
         &mut self,
         now: Millis,
-        to: RequestId,
+        request_id: RequestId,
         client: &Client,
         command: &Command,
         actions: &mut Vec<Action>,
@@ -91,7 +91,7 @@ impl Core {
         let kind = message_kind(&directives, directives.delay_level);
         let push = push_request(&self.turn, &header, client, message.body.clone());
         let reply = Box::new(PendingReply {
-            to,
+            request_id,
             queue: reported_queue,
             kind,
             waits_for_store: directives.waits_for_store,
@@ -128,7 +128,7 @@ impl Core {
             self.stats.record_put_latency(elapsed);
         }
         let response = response_to_replier(&self.turn, push_result, reply.queue, Some(&appended));
-        self.respond(reply.to, GatedResponse { response, gate }, actions);
+        self.respond(reply.request_id, GatedResponse { response, gate }, actions);
     }
 }
 
@@ -145,6 +145,8 @@ pub(in crate::broker) fn on_reply_pushed(
     store_reply(ha, stats, turn, reply, result, actions);
 }
 
+/// Stores a reply after its push has succeeded or failed. If replies are not stored, or this one cannot be, responds to
+/// the replier at once.
 fn store_reply(
     ha: &HaState,
     stats: &mut Stats,
@@ -159,7 +161,7 @@ fn store_reply(
     }
     if !turn.config.requests.store_replies {
         let response = response_to_replier(turn, push_result, reply.queue, None);
-        return actions.push(Action::Reply { to: reply.to, response });
+        return actions.push(Action::Reply { to: reply.request_id, response });
     }
     match ha.required_durability(turn, reply.waits_for_store) {
         Ok(durability) => {
@@ -182,7 +184,7 @@ fn on_reply_store_failed(
     stats.put_failed += 1;
     tracing::warn!(broker = %turn.identity, topic = %reply.message.topic, %error, "failed to store a reply message; the push to the requester is unaffected");
     let response = response_to_replier(turn, push_result, reply.queue, None);
-    actions.push(Action::Reply { to: reply.to, response });
+    actions.push(Action::Reply { to: reply.request_id, response });
 }
 
 /// Returns the connection of the requester named in the reply's properties.
@@ -249,8 +251,8 @@ fn response_to_replier(
     stored: Option<&Appended>,
 ) -> Command {
     let mut response = push_result.map_or_else(|error| error.to_response(), |()| ok());
-    let id = stored.and_then(|appended| appended.physical.first());
-    let id = id.map(|offset| message_id::encode(turn.store_host(), *offset));
+    let physical_offset = stored.and_then(|appended| appended.physical.first());
+    let id = physical_offset.map(|offset| message_id::encode(turn.store_host(), *offset));
     SendResponse {
         // Clients cannot decode a response without a message id, so use "0" as Java does.
         msg_id: id.as_deref().unwrap_or("0"),

@@ -1,14 +1,15 @@
 //! Decides when to send which request to each NameServer, in order to keep the brokers registered. This module does no
 //! I/O; `registrar.rs` sends the requests.
 //!
-//! ```text
-//! per NameServer and broker:   unknown --register ok--> registered --period--> register or query (322), again
-//!                                 ^  \-- failed: 1 s, 2 s, .. 5 s --/    |  topics changed: at once
-//!                                 +------- connection lost ----------+   |  removed: unregister, forget
+//! Each broker is registered with each NameServer independently:
 //!
-//! with enableSlaveActingMaster: heartbeats to the NameServers where the broker is registered, and member
-//!                               queries (`members`), which also run while the broker is pre-online
-//! ```
+//! - A broker registers at once when it is added or its topics change, and again after a lost connection.
+//! - A failed registration is retried after a delay that grows from 1 s to 5 s.
+//! - A registered broker periodically either registers again or checks with QUERY_DATA_VERSION that the NameServer
+//!   still has its current topics.
+//! - A removed broker is unregistered and then forgotten.
+//! - With `enableSlaveActingMaster`, a broker also sends heartbeats to the NameServers where it is registered, and asks
+//!   for the members of its group (`members.rs`). These member queries run even while the broker is pre-online.
 //!
 //! At most one registration, one heartbeat and one member query are in flight per NameServer and broker (see `state`).
 //! Changes made during a registration are sent when it completes, which coalesces many topic changes into few
@@ -31,7 +32,7 @@ use crate::broker::metadata::snapshot::RegisteredTopics;
 use crate::broker::{Members, Upstream};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 
-/// The current time on both clocks.
+/// The current time on the monotonic clock and on the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Timestamps {
     /// Used for scheduling.
@@ -190,7 +191,8 @@ impl RegistrationPlan {
         let revision = self.last_revision;
         let is_master_lost = self.brokers.get(&identity).is_some_and(|known| known.is_master_lost);
         let broker = BrokerEntry { payload, revision, is_master_lost };
-        // A pre-online broker must not appear in routes, so a pending unregistration stays pending.
+        // If the broker was removed and is now added again, its pending unregistration is cancelled. The exception is a
+        // pre-online broker, which must not appear in routes.
         let is_pre_online = broker.is_pre_online();
         self.brokers.insert(identity.clone(), broker);
         for server in self.servers.values_mut() {
@@ -395,7 +397,8 @@ impl RegistrationPlan {
 
     /// Abandons the pending unregistrations of a broker after their timeout.
     pub fn abandon_unregister(&mut self, identity: &BrokerIdentity) {
-        // A broker that was added again as pre-online needs its states, and must still be removed from routes.
+        // If the broker has been added again, its states are still in use. An unregistration that is still pending must
+        // be sent, because the broker is then pre-online and must not appear in routes.
         if self.brokers.contains_key(identity) {
             return;
         }

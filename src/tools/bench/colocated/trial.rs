@@ -1,8 +1,8 @@
 //! The rounds of the benchmark. A round measures one deployment (a way of distributing brokers over processes): it
 //! applies loads and crashes to the brokers and records one `Sample` per scenario.
 //!
-//! `Scenario::BrokerCount` tests whether a deployment can run ("host") a given number of brokers within the rate and
-//! latency limits (`is_hosted`).
+//! `Scenario::BrokerCount` tests whether a deployment can run ("host") a given number of brokers that each receive
+//! `HOSTED_RATE` messages per second. `is_hosted` checks whether their throughput and latency were good enough.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -103,7 +103,7 @@ impl TrialRunner<'_> {
         self.measure_capacity(kind, &mut record).await
     }
 
-    /// Measures increasing broker counts until one fails to meet the limits.
+    /// Measures increasing broker counts until the deployment fails to host one of them.
     async fn measure_capacity(
         &self,
         kind: DeploymentKind,
@@ -122,9 +122,9 @@ impl TrialRunner<'_> {
         Ok(())
     }
 
-    async fn measure_broker_count(&self, kind: DeploymentKind, brokers: u32) -> Result<MetricValues, Error> {
-        let load = Load { rate: Some(brokers * HOSTED_RATE), connections: 1, ..self.full_load() };
-        let brokers = self.start(kind, brokers).await?;
+    async fn measure_broker_count(&self, kind: DeploymentKind, broker_count: u32) -> Result<MetricValues, Error> {
+        let load = Load { rate: Some(broker_count * HOSTED_RATE), connections: 1, ..self.full_load() };
+        let brokers = self.start(kind, broker_count).await?;
         let mut metrics = metrics_from_report(&self.run_send_load(&brokers, load).await?);
         metrics.insert(BenchMetric::ReadyS, brokers.startup_time.as_secs_f64());
         brokers.stop().await;
@@ -153,9 +153,9 @@ impl TrialRunner<'_> {
         Ok(())
     }
 
-    async fn start(&self, kind: DeploymentKind, brokers: u32) -> Result<Brokers, Error> {
+    async fn start(&self, kind: DeploymentKind, broker_count: u32) -> Result<Brokers, Error> {
         let TrialRunner { program, class_path, ref ports, .. } = *self;
-        Brokers::start(self.env, &DeploymentPlan { kind, brokers: brokers as usize, program, class_path, ports }).await
+        Brokers::start(self.env, &DeploymentPlan { kind, brokers: broker_count as usize, program, class_path, ports }).await
     }
 
     /// Measures, in this order: increasing loads on all brokers, a light load on the first broker alone, full load, and
@@ -326,7 +326,7 @@ mod tests {
         let mut record = |scenario, metrics| samples.push(Sample { kind, round: 0, scenario, metrics });
         let error = trial.measure_capacity(kind, &mut record).await.unwrap_err().to_string();
         assert!(error.contains("a server has exited"), "{error}");
-        assert_eq!(report(samples).max_hosted_brokers(kind), (None, true));
+        assert_eq!(report(samples).max_hosted_brokers(kind), (None, true), "no count was hosted, and one failed");
     }
 
     #[test]
