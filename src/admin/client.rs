@@ -44,7 +44,7 @@ pub struct AdminClient {
     namesrvs: Arc<[String]>,
     timeout: Duration,
     pub(super) clock: Arc<dyn Clock>,
-    _connections: Arc<CancelOnDrop>,
+    _close_on_drop: Arc<CancelOnDrop>,
 }
 
 /// Closes the connections when the last clone of the client is dropped.
@@ -77,7 +77,7 @@ impl AdminClient {
             namesrvs: namesrvs.map(str::to_owned).collect(),
             timeout: DEFAULT_TIMEOUT,
             clock,
-            _connections: Arc::new(CancelOnDrop(tasks)),
+            _close_on_drop: Arc::new(CancelOnDrop(tasks)),
         }
     }
 
@@ -151,15 +151,15 @@ impl AdminClient {
         }
     }
 
-    /// Returns a broker's response whatever its code. `long_poll_time` is how long the broker may hold the request. It
-    /// is added to the timeout.
+    /// Returns a broker's response whatever its code. `extra_time` is added to the timeout. It is how long the broker
+    /// may hold the request, as in a long poll.
     pub(super) async fn exchange(
         &self,
         broker: &Broker,
         command: Command,
-        long_poll_time: Duration,
+        extra_time: Duration,
     ) -> Result<Command, Error> {
-        let response = self.call_address(&broker.address, command, self.timeout.saturating_add(long_poll_time)).await;
+        let response = self.call_address(&broker.address, command, self.timeout.saturating_add(extra_time)).await;
         response.map_err(|source| Error::Unreachable { server: broker.to_string(), source })
     }
 

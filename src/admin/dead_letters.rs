@@ -2,8 +2,9 @@
 //!
 //! A dead letter is resent through a retry topic of its group, on the broker that stores it:
 //!
-//! - For pull consumers, CONSUMER_SEND_MSG_BACK puts it into `%RETRY%group`. A plain send to that topic would not do,
-//!   because the broker diverts it to the dead letter topic while an ordered consumer of the group holds a queue lock.
+//! - For pull consumers, CONSUMER_SEND_MSG_BACK puts it into `%RETRY%group`. A plain send to that topic would not work,
+//!   because the broker diverts such a send to the dead letter topic while an ordered consumer of the group holds a
+//!   queue lock.
 //! - For POP consumers, SEND_MESSAGE puts it into `%RETRY%group_topic`. Its retry count is reset to 0, because a Proxy
 //!   does not deliver a message that has used up its attempts.
 //!
@@ -56,9 +57,9 @@ pub struct DeadLetterQueue {
     pub group: String,
     /// The number of stored dead letters.
     pub messages: i64,
-    /// The number of those that have not been resent.
+    /// The number of stored dead letters that have not been resent.
     pub pending: i64,
-    /// The store time of the newest, in milliseconds since the Unix epoch.
+    /// The store time of the newest dead letter, in milliseconds since the Unix epoch.
     pub last_stored_at: Option<i64>,
 }
 
@@ -96,14 +97,14 @@ struct GroupUsage {
 impl GroupUsage {
     /// Infers how the group consumes `topic`. `stored_in` is the topic that held the message when it became a dead
     /// letter.
-    fn mode(&self, group: &str, topic: &str, stored_in: Option<&str>) -> Option<ConsumeMode> {
-        let pop_retries = [PopSource::RetryV1, PopSource::RetryV2].map(|source| source.topic(topic, group));
-        if self.is_popping || pop_retries.iter().any(|retry| stored_in == Some(retry)) {
+    fn infer_mode(&self, group: &str, topic: &str, stored_in: Option<&str>) -> Option<ConsumeMode> {
+        let pop_retry_topics = [PopSource::RetryV1, PopSource::RetryV2].map(|source| source.topic(topic, group));
+        if self.is_popping || pop_retry_topics.iter().any(|retry| stored_in == Some(retry)) {
             Some(ConsumeMode::Pop)
         } else if self.topics.contains(&topic_name::retry_topic(group)) {
             Some(ConsumeMode::Pull)
         } else {
-            pop_retries.iter().any(|retry| self.topics.contains(&**retry)).then_some(ConsumeMode::Pop)
+            pop_retry_topics.iter().any(|retry| self.topics.contains(&**retry)).then_some(ConsumeMode::Pop)
         }
     }
 
@@ -127,16 +128,16 @@ pub struct Resender {
     admin: AdminClient,
     group: String,
     mode: Option<ConsumeMode>,
-    /// Whether the progress is committed as a consumer offset. It is not if the caller selects a start position or a
-    /// single message, because the offset would then mark skipped dead letters as resent.
+    /// Whether the progress is committed as a consumer offset. This is false if the caller selects a start position or
+    /// a single message, because the offset would then mark skipped dead letters as resent.
     records_progress: bool,
     /// The read position in each dead letter queue that is not finished. The first one is being read.
     cursors: VecDeque<Cursor>,
     /// How the group consumes, by broker name.
     usage: BTreeMap<String, GroupUsage>,
     /// A broker accepts a send to `%RETRY%name` only if it has a group `name`, so a send to the POP retry topic
-    /// `%RETRY%group_topic` needs a placeholder group `group_topic`. This maps each broker and placeholder used so far
-    /// to whether this resender created the group and must delete it again.
+    /// `%RETRY%group_topic` needs a placeholder group `group_topic`. The keys are the brokers and placeholder groups
+    /// used so far. A value is true if this resender created the group and must delete it again.
     placeholder_groups: BTreeMap<(Broker, String), bool>,
 }
 
@@ -147,11 +148,11 @@ impl AdminClient {
     /// No NameServer responds, no broker is registered, or the query fails on every broker.
     pub async fn dead_letter_queues(&self) -> Result<Partial<Vec<DeadLetterQueue>>, Error> {
         let Partial { value: brokers, mut errors } = self.brokers_to_query().await?;
-        let on_broker = |broker| async move {
+        let query_broker = |broker| async move {
             let topics = self.topic_configs(broker).await?.into_keys().filter(|topic| topic_name::is_dlq(topic));
             try_concurrently(topics.map(|topic| self.dead_letters_on(broker, topic)).collect()).await
         };
-        let results = concurrently(brokers.iter().map(on_broker).collect()).await;
+        let results = concurrently(brokers.iter().map(query_broker).collect()).await;
         let mut sums: BTreeMap<String, DeadLetterQueue> = BTreeMap::new();
         for part in successes_or_error(results, &mut errors)?.into_iter().flatten().flatten() {
             let sum = sums.entry(part.group.clone()).or_default();
@@ -171,11 +172,11 @@ impl AdminClient {
             none_if(response::TOPIC_NOT_EXIST, self.queue_ranges(broker, &topic).await)?.unwrap_or_default();
         let mut queues = Vec::new();
         for range in ranges.into_iter().filter(|range| range.messages() > 0) {
-            let resent = self.committed_offset(broker, TOOLS_GROUP, &topic, range.queue).await?.unwrap_or(0);
+            let resend_offset = self.committed_offset(broker, TOOLS_GROUP, &topic, range.queue).await?.unwrap_or(0);
             queues.push(DeadLetterQueue {
                 group: topic.strip_prefix(topic_name::DLQ_PREFIX).unwrap_or_default().to_owned(),
                 messages: range.messages(),
-                pending: range.max_offset.saturating_sub(resent).clamp(0, range.messages()),
+                pending: range.max_offset.saturating_sub(resend_offset).clamp(0, range.messages()),
                 last_stored_at: range.last_stored_at,
             });
         }
@@ -200,21 +201,21 @@ impl AdminClient {
         let filter = id.map_or_else(MessageFilter::default, |id| MessageFilter::default().with_id(id));
         let source = &Source::new(self, &topic, None, filter);
         let records_progress = from.is_none() && id.is_none();
-        let open = |broker| async move {
+        let open_cursors = |broker| async move {
             let usage = self.group_usage(broker, group).await?;
             let mut cursors = Vec::new();
             for queue in 0..self.topic_config(broker, &source.topic).await?.read_queue_nums {
                 let mut cursor =
                     Cursor::open(Arc::clone(source), broker.clone(), queue, from.unwrap_or_default()).await?;
                 if records_progress {
-                    let resent = self.committed_offset(broker, TOOLS_GROUP, &source.topic, queue).await?;
-                    cursor.next = cursor.next.max(resent.unwrap_or(0));
+                    let resend_offset = self.committed_offset(broker, TOOLS_GROUP, &source.topic, queue).await?;
+                    cursor.next = cursor.next.max(resend_offset.unwrap_or(0));
                 }
                 cursors.push(cursor);
             }
             Ok(((broker.name.clone(), usage), cursors))
         };
-        let results = concurrently(brokers.iter().filter(|broker| broker.is_master()).map(open).collect()).await;
+        let results = concurrently(brokers.iter().filter(|broker| broker.is_master()).map(open_cursors).collect()).await;
         let (usage, cursors): (_, Vec<_>) = successes(results, &mut errors).into_iter().unzip();
         let (admin, group, cursors) = (self.clone(), group.to_owned(), cursors.into_iter().flatten().collect());
         let placeholder_groups = BTreeMap::new();
@@ -228,10 +229,10 @@ impl AdminClient {
         let config = self.group_config(broker, group).await?;
         let config =
             config.ok_or_else(|| Error::Invalid(format!("group {group} does not exist on {}", broker.name)))?;
-        let (online, mut topics) =
+        let (consumers, mut topics) =
             tokio::try_join!(self.consumers(broker, group), self.consumed_topics(broker, group))?;
-        let is_popping = online.as_ref().is_some_and(|online| online.consume_type == ConsumeType::ConsumePop);
-        let subscriptions = online.unwrap_or_default().subscription_table;
+        let is_popping = consumers.as_ref().is_some_and(|consumers| consumers.consume_type == ConsumeType::ConsumePop);
+        let subscriptions = consumers.unwrap_or_default().subscription_table;
         let is_pulling_retries = subscriptions.contains_key(&topic_name::retry_topic(group));
         topics.extend(subscriptions.into_keys());
         Ok(GroupUsage { topics, is_popping, is_pulling_retries, has_retry_queues: config.retry_queue_nums > 0 })
@@ -273,7 +274,7 @@ impl Resender {
             |reason: &str| Error::Invalid(format!("cannot resend message {}: {reason}", dead_letter.id));
         let topic =
             dead_letter.original_topic(group).ok_or_else(|| cannot_resend("it does not name its original topic"))?;
-        let inferred = usage.and_then(|usage| usage.mode(group, topic, dead_letter.property(key::RETRY_TOPIC)));
+        let inferred = usage.and_then(|usage| usage.infer_mode(group, topic, dead_letter.property(key::RETRY_TOPIC)));
         if let Some(reason) = self.mode.and_then(|given| usage?.mode_conflict_reason(given, inferred)) {
             return Err(cannot_resend(reason));
         }
@@ -340,8 +341,8 @@ impl Resender {
             }
             self.placeholder_groups.insert(entry, is_missing);
         }
-        let kept = dead_letter.properties().filter(|(name, _)| !DELIVERY_PROPERTIES.contains(name));
-        let properties = properties::from_pairs(kept.chain([(key::ORIGIN_GROUP, self.group.as_str())]));
+        let retained_properties = dead_letter.properties().filter(|(name, _)| !DELIVERY_PROPERTIES.contains(name));
+        let properties = properties::from_pairs(retained_properties.chain([(key::ORIGIN_GROUP, self.group.as_str())]));
         let header = SendRequest {
             producer_group: PRODUCER_GROUP,
             topic: retry_topic,
@@ -387,7 +388,7 @@ mod tests {
     fn the_consume_mode_is_inferred_from_the_retry_topics_in_use() {
         let mode = |topics: &[&str], stored_in| {
             let topics = topics.iter().map(|topic| (*topic).to_owned()).collect();
-            GroupUsage { topics, ..GroupUsage::default() }.mode("g", "t", Some(stored_in))
+            GroupUsage { topics, ..GroupUsage::default() }.infer_mode("g", "t", Some(stored_in))
         };
         assert_eq!(mode(&["t", "%RETRY%g"], "t"), Some(ConsumeMode::Pull));
         assert_eq!(mode(&["t", "%RETRY%g"], "%RETRY%g_t"), Some(ConsumeMode::Pop));

@@ -124,7 +124,8 @@ struct UserRecord {
 
 impl UserRecord {
     fn new(user: &User) -> UserRecord {
-        UserRecord { user: user.to_info(true), policies: user.to_acl_info().unwrap_or_default().policies }
+        let with_password = true;
+        UserRecord { user: user.to_info(with_password), policies: user.to_acl_info().unwrap_or_default().policies }
     }
 }
 
@@ -180,8 +181,8 @@ impl AccessTable {
             .ok_or_else(|| EditError::UnknownSubject(subject.chars().take(128).collect()))
     }
 
-    /// Merges policies into those of their subject (3006 and 3007). An entry replaces the entry for the same resource
-    /// in the same policy.
+    /// Merges the policies in `acl` into the existing policies of the user that `acl` names (3006 and 3007). An entry
+    /// replaces the entry for the same resource in the same policy.
     ///
     /// # Errors
     /// The subject does not exist, an entry is invalid, or a limit is reached.
@@ -190,7 +191,7 @@ impl AccessTable {
         if acl.policies.iter().all(|policy| policy.entries.is_empty()) {
             return Err(EditError::Empty("policies"));
         }
-        merge(&mut user.entries, &acl.policies)?;
+        merge_policies(&mut user.entries, &acl.policies)?;
         self.put(user)
     }
 
@@ -217,7 +218,7 @@ impl AccessTable {
         self.put(user)
     }
 
-    /// Adds a complete user, for example one of another table.
+    /// Adds a user that already has its policies, for example a user copied from another table.
     ///
     /// # Errors
     /// The user exists, or a limit is reached.
@@ -236,7 +237,7 @@ impl AccessTable {
     /// The user exists, it or a policy is invalid, or a limit is reached.
     pub fn import(&mut self, info: &UserInfo, policies: &[PolicyInfo]) -> Result<(), EditError> {
         let mut user = new_user(info)?;
-        merge(&mut user.entries, policies)?;
+        merge_policies(&mut user.entries, policies)?;
         self.add(user)
     }
 
@@ -356,7 +357,7 @@ fn parse_entry(policy: PolicyType, info: &PolicyEntryInfo) -> Result<PolicyEntry
 /// Replaces the entries for the resources that `policies` name. If `policies` has several entries for one resource, all
 /// are kept, as Java does when it creates a policy. Keeping only one could drop a Deny and so grant more access than
 /// intended.
-fn merge(entries: &mut Vec<PolicyEntry>, policies: &[PolicyInfo]) -> Result<(), EditError> {
+fn merge_policies(entries: &mut Vec<PolicyEntry>, policies: &[PolicyInfo]) -> Result<(), EditError> {
     let count = policies.iter().map(|policy| policy.entries.len()).sum();
     check_limit(count, ENTRIES_PER_USER_MAX, "policy entries per user")?;
     let mut added = Vec::with_capacity(count);

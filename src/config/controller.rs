@@ -57,9 +57,9 @@ pub(super) fn build(
     host_env: &HostEnv,
     diagnostics: &mut Diagnostics,
 ) -> Option<Controller> {
-    let computed = |key: &str, values: &Values| computed_default(key, values, container, host_env);
-    let mut values = resolve(Section::Controller, &table.location, &table.entries, computed, diagnostics)?;
-    use_java_paths_that_hold_data(&mut values, &table.entries, computed, host_env, diagnostics);
+    let default_for = |key: &str, values: &Values| computed_default(key, values, container, host_env);
+    let mut values = resolve(Section::Controller, &table.location, &table.entries, default_for, diagnostics)?;
+    use_java_paths_that_hold_data(&mut values, &table.entries, default_for, host_env, diagnostics);
     let peers: Vec<Peer> = values.list(PEERS_KEY).iter().filter_map(|text| Peer::parse(text)).collect();
     if let Some((key, message)) = find_contradiction(&values, &peers) {
         diagnostics.errors.push(Error::Contradiction { place: values.location(key), what: message });

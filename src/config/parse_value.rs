@@ -35,22 +35,22 @@ impl Kind {
             // Commas are accepted too: users often write them instead of Java's semicolons, and no address contains a
             // comma.
             Kind::Addresses => match raw {
-                RawValue::Text(text) => validated_list(&RawValue::Text(text.replace(',', ";")), is_host_and_port),
-                other => validated_list(other, is_host_and_port),
+                RawValue::Text(text) => parse_validated_list(&RawValue::Text(text.replace(',', ";")), is_host_and_port),
+                other => parse_validated_list(other, is_host_and_port),
             },
-            Kind::Peers => validated_list(raw, |text| Peer::parse(text).is_some()),
+            Kind::Peers => parse_validated_list(raw, |text| Peer::parse(text).is_some()),
             // A list of DLedger member ids such as `n0`.
-            Kind::Members => validated_list(raw, |text| parse_member_number(text).is_some()),
+            Kind::Members => parse_validated_list(raw, |text| parse_member_number(text).is_some()),
             // A range of two durations, written as `shorter;longer` or as a list.
             Kind::Span { min, max } => parse_time_range(min, max, raw),
             Kind::HoursOfDay => match raw {
                 RawValue::Int(hour) => parse_hours(&hour.to_string()),
                 other => parse_hours(as_text(other)?),
             },
-            Kind::Networks => validated_list(raw, |text| AddressList::parse([text]).is_ok()),
+            Kind::Networks => parse_validated_list(raw, |text| AddressList::parse([text]).is_ok()),
             Kind::Rates => match raw {
                 RawValue::Int(rate) => self.read(&RawValue::Text(rate.to_string())),
-                other => validated_list(other, |text| parse_rate(text).is_some()),
+                other => parse_validated_list(other, |text| parse_rate(text).is_some()),
             },
             _ => self.read_text(as_text(raw)?),
         }
@@ -123,7 +123,7 @@ fn parse_list(raw: &RawValue, separator: char) -> Option<Value> {
 }
 
 /// Parses a list separated by `;`. Returns `None` unless every element satisfies `is_valid`.
-fn validated_list(raw: &RawValue, is_valid: impl Fn(&str) -> bool) -> Option<Value> {
+fn parse_validated_list(raw: &RawValue, is_valid: impl Fn(&str) -> bool) -> Option<Value> {
     parse_list(raw, ';').filter(|value| match value {
         Value::List(texts, _) => texts.iter().all(|text| is_valid(text)),
         _ => false,

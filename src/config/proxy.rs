@@ -22,7 +22,7 @@ use super::{access, secrets, security};
 use crate::env::{ClientAuth, TlsMode};
 
 /// The default of `tlsCertWatchIntervalMs` in Java.
-const HOUR_MILLIS: i64 = 3_600_000;
+const DEFAULT_CERT_WATCH_MILLIS: i64 = 3_600_000;
 
 /// Returns whether the file is JSON. Among Java's servers, only the Proxy is configured in JSON.
 pub fn is_json(file: &Path, text: &str) -> bool {
@@ -94,8 +94,8 @@ pub fn build(
             inherited_identity(values).map(|identity| Value::Path(identity.key.clone()))
         }
         "tlsCertWatchIntervalMs" => Some(Value::Int(match inherited_identity(values) {
-            Some(_) => i64::try_from(tls.reload_interval.as_millis()).unwrap_or(HOUR_MILLIS),
-            None => HOUR_MILLIS,
+            Some(_) => i64::try_from(tls.reload_interval.as_millis()).unwrap_or(DEFAULT_CERT_WATCH_MILLIS),
+            None => DEFAULT_CERT_WATCH_MILLIS,
         })),
         "bindAddress" => Some(Value::Ip(container.bind)),
         "tlsCertPath" => Some(Value::Path(home.join("conf/tls/rocketmq.crt"))),
@@ -111,8 +111,8 @@ pub fn build(
     access::check(&values, diagnostics);
     let mut proxy = Proxy::from_values(values, tls);
     // The remoting port can also serve gRPC, but it learns a client's protocol only after the TLS handshake, too late
-    // to demand a certificate. If only the gRPC port requires one, gRPC clients could avoid it by using the remoting
-    // port, so gRPC is disabled there.
+    // to demand a certificate. If only the gRPC port requires a client certificate, gRPC clients could bypass that
+    // check through the remoting port, so gRPC is disabled on the remoting port.
     let [grpc_requires_cert, remoting_requires_cert] =
         [&proxy.grpc_tls, &proxy.remoting_tls].map(|port| port.client_auth == ClientAuth::Require);
     if grpc_requires_cert && !remoting_requires_cert && proxy.remoting_port != 0 {
@@ -121,8 +121,8 @@ pub fn build(
         proxy.grpc_on_remoting_port = false;
         diagnostics.warnings.push(&proxy.values.location("remotingListenPort"), "remotingListenPort", WARNING);
     }
-    // Unless TLS is enforced, a plaintext client avoids the certificate check. If `[tls]` does not enforce it either,
-    // that table already has this warning.
+    // Unless TLS is enforced, a plaintext client avoids the certificate check. Warn only if `[tls]` enforces TLS,
+    // because otherwise the validation of `[tls]` already gives this warning.
     let requires_cert = grpc_requires_cert || remoting_requires_cert;
     if requires_cert && proxy.tls_mode != TlsMode::Enforcing && tls.mode == TlsMode::Enforcing {
         diagnostics.warnings.push(&proxy.values.location("tls.mode"), "tls.mode", PLAINTEXT_WARNING);
@@ -163,8 +163,8 @@ pub fn text_value<'t>(table: &'t RawTable, key: &str) -> Option<&'t str> {
 /// Parses the text of an `rmq-proxy.json`.
 pub fn read_json(file: &Arc<Path>, text: &str, errors: &mut Errors) -> Option<RawTable> {
     let location = |line: usize| SourceLocation { file: Arc::clone(file), line: line.max(1) };
-    let syntax = |error: serde_json::Error| Error::Syntax { place: location(error.line()), message: error.to_string() };
-    let object: Map<String, Json> = serde_json::from_str(text).map_err(|error| errors.push(syntax(error))).ok()?;
+    let syntax_error = |error: serde_json::Error| Error::Syntax { place: location(error.line()), message: error.to_string() };
+    let object: Map<String, Json> = serde_json::from_str(text).map_err(|error| errors.push(syntax_error(error))).ok()?;
     let entries = object.into_iter().filter_map(|(key, value)| {
         let value = match value {
             Json::Null => return None,
@@ -193,8 +193,8 @@ fn is_secret(key: &str) -> bool {
 
 /// Returns the canonical spelling of a key. Java's JSON parser has long ignored case, dashes and underscores in keys,
 /// and Java's manual writes `nameSrvAddr`.
-fn canonical_key(written: String) -> String {
-    let normalized = written.replace(['_', '-'], "");
+fn canonical_key(key: String) -> String {
+    let normalized = key.replace(['_', '-'], "");
     let mut known = Section::Proxy.keys().map(|key| key.name);
-    known.find(|name| name.eq_ignore_ascii_case(&normalized)).map_or(written, str::to_owned)
+    known.find(|name| name.eq_ignore_ascii_case(&normalized)).map_or(key, str::to_owned)
 }

@@ -83,7 +83,7 @@ pub fn document() -> String {
     let tables: Vec<String> = tables.into_iter().collect();
     let mut out = INTRODUCTION.replace("OWN_TABLES", &tables.join(", "));
     for section in Section::ALL {
-        push(&mut out, format_args!("\n## {}\n", heading(section)));
+        push_fmt(&mut out, format_args!("\n## {}\n", heading(section)));
         out.push_str("\n| key | value | default | live | meaning |\n|---|---|---|---|---|\n");
         // Omit the Java keys that are accepted but have no effect. For those, `idle` holds the reason.
         for key in section.keys().filter(|key| key.idle.is_none()) {
@@ -94,7 +94,7 @@ pub fn document() -> String {
     for section in Section::ALL {
         for refused in section.refused() {
             let allowed = code_span(refused.allowed);
-            push(
+            push_fmt(
                 &mut out,
                 format_args!("| `{}` | `{}` | {allowed} | {} |\n", refused.name, section.title(), refused.why),
             );
@@ -109,16 +109,16 @@ pub fn ignored_keys() -> String {
     let mut out = IGNORED_INTRODUCTION.to_owned() + NO_EFFECT_SECTION;
     for key in Section::ALL.into_iter().flat_map(Section::keys) {
         if let Some(reason) = key.idle {
-            push(&mut out, format_args!("| `{}` | {reason} |\n", key.name));
+            push_fmt(&mut out, format_args!("| `{}` | {reason} |\n", key.name));
         }
     }
     out.push_str(OBSOLETE_SECTION);
     for (name, remark) in Section::ALL.into_iter().flat_map(Section::obsolete_keys) {
-        push(&mut out, format_args!("| `{name}` | {remark} |\n"));
+        push_fmt(&mut out, format_args!("| `{name}` | {remark} |\n"));
     }
     out.push_str(UNIMPLEMENTED_SECTION);
     for section in [Section::Container, Section::Namesrv, Section::Broker, Section::Proxy, Section::Controller] {
-        push(&mut out, format_args!("\n### {}\n\n", heading(section)));
+        push_fmt(&mut out, format_args!("\n### {}\n\n", heading(section)));
         push_unimplemented_keys(&mut out, section);
     }
     out
@@ -148,7 +148,7 @@ fn push_row(out: &mut String, key: &Key) {
         kind.push_str("; other values are clamped");
     }
     let live = if key.reloadable { "yes" } else { "" };
-    push(out, format_args!("| `{}` | {kind} | {default} | {live} | {} |\n", key.name, key.doc));
+    push_fmt(out, format_args!("| `{}` | {kind} | {default} | {live} | {} |\n", key.name, key.doc));
 }
 
 fn code_span(text: &str) -> String {
@@ -176,7 +176,7 @@ fn push_unimplemented_keys(out: &mut String, section: Section) {
     out.push('\n');
 }
 
-fn push(out: &mut String, text: std::fmt::Arguments<'_>) {
+fn push_fmt(out: &mut String, text: std::fmt::Arguments<'_>) {
     let result = out.write_fmt(text);
     debug_assert!(result.is_ok(), "writing into a String does not fail");
 }

@@ -21,13 +21,14 @@ const BROKER_NAMES_MAX: usize = 16_384;
 /// Maximum heartbeat timeout that a replica may request.
 const TIMEOUT_MILLIS_MAX: i64 = 86_400_000;
 
-/// State of the connection that a replica or another Controller used most recently. `Open` holds the connection's id.
-/// `Probing` means that the connection has closed and a connection attempt is checking whether the process still runs.
+/// State of the connection that a replica or another Controller used most recently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionState {
+    /// The connection with this id is open.
     Open(u64),
     /// The connection is closed, but the process may still be running.
     Closed,
+    /// The connection is closed, and a connection attempt is checking whether the process still runs.
     Probing(ProbeId),
     /// The connection is closed and the port refuses new ones, so the process has ended.
     ProcessEnded,
@@ -87,8 +88,8 @@ pub(super) struct MasterState {
     /// The id of the in-sync replica that should replace the master because it has a better election priority, and the
     /// time since which that has been the case.
     pub(super) preferred_replica: Option<(i64, Moment)>,
-    /// When the slaves of a killed master were asked for fresh heartbeats, so that the election compares their current
-    /// log ends.
+    /// When the slaves were asked for fresh heartbeats after their master's process had ended, so that the election
+    /// compares their current log ends.
     pub(super) heartbeats_requested_at: Option<Moment>,
     /// When the group's first election, which chooses its initial master, started to wait for the heartbeats of more
     /// replicas.
@@ -150,13 +151,13 @@ impl Liveness {
         if heartbeats.len() >= REPLICAS_MAX && !heartbeats.contains_key(&id) {
             return Err(Error::TooManyReplicas(REPLICAS_MAX, "replicas of one broker"));
         }
-        // Ignore an outdated heartbeat. `spent_epoch` (the highest epoch that the replica has given up) and `stopping`
-        // only grow within one incarnation (`life`, one run of the broker), so a heartbeat with smaller values than the
-        // stored one was sent earlier.
-        let progress = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
+        // Ignore an outdated heartbeat. Within one incarnation of the broker (`life`), `spent_epoch` (the highest
+        // master epoch that the replica has given up) never decreases, and `stopping` never returns to false. These two
+        // fields therefore show if the stored heartbeat was sent later than this one.
+        let send_order = |report: &ReplicaReport| (report.spent_epoch, report.stopping);
         let is_stored_one_newer = |stored: &Heartbeat| {
             stored.report_satisfies(|old| {
-                heartbeat.report_satisfies(|new| old.life == new.life && progress(old) > progress(new))
+                heartbeat.report_satisfies(|new| old.life == new.life && send_order(old) > send_order(new))
             })
         };
         if !heartbeats.get(&id).is_some_and(is_stored_one_newer) {

@@ -1,12 +1,13 @@
 //! Frames of Java's AutoSwitchHA, the replication protocol that a Java broker in Controller mode uses on the HA port.
 //! Numbers are big-endian, and the first number of a frame is the sender's state (1 handshake, 2 transfer). The four
 //! lines below show, in order, `Hello` (the slave's handshake), `Welcome` (the master's handshake), `Report` (the
-//! slave's offset) and `Transfer` (commit log bytes). An epoch entry has 12 bytes.
+//! slave's offset) and `Transfer` (commit log bytes). `length` is the size in bytes of the last field: the list of
+//! epochs (12 bytes each) or the commit log bytes.
 //!
 //! ```text
 //! slave  -> master   1 i32 | from last file i16 | learner i16 | broker id i64
-//! master -> slave    1 i32 | 12 x count i32 | max offset i64 | newest epoch i32 | count x (epoch i32 | start i64)
-//! slave  -> master   2 i32 | offset i64       the first requests a start offset; later ones acknowledge
+//! master -> slave    1 i32 | length i32 | max offset i64 | newest epoch i32 | count x (epoch i32 | start i64)
+//! slave  -> master   2 i32 | offset i64       first the start offset, then acknowledgements
 //! master -> slave    2 i32 | length i32 | offset i64 | epoch i32 | epoch start i64 | confirm offset i64 | bytes
 //! ```
 //!
@@ -136,8 +137,8 @@ impl MasterFrame {
     /// # Errors
     /// [`FrameError`] if the peer uses another protocol.
     pub fn decode(buffer: &mut BytesMut) -> Result<Option<MasterFrame>, FrameError> {
-        let Some(mut start) = buffer.get(..8) else { return Ok(None) };
-        let (state, declared_length) = (start.get_i32(), start.get_i32());
+        let Some(mut prefix) = buffer.get(..8) else { return Ok(None) };
+        let (state, declared_length) = (prefix.get_i32(), prefix.get_i32());
         let (header_len, element_len, max_length) = match state {
             HANDSHAKE => (MASTER_HANDSHAKE_BYTES, EPOCH_BYTES, EPOCHS_MAX * EPOCH_BYTES),
             TRANSFER => (TRANSFER_HEADER_BYTES, 1, BODY_BYTES_MAX),

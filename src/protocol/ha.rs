@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! Java's DefaultHAService (static master and slave):
-//!   slave  -> master   offset i64                        the first requests a start offset; later ones acknowledge
+//!   slave  -> master   offset i64                        first the start offset, then acknowledgements
 //!   master -> slave    offset i64 | length i32 | bytes   length 0 is a heartbeat
 //! Between mqcontainer brokers (the handshake starts with a negative number, which a Java slave never sends):
 //!   slave  -> master   GREETING i32 | version u16 | remoting port u16 (or 0) | broker id i64 | start offset i64
@@ -12,7 +12,7 @@
 //!   afterwards as above, with an epoch before each offset:
 //!   slave  -> master   epoch i32 | offset i64
 //!   master -> slave    epoch i32 | offset i64 | length i32 | bytes
-//! In a DLedger group the handshakes have version 2 and more fields (the leader's come before its epochs):
+//! In a DLedger group the handshakes have version 2 and more fields (in the leader's, before the list of epochs):
 //!   follower -> leader   .. | term i32
 //!   leader -> follower   .. | term i32 | remoting port u16 | address 16 bytes (IPv6, or IPv4-mapped)
 //! In Controller mode the term is the master epoch, a learner sets the top bit of its version, and a frame is added:
@@ -118,9 +118,9 @@ pub struct Epoch {
 pub struct Hello {
     /// The slave's broker id.
     pub broker: BrokerId,
-    /// The max offset of the slave's commit log if the handshake has a term. Without a term, the offset is slightly
-    /// lower: the master may be a Java broker, which starts sending at this offset, and the slave compares the overlap
-    /// with its own log.
+    /// In a handshake with a term, the max offset of the slave's commit log. Without a term, a slightly lower offset,
+    /// because the master may then be a Java broker. A Java master sends no epochs and starts sending at this offset,
+    /// so the slave detects divergence by comparing the bytes that it receives again with its own log.
     pub end: PhysicalOffset,
     /// The slave's remoting port; 0 if the slave does not report it.
     pub port: u16,
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn hellos_round_trip_and_are_not_valid_offsets() {
+    fn hellos_round_trip_and_cannot_be_mistaken_for_a_java_offset_report() {
         let check = |hello: Hello, length: usize| {
             let bytes = hello.encode();
             assert_eq!(bytes.len(), length);

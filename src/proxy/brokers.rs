@@ -21,7 +21,8 @@ use crate::remoting::{CallError, Client, Connection, Service};
 /// How long the Proxy waits for a response from a broker or NameServer.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The response timeout while another server remains to be tried. Clients give up after three seconds by default.
+/// The response timeout while another server remains to be tried. It leaves time for that attempt, because the Proxy's
+/// clients give up after three seconds by default.
 pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// When `Brokers::permits` has this many broker names, the entries of brokers without a call in progress are discarded.
@@ -34,8 +35,8 @@ const POOL_SIZE: usize = 16;
 /// The maximum number of concurrent calls on one pooled connection.
 const CALLS_PER_CONNECTION: usize = 512;
 
-/// Toward `CALLS_PER_CONNECTION`, a request counts as `1 + body length / BODY_BYTES_PER_CALL` calls. Large messages
-/// thus spread over the pool instead of overflowing the first connection's queue.
+/// A request takes `1 + body length / BODY_BYTES_PER_CALL` of a connection's `CALLS_PER_CONNECTION` permits. Large
+/// messages thus spread over the pool instead of overflowing the first connection's queue.
 const BODY_BYTES_PER_CALL: usize = 64 * 1024;
 
 /// How long sends avoid a broker that has failed.
@@ -169,10 +170,10 @@ impl Brokers {
         // would be charged to. That result is ignored here, because no pooled request fetches messages.
         self.access.prepare(requester, master, &mut command).await?;
         let permits = self.permits_for(master);
-        let calls = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_CALL).unwrap_or(u32::MAX);
+        let permit_count = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_CALL).unwrap_or(u32::MAX);
         let mut connections = self.clients[kind as usize].iter().zip(&permits[kind as usize]);
         let Some((client, _permit)) = connections.find_map(|(client, permits)| {
-            Some((client, permits.try_acquire_many(calls.min(CALLS_PER_CONNECTION as u32)).ok()?))
+            Some((client, permits.try_acquire_many(permit_count.min(CALLS_PER_CONNECTION as u32)).ok()?))
         }) else {
             let reason = format!(
                 "flow limit; too many calls are waiting for broker {}, the limit is {} calls or {} MiB",

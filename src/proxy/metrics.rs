@@ -22,7 +22,8 @@ impl CallMetrics {
         CallMetrics { recorder, open_connections: AtomicUsize::new(0) }
     }
 
-    /// Records a finished call. Method and code are constants of this program, so no client can add series.
+    /// Records a finished call. The labels `method` and `code` are static strings, so a client cannot create an
+    /// unbounded number of series.
     pub(super) fn record(&self, method: &'static str, code: &'static str, elapsed: Duration) {
         self.recorder.histogram(&series::PROXY_CALL_SECONDS, &[method.into(), code.into()]).record(elapsed);
     }

@@ -35,8 +35,8 @@ struct Entry {
 struct SweepHistory {
     io_count: u32,
     frames_received: u32,
-    idle_count: u32,
-    same_frame_count: u32,
+    idle_sweeps: u32,
+    same_frame_sweeps: u32,
 }
 
 /// The values of a connection's `Activity` at one sweep. `io_count` counts the reads and writes that transferred bytes,
@@ -54,9 +54,9 @@ struct ActivitySample {
 /// The timeouts of [`Limits`] as numbers of sweeps, and whether each of the two memory budgets is running low.
 #[derive(Clone, Copy, Debug)]
 struct SweepRules {
-    idle_sweeps: u32,
+    idle_sweeps_max: u32,
     /// The shorter timeout that applies to a partial frame or a blocked write while memory is low.
-    slow_frame_sweeps: u32,
+    low_memory_sweeps_max: u32,
     partial_frame_memory_low: bool,
     outbound_memory_exhausted: bool,
 }
@@ -66,22 +66,22 @@ fn evaluate(history: SweepHistory, sample: ActivitySample, rules: SweepRules) ->
     // A connection is not idle while the peer waits for a response, because this side is then the slow one. The
     // exception is a peer that has stopped reading, so that writes are blocked.
     let is_idle = sample.io_count == history.io_count && (sample.is_write_blocked || !sample.has_requests_in_flight);
-    let idle_count = if is_idle { history.idle_count + 1 } else { 0 };
-    let same_frame = sample.has_partial_frame && sample.frames_received == history.frames_received;
-    let same_frame_count = if same_frame { history.same_frame_count + 1 } else { 0 };
+    let idle_sweeps = if is_idle { history.idle_sweeps + 1 } else { 0 };
+    let is_same_frame = sample.has_partial_frame && sample.frames_received == history.frames_received;
+    let same_frame_sweeps = if is_same_frame { history.same_frame_sweeps + 1 } else { 0 };
     let new_history = SweepHistory {
         io_count: sample.io_count,
         frames_received: sample.frames_received,
-        idle_count,
-        same_frame_count,
+        idle_sweeps,
+        same_frame_sweeps,
     };
-    let frame_limit = if rules.partial_frame_memory_low { rules.slow_frame_sweeps } else { rules.idle_sweeps };
-    let blocked_limit = if rules.outbound_memory_exhausted { rules.slow_frame_sweeps } else { rules.idle_sweeps };
-    let reason = if sample.is_write_blocked && idle_count >= blocked_limit {
+    let frame_limit = if rules.partial_frame_memory_low { rules.low_memory_sweeps_max } else { rules.idle_sweeps_max };
+    let blocked_limit = if rules.outbound_memory_exhausted { rules.low_memory_sweeps_max } else { rules.idle_sweeps_max };
+    let reason = if sample.is_write_blocked && idle_sweeps >= blocked_limit {
         Some(CloseReason::SlowPeer)
-    } else if idle_count >= rules.idle_sweeps {
+    } else if idle_sweeps >= rules.idle_sweeps_max {
         Some(CloseReason::Idle)
-    } else if same_frame_count >= frame_limit {
+    } else if same_frame_sweeps >= frame_limit {
         Some(CloseReason::SlowFrame)
     } else {
         None
@@ -96,8 +96,8 @@ impl SweepRules {
         // bytes received so far. The larger of the two counts.
         let partial_bytes = transport.partial_bytes().max(transport.reserved_request_bytes.load(Ordering::SeqCst));
         SweepRules {
-            idle_sweeps: sweep_count(limits.idle, interval),
-            slow_frame_sweeps: sweep_count(limits.slow_frame, interval),
+            idle_sweeps_max: sweep_count(limits.idle, interval),
+            low_memory_sweeps_max: sweep_count(limits.slow_frame, interval),
             partial_frame_memory_low: partial_bytes > limits.partial_bytes / 2,
             outbound_memory_exhausted: transport.outbound_budget.is_exhausted(),
         }
@@ -148,7 +148,7 @@ impl OpenConnections {
                 has_requests_in_flight: entry.connection.has_requests_in_flight(),
             };
             let (history, reason) = evaluate(entry.history, sample, rules);
-            activity.stalled.store(sample.is_write_blocked && history.idle_count > 0, Ordering::Relaxed);
+            activity.stalled.store(sample.is_write_blocked && history.idle_sweeps > 0, Ordering::Relaxed);
             entry.history = history;
             closing.extend(reason.map(|reason| (entry.connection.clone(), reason)));
         }
@@ -158,6 +158,7 @@ impl OpenConnections {
             }
             connection.close_with_reason(reason);
         }
+        // The memory budgets do not wake their waiting connections at every release, so each sweep does.
         transport.wake_waiters();
         let suppressed = transport.log_limiter.begin_interval();
         if suppressed > 0 {
@@ -218,8 +219,8 @@ mod tests {
     use super::*;
 
     const RULES: SweepRules = SweepRules {
-        idle_sweeps: 8,
-        slow_frame_sweeps: 2,
+        idle_sweeps_max: 8,
+        low_memory_sweeps_max: 2,
         partial_frame_memory_low: false,
         outbound_memory_exhausted: false,
     };

@@ -52,7 +52,8 @@ impl LeaderEndpoint {
     }
 }
 
-/// The task that replicates a leader's log to one broker. `T` is the broker's information about the leader.
+/// The task that replicates a leader's log to one broker. `T` is the type in which the broker publishes its leader's
+/// addresses, which depends on the HA mode.
 pub struct FollowerTask<T> {
     /// Name of the broker, for logging.
     pub broker_label: Arc<str>,
@@ -64,7 +65,7 @@ pub struct FollowerTask<T> {
     pub link_events: mailbox::Sender<LinkEvent>,
     /// The broker's current information about the leader.
     pub leader_source: watch::Receiver<T>,
-    /// Extracts the leader's location from that information.
+    /// Extracts the leader's endpoint from the value in `leader_source`.
     pub locate: fn(&T) -> LeaderEndpoint,
     /// Timeouts and limits of the link.
     pub options: LinkOptions,
@@ -124,7 +125,8 @@ impl<T> FollowerTask<T> {
                 }
             }
             let leader = (self.locate)(&self.leader_source.borrow_and_update());
-            // The leader information and the log state are published separately, so wait until they agree.
+            // The leader information and the log state are published separately, so wait until both show a known leader
+            // and the same term.
             if !leader.is_known()
                 || leader.term != state.term
                 || state.controller_mode.is_some_and(|controller_mode| !controller_mode.knows_master)
@@ -164,7 +166,7 @@ impl<T> FollowerTask<T> {
         }
     }
 
-    /// Waits for the next attempt.
+    /// Waits until the next connection attempt is due, or until the leader or the log state changes.
     async fn wait_for_retry(&mut self, follower: &mut Follower, until: Moment) -> Result<(), DisconnectReason> {
         let delay = self.time_until(until);
         tokio::select! {
@@ -185,10 +187,10 @@ impl<T> FollowerTask<T> {
     ) -> Result<std::convert::Infallible, DisconnectReason> {
         // Abandon the attempt if the term changes, because a replaced leader may never respond.
         let mut log = self.log_state.clone();
-        let replaced = async move { log.wait_for(|log| log.term != leader.term).await.is_ok() };
+        let term_changed = async move { log.wait_for(|log| log.term != leader.term).await.is_ok() };
         let (link, dialect, leader_info) = tokio::select! {
             connected = self.connect(follower, leader) => connected?,
-            true = replaced => return Err(DisconnectReason::LeaderChanged),
+            true = term_changed => return Err(DisconnectReason::LeaderChanged),
         };
         self.notify_broker(LinkEvent::LeaderConnected { leader: leader.name().to_owned(), dialect, leader_info })
             .await?;
@@ -229,13 +231,14 @@ impl<T> FollowerTask<T> {
                 handshake.map_err(|_| LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis })??;
             self.reconcile_log(follower, &welcome).await?;
             let link = Link { frames: FrameSource::AutoSwitch(frames), reports: ReportSink::AutoSwitch(reports) };
-            // The broker treats this master like a mqcontainer leader, because both send epochs.
+            // The broker treats this master like an mqcontainer leader, because both send epochs.
             return Ok((link, Dialect::Ours, welcome.reign));
         }
         let is_learner = state.controller_mode.is_some_and(|controller_mode| controller_mode.is_learner);
         let hello = if is_learner { hello.encode_as_learner() } else { hello.encode() };
         let handshake = async {
-            // Use a single write, because a Java master takes the last eight bytes of one read as the start offset.
+            // Send the hello in a single write. A hello without a term ends with the start offset, and a Java master
+            // takes the last eight bytes of one read as that offset.
             self.security.send_first_message(address, &mut stream, &hello).await.map_err(tcp::to_link_error)?;
             tcp::read_handshake_response(&mut stream).await
         };
@@ -262,7 +265,7 @@ impl<T> FollowerTask<T> {
         Ok((Link { frames, reports }, dialect, leader_info))
     }
 
-    /// Truncates the local log to the part that it shares with the leader.
+    /// Truncates the local log to the part that it shares with the leader, and adopts the leader's epochs.
     async fn reconcile_log(&mut self, follower: &mut Follower, welcome: &Welcome) -> Result<(), DisconnectReason> {
         let state = self.log_state.borrow_and_update().clone();
         let result = follower.on_welcome(self.now(), welcome, &state)?;
@@ -356,12 +359,12 @@ impl<T> FollowerTask<T> {
     }
 }
 
-/// Fails if the broker's term is no longer `link`, the term in which the link was opened. A link is valid for only one
-/// term.
-fn check_term(link: Option<Term>, log: &LogState) -> Result<(), LinkCloseReason> {
-    if log.term == link {
+/// Fails if the broker's term is no longer `link_term`, the term in which the link was opened. A link is valid for only
+/// one term.
+fn check_term(link_term: Option<Term>, log: &LogState) -> Result<(), LinkCloseReason> {
+    if log.term == link_term {
         Ok(())
     } else {
-        Err(LinkCloseReason::TermMismatch { link_term: link, current_term: log.term })
+        Err(LinkCloseReason::TermMismatch { link_term, current_term: log.term })
     }
 }

@@ -11,9 +11,9 @@
 //! ```
 //!
 //! The log is a sequence of bytes with a list of [`epochs`], each of which is the range that one leader wrote. A
-//! follower truncates its log to the part that it shares with the leader, and finds the end of that part from their
-//! newest common epoch. The follower then fetches the bytes after that, appends them, and reports its new end. The
-//! configuration, a Controller or Raft decides which broker leads and when consumers may read the bytes.
+//! follower truncates its log to the part that it shares with the leader, which it determines from the newest epoch
+//! that both have. The follower then fetches the rest of the leader's log, appends it, and reports the new end of its
+//! own log. The configuration, a Controller or Raft decides which broker leads and when consumers may read the bytes.
 //!
 //! In a DLedger group and in Controller mode (where the term is the master epoch), a link belongs to the term that both
 //! ends named in the handshake. The link ends when either end moves to another term, and data still in transit is

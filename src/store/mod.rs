@@ -34,8 +34,8 @@
 //! - `lock`: keeps a second process out.
 //! - `deletedTopics`: topics that recovery must not bring back.
 //! - `reserve`: disk space held back so that the broker can start on a full disk.
-//! - `queueEnds`: the max offsets of queues that have no message in the log, because all have expired or precede the
-//!   start of this replica's log.
+//! - `queueEnds`: the max offsets of queues that have no message in the log, because all their messages have expired or
+//!   precede the start of this replica's log.
 //! - `timerlog/`, `timerwheel` and `config/timercheck`: the timer wheel.
 //!
 //! One task owns the [`Store`]. Work that may block is a [`Job`], which the owner runs on the I/O pool and whose result
@@ -46,8 +46,8 @@
 //! The store passes these records to its owner as it dispatches them. It removes a topic's queues when such a record
 //! deletes the topic, and does not interpret them otherwise.
 //!
-//! The log only grows, except when a follower truncates it (`replica/truncate.rs`). The store counts truncations, and
-//! readers detect one by comparing the count before and after a read.
+//! The log only grows, except when a follower truncates it (`replica/truncate.rs`). The store counts truncations, and a
+//! reader detects a concurrent truncation by comparing the count before and after a read.
 //!
 //! Invariants, asserted where the state changes:
 //!

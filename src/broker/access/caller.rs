@@ -21,9 +21,9 @@ impl Caller {
     /// users.
     pub(super) fn identify(command: &Command, table: &AccessTable, container_credentials: &[Credentials]) -> Caller {
         let Ok(signature) = Signature::from_command(command) else { return Caller::Anonymous };
-        let container = container_credentials.iter().find(|known| known.access_key == signature.access_key());
-        if let Some(known) = container.filter(|known| signature.verify(Some(&known.secret_key)).is_ok()) {
-            return Caller::Super(known.clone());
+        let container = container_credentials.iter().find(|credentials| credentials.access_key == signature.access_key());
+        if let Some(credentials) = container.filter(|credentials| signature.verify(Some(&credentials.secret_key)).is_ok()) {
+            return Caller::Super(credentials.clone());
         }
         match table.authenticate(&signature) {
             Ok(user) if user.is_super => Caller::Super(Credentials::new(&*user.name, user.secret.clone())),
@@ -36,9 +36,9 @@ impl Caller {
         matches!(self, Caller::Super(_))
     }
 
-    /// Returns whether the caller may create and change super users. An anonymous caller may create only the first one,
-    /// and only if the containers have no credentials. Otherwise it could make itself a super user and read all
-    /// passwords.
+    /// Returns whether the caller may create and change super users. An anonymous caller may create only the first
+    /// super user, and only if the containers have no credentials. Without this restriction, anyone could become a
+    /// super user and read all passwords.
     pub(super) fn may_manage_super_users(&self, table: &AccessTable, container_credentials: &[Credentials]) -> bool {
         match self {
             Caller::Super(_) => true,

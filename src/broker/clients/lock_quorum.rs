@@ -45,19 +45,19 @@ impl<K> Default for LockVotes<K> {
 }
 
 impl<K: Ord + Copy> LockVotes<K> {
-    /// Starts a vote with this broker's own grants and expects `others` further responses. Returns the outcome
-    /// immediately if `others` is 0.
+    /// Starts a vote with this broker's own grants and expects a response from each of `peer_count` other brokers.
+    /// Returns the outcome immediately if there are none.
     pub fn begin(
         &mut self,
         key: K,
         request: LockRequest,
         local_grants: BTreeSet<LockedQueue>,
-        others: usize,
+        peer_count: usize,
         quorum: usize,
     ) -> Option<VoteOutcome> {
         let votes_by_queue = local_grants.into_iter().map(|queue| (queue, 1)).collect();
-        let vote = LockVote { request, votes_by_queue, responses_pending: others, quorum };
-        if others == 0 {
+        let vote = LockVote { request, votes_by_queue, responses_pending: peer_count, quorum };
+        if peer_count == 0 {
             return Some(vote.into_outcome());
         }
         self.pending.insert(key, vote);
@@ -99,11 +99,11 @@ mod tests {
 
     /// Runs a vote on queues 0, 1 and 2 with a quorum of 2, given the grants of this broker and of each other broker,
     /// and asserts which queues are locked.
-    fn check(local_grants: &[i32], others: &[&[i32]], locked: &[i32]) {
+    fn assert_locked(local_grants: &[i32], peer_grants: &[&[i32]], locked: &[i32]) {
         let request = LockRequest { mq_set: queues(&[0, 1, 2]), ..LockRequest::default() };
         let mut votes = LockVotes::default();
-        let mut outcome = votes.begin(7, request.clone(), queues(local_grants), others.len(), 2);
-        for granted in others {
+        let mut outcome = votes.begin(7, request.clone(), queues(local_grants), peer_grants.len(), 2);
+        for granted in peer_grants {
             assert_eq!(outcome, None);
             outcome = votes.record_response(7, queues(granted));
         }
@@ -114,8 +114,8 @@ mod tests {
 
     #[test]
     fn a_queue_is_locked_only_if_a_majority_grants_it() {
-        check(&[0, 1, 2], &[&[0], &[]], &[0]);
-        check(&[0, 1], &[&[0, 2], &[2, 9]], &[0, 2]);
-        check(&[0, 1, 2], &[], &[]);
+        assert_locked(&[0, 1, 2], &[&[0], &[]], &[0]);
+        assert_locked(&[0, 1], &[&[0, 2], &[2, 9]], &[0, 2]);
+        assert_locked(&[0, 1, 2], &[], &[]);
     }
 }

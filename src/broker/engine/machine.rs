@@ -10,9 +10,10 @@
 //! ```
 //!
 //! The owner of a machine (the actor, a test or a simulator) supplies inputs and carries out external actions
-//! ([`Host`]). No owner depends on the order above. The fast path is a cheaper way to handle ordinary sends, whose
-//! decoding is prepared outside the turn. The field `core.turn` is the context that handlers share: time, configuration
-//! and role.
+//! ([`Host`]). The owner does not need to know the order above.
+//!
+//! The fast path handles ordinary sends more cheaply, because they are decoded before the turn. Despite its name, the
+//! field `core.turn` is the context that handlers share: time, configuration and role.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -150,6 +151,7 @@ pub struct Machine {
 #[derive(Default)]
 struct Scratch {
     actions: Vec<Action>,
+    /// Swapped with `actions` while those are executed, to collect the actions that they cause.
     spare_actions: Vec<Action>,
     pending_appends: Vec<PendingAppend>,
 }
@@ -164,7 +166,7 @@ enum PendingAppend {
 impl PendingAppend {
     fn entry(&self, store_host: SocketAddr) -> Entry<'_> {
         match self {
-            PendingAppend::Messages(messages, then) if then.is_follow_up_of_accepted_message() => {
+            PendingAppend::Messages(messages, after_append) if after_append.is_follow_up_of_accepted_message() => {
                 // `Copies` are exempt from the message size limit, which the original message has already passed.
                 Entry::Copies(messages)
             }
@@ -175,7 +177,7 @@ impl PendingAppend {
 
     fn priority(&self) -> Priority {
         match self {
-            PendingAppend::Messages(_, then) => then.priority(),
+            PendingAppend::Messages(_, after_append) => after_append.priority(),
             PendingAppend::FastPath(_) => Priority::Send,
         }
     }
@@ -241,10 +243,10 @@ impl Machine {
     fn handle_input(&mut self, now: Now, input: Input, actions: &mut Vec<Action>, host: &mut impl Host) {
         match input {
             Input::Event(event) => self.core.handle(now, event, actions),
-            Input::Replication(incoming @ (LinkEvent::Received { .. } | LinkEvent::Truncate { .. })) => {
+            Input::Replication(link_event @ (LinkEvent::Received { .. } | LinkEvent::Truncate { .. })) => {
                 let (core, store) = (&mut self.core, &mut self.store);
                 let (result, _) =
-                    host.write(LogWrite::Replicated, || apply_replication((core, store), now, incoming, actions));
+                    host.write(LogWrite::Replicated, || apply_replication((core, store), now, link_event, actions));
                 if let Err(error) = result {
                     self.rejected_writes += 1;
                     if let ReplicationError::Fatal(reason) = error {
@@ -252,7 +254,7 @@ impl Machine {
                     }
                 }
             }
-            Input::Replication(incoming) => self.core.handle(now, Event::Replication(incoming), actions),
+            Input::Replication(link_event) => self.core.handle(now, Event::Replication(link_event), actions),
             Input::JobPanicked => self.failure = Some("a store job panicked; see the log".to_owned()),
             Input::Job(done) => {
                 if done.is_disk_check() {
@@ -297,7 +299,8 @@ impl Machine {
         self.try_become_leader(now);
         self.core.run_maintenance(now, day, actions);
         self.execute_all(now, actions, host);
-        // Maintenance may just have made this broker the leader. If so, run it again to save the new epoch now.
+        // Maintenance may just have made this broker the leader. If so, run maintenance again to save the new epoch
+        // now.
         if self.try_become_leader(now) {
             self.core.run_maintenance(now, day, actions);
             self.execute_all(now, actions, host);
@@ -305,6 +308,7 @@ impl Machine {
         self.reput(now, actions);
         self.execute_all(now, actions, host);
         self.check_store_failure(now, actions);
+        // The last append of the turn is done, so release the admin responses that waited for their POP records.
         pop::handler::admin::release_responses(&mut self.core, actions);
         self.execute_all(now, actions, host);
         self.update_timer_wheel();
@@ -314,8 +318,8 @@ impl Machine {
         self.store.take_due_jobs(now).into_iter().for_each(|job| host.submit_job(job));
     }
 
-    /// Tells the timer wheel which timers were delivered without a record in this commit log, as by an acting master,
-    /// and sets whether the wheel delivers timers.
+    /// Tells the timer wheel about deliveries that left no record in this commit log, such as those of an acting
+    /// master. Also enables or disables the wheel's own delivery of timers.
     fn update_timer_wheel(&mut self) {
         while let Some(progress) = self.core.schedule.timers.take_pending_progress() {
             self.store.add_external_timer_progress(&progress);
@@ -329,8 +333,8 @@ impl Machine {
             let mut current = std::mem::replace(actions, std::mem::take(&mut self.scratch.spare_actions));
             for action in current.drain(..) {
                 match action {
-                    Action::Append { messages, then } => {
-                        self.scratch.pending_appends.push(PendingAppend::Messages(messages, then))
+                    Action::Append { messages, then: after_append } => {
+                        self.scratch.pending_appends.push(PendingAppend::Messages(messages, after_append))
                     }
                     Action::AppendFastPath(send) => self.scratch.pending_appends.push(PendingAppend::FastPath(send)),
                     Action::RespondLazily { to, lazy_response: response } => {
@@ -372,7 +376,7 @@ impl Machine {
         assert_eq!(results.len(), batch.len(), "one result for each append");
         for (pending, result) in batch.drain(..).zip(results) {
             match pending {
-                PendingAppend::Messages(_, then) => core.on_appended(now, elapsed, then, result, actions),
+                PendingAppend::Messages(_, after_append) => core.on_appended(now, elapsed, after_append, result, actions),
                 PendingAppend::FastPath(send) => core.on_fast_path_appended(elapsed, send, result, actions),
             }
         }
@@ -448,12 +452,13 @@ impl Machine {
             Action::Reconfigure { config } => self.store.reconfigure(&config.store),
             Action::Fail { reason } => self.failure = Some(reason),
             Action::Persist { file, content } => {
-                // A topic deletion is acknowledged once this file is on disk. The store must persist the deletion
+                // A topic deletion is acknowledged once `topics.json` is on disk. The store must persist the deletion
                 // first, or a crash could bring the topic's messages back.
                 let pre_persist =
                     (file == ConfigFile::Topics).then(|| Box::new(self.store.persist_deletions()) as PrePersistHook);
                 host.persist(file, content, pre_persist);
             }
+            // If an admin request affects in-flight POP messages, its response waits until those effects are durable.
             Action::Reply { to, response } if self.core.pop.expects_admin_response(to) => {
                 if let Some(response) = pop::handler::admin::hold_response(&mut self.core, to, response) {
                     host.execute(&self.core, Action::Reply { to, response });

@@ -4,8 +4,8 @@
 //! `end` ends its transaction, `resume` requests that its check-backs resume, and `ids` concatenates the ids of the
 //! checked transactions. Response code 0 is SUCCESS and 604 is ILLEGAL_OPERATION.
 //!
-//! A tombstone is the commit log record that marks the deletion of a topic. A turn is one batch of requests. A message
-//! is "copied forward" when retention re-appends it because its commit log file expires.
+//! A turn is one batch of requests. A message is "copied forward" when retention re-appends it because its commit log
+//! file expires.
 
 use crate::broker::engine::action::Action;
 use crate::broker::engine::event::Event;
@@ -35,19 +35,19 @@ fn recreate_topic(broker: &mut TestBroker) {
     broker.create_topic("t");
 }
 
-/// Sends a delayed message (5 s), a timer (6 s) and a half message. Their bodies are the three characters of `names`.
-fn send_pending_messages(broker: &mut TestBroker, names: &str) -> HalfReceipt {
-    send(broker, "t", &names[..1], &[("DELAY", "2")]);
-    send(broker, "t", &names[1..2], &[(key::TIMER_DELAY_SEC, "6")]);
-    prepare(broker, &names[2..], &[])
+/// Sends a delayed message (5 s), a timer (6 s) and a half message. Their bodies are the three characters of `letters`.
+fn send_pending_messages(broker: &mut TestBroker, letters: &str) -> HalfReceipt {
+    send(broker, "t", &letters[..1], &[("DELAY", "2")]);
+    send(broker, "t", &letters[1..2], &[(key::TIMER_DELAY_SEC, "6")]);
+    prepare(broker, &letters[2..], &[])
 }
 
 /// Returns a slave that has replicated the log of `master`.
 fn slave_of(master: &TestBroker) -> TestBroker {
-    let (mut slave, mut at) = (TestBroker::with_config(ACTING_MASTER_CONFIG), PhysicalOffset(0));
+    let (mut slave, mut position) = (TestBroker::with_config(ACTING_MASTER_CONFIG), PhysicalOffset(0));
     slave.machine.store.follow_master();
-    while let Some(record) = master.machine.store.view().record_at(at, ReadMode::Blocking).unwrap() {
-        at = slave.machine.store.append_raw(at, record, slave.now.wall).unwrap();
+    while let Some(record) = master.machine.store.view().record_at(position, ReadMode::Blocking).unwrap() {
+        position = slave.machine.store.append_raw(position, record, slave.now.wall).unwrap();
     }
     slave.advance_millis(0);
     slave
@@ -55,12 +55,12 @@ fn slave_of(master: &TestBroker) -> TestBroker {
 
 #[test]
 fn transaction_commits_to_a_remaining_queue_after_its_queue_was_removed() {
-    for restarts in [false, true] {
+    for should_restart in [false, true] {
         let mut broker = broker_with_topic("");
         let response = broker.produce("t", 1, "a", "TRAN_MSG\u{1}true\u{2}UNIQ_KEY\u{1}a");
         assert_eq!(response.code, 0);
         update_topic(&mut broker, "t", &[("readQueueNums", "1"), ("writeQueueNums", "1")]);
-        if restarts {
+        if should_restart {
             broker = broker.crash_and_reopen();
         }
         let half = HalfReceipt { id: "a".to_owned(), offset: "0".to_owned(), physical: PhysicalOffset(0) };
@@ -87,7 +87,7 @@ fn transaction_metrics_are_removed_with_their_topic() {
 #[test]
 fn recreated_topic_gets_no_pending_messages_of_the_deleted_one() {
     // Each case turns the master into the broker that serves next: itself, itself after a crash, or its promoted slave.
-    let promoted: fn(TestBroker) -> TestBroker = |master| {
+    let fail_over: fn(TestBroker) -> TestBroker = |master| {
         let mut slave = slave_of(&master);
         assert!(slave.machine.store.try_promote());
         slave.machine.core.turn.set_role(Role::AsyncMaster, BrokerId::MASTER);
@@ -95,7 +95,7 @@ fn recreated_topic_gets_no_pending_messages_of_the_deleted_one() {
         slave
     };
     for (name, successor) in
-        [("same", (|broker| broker) as fn(_) -> _), ("restarted", TestBroker::crash_and_reopen), ("promoted", promoted)]
+        [("same", (|broker| broker) as fn(_) -> _), ("restarted", TestBroker::crash_and_reopen), ("promoted", fail_over)]
     {
         let mut master = broker_with_topic("");
         let old = send_pending_messages(&mut master, "abc");
@@ -135,10 +135,10 @@ fn acting_master_forwards_no_messages_of_a_deleted_topic() {
 #[test]
 fn retention_does_not_copy_forward_messages_of_a_deleted_topic() {
     let mut broker = broker_with_topic("transactionCheckInterval = 100000");
-    for names in ["ab", "yz"] {
+    for letters in ["ab", "yz"] {
         recreate_topic(&mut broker);
-        send(&mut broker, "t", &names[..1], &[(key::TIMER_DELAY_SEC, "95")]);
-        prepare(&mut broker, &names[1..], &[]);
+        send(&mut broker, "t", &letters[..1], &[(key::TIMER_DELAY_SEC, "95")]);
+        prepare(&mut broker, &letters[1..], &[]);
     }
     expire_first_file(&mut broker);
     assert_eq!((ids(&collect_checks(&mut broker, 10_000)), bodies(&broker, "t")), ("z".to_owned(), "y".to_owned()));
@@ -152,9 +152,9 @@ fn group_deletion_discards_a_retry_that_was_copied_forward_as_a_timer() {
         // Level 6 waits for two minutes.
         let retry = [("offset", "0"), ("group", "g"), ("delayLevel", "6"), ("maxReconsumeTimes", "16")];
         assert_eq!(broker.call(request::CONSUMER_SEND_MSG_BACK, &retry, "").code, 0);
-        // Retention postpones the deletion of an expired file until its timers are copied forward. For messages with a
-        // delay level, such as this retry, it does so only if cleaning is forced. This extra timer therefore gives the
-        // retry time to be copied forward too.
+        // Retention postpones the deletion of an expired file until the file's timers are copied forward. It does not
+        // wait for messages with a delay level, such as this retry, unless cleaning is forced. The extra timer `b`
+        // keeps the file long enough for the retry to be copied forward too.
         send(&mut broker, "t", "b", &[(key::TIMER_DELAY_SEC, "95")]);
         expire_first_file(&mut broker);
         if deletes_group {
@@ -170,15 +170,17 @@ fn group_deletion_discards_a_retry_that_was_copied_forward_as_a_timer() {
 fn topic_deletion_rejects_a_commit_in_the_same_turn_and_responds_after_fsync() {
     let mut broker = broker_with_topic("flushDiskType = \"SYNC_FLUSH\"");
     let half = send_pending_messages(&mut broker, "abc");
+    // Without store jobs, no fsync runs.
     broker.store_jobs_enabled = false;
     let timer = command(request::SEND_MESSAGE_V2, &send_fields("t", "0", "TIMER_DELAY_SEC\u{1}1"), "d");
-    broker.send_together(&[timer, delete_topic_request(), end_request(&half, COMMIT, &[])], true);
-    let codes =
+    let use_fast_path = true;
+    broker.send_together(&[timer, delete_topic_request(), end_request(&half, COMMIT, &[])], use_fast_path);
+    let take_codes =
         |broker: &mut TestBroker| broker.replies.drain(..).map(|(_, response)| response.code).collect::<Vec<_>>();
-    assert_eq!(codes(&mut broker), [response::SYSTEM_BUSY]);
+    assert_eq!(take_codes(&mut broker), [response::SYSTEM_BUSY]);
     broker.store_jobs_enabled = true;
     broker.advance_millis(0);
-    assert_eq!(codes(&mut broker), [0, 0]);
+    assert_eq!(take_codes(&mut broker), [0, 0]);
     broker.create_topic("t");
     advance_seconds(&mut broker, 7);
     assert_eq!(bodies(&broker, "t"), "");

@@ -3,7 +3,7 @@
 //!
 //! A pair is a topic and a consumer group. A rewind moves a consumer offset back, and a rewind record notes when a pair
 //! was last rewound or deleted. In a DLedger group, offset changes are also commit log records, and a table's log
-//! position is the commit log offset up to which it reflects them.
+//! position is the commit log offset up to which the table includes those changes.
 
 use super::pair_table::PairTable;
 use super::{ConsumerOffsets, PAIRS_MAX, TopicGroup};
@@ -25,20 +25,20 @@ impl ConsumerOffsets {
     /// first sync visits every local pair to find those to keep. Each later sync visits only the rewind records, the
     /// pairs that the previous sync kept, and the pairs added locally since then.
     pub fn sync_from_master(&mut self, master: ConsumerOffsets) -> Computation<()> {
-        let replaced = (self.committed.clone(), self.master_offsets_at_last_sync.clone());
+        let old_tables = (self.committed.clone(), self.master_offsets_at_last_sync.clone());
         match self.log_position {
             Some(_) => self.sync_from_leader(&master),
             None => self.adopt_master_table(&master),
         }
-        Computation::new(replaced.0.len() + master.committed.len(), move || drop((replaced, master)))
+        Computation::new(old_tables.0.len() + master.committed.len(), move || drop((old_tables, master)))
     }
 
     fn adopt_master_table(&mut self, master: &ConsumerOffsets) {
         if master.committed.is_empty() && master.rewinds.is_empty() {
             return;
         }
-        let deleted = self.apply_deletions(&master.committed, &master.rewinds);
-        self.changes.record_change_if(deleted > 0);
+        let deleted_count = self.apply_deletions(&master.committed, &master.rewinds);
+        self.changes.record_change_if(deleted_count > 0);
         self.rewinds = master.rewinds.clone();
         // Lite topic offsets that only this slave has are not kept. An expired lite topic restarts at offset 0, so a
         // stale consumer offset on this slave would skip its new messages.
@@ -72,7 +72,7 @@ impl ConsumerOffsets {
         self.log_position.is_none() && master.rewinds.missing_from(&self.rewinds).next().is_some()
     }
 
-    /// Replaces the table with the DLedger leader's, unless that one is older. A pair that only this member has was
+    /// Replaces the table with the DLedger leader's, unless the leader's is older. A pair that only this member has was
     /// deleted while the member was offline. The pair must be dropped now: this table adopts the leader's log position
     /// and ignores all earlier records, including the record of that deletion.
     fn sync_from_leader(&mut self, leader: &ConsumerOffsets) {
@@ -89,8 +89,8 @@ impl ConsumerOffsets {
         self.replace_committed(leader.committed.clone(), leader);
     }
 
-    /// Lowers every consumer offset that exceeds its queue's max offset, where that is known, so that new messages are
-    /// not skipped. Returns whether any offset changed.
+    /// Lowers every consumer offset that exceeds its queue's max offset, so that new messages are not skipped. Queues
+    /// whose max offset is unknown are left alone. Returns whether any offset changed.
     pub fn clamp_to_max_offsets(&mut self, max_offset_of: impl Fn(&str, QueueId) -> Option<QueueOffset>) -> bool {
         let changes_before = self.changes.count();
         for (key, queues) in self.committed.clone().iter() {
@@ -111,9 +111,9 @@ impl ConsumerOffsets {
         self.get(LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE).unwrap_or_default()
     }
 
-    /// Removes the pairs that another table has deleted, unless this table already knows of the deletion. `committed`
-    /// and `rewinds` belong to that other table, in which a deleted pair has a rewind record but no offsets. Returns
-    /// the number removed.
+    /// Applies another broker's deletions, except those that this table already knows of, and returns the number of
+    /// pairs removed. `committed` and `rewinds` are that broker's offsets and rewind records. It has deleted a pair if
+    /// it has a rewind record but no offsets for the pair.
     fn apply_deletions(&mut self, committed: &PairTable, rewinds: &Rewinds) -> usize {
         let newly_deleted = rewinds.missing_from(&self.rewinds).filter(|key| !committed.contains_key(key));
         newly_deleted.filter(|key| self.committed.remove(key)).count()
@@ -135,18 +135,19 @@ impl ConsumerOffsets {
         // If the slave has missed lite topic deletions, ignore its lite topic offsets, because they may belong to lite
         // topics that no longer exist.
         let lacks_deletions = slave.applied_lite_deletion_count() < self.applied_lite_deletion_count();
-        let is_current =
+        let should_merge =
             |topic: &str| topic_exists(lite::topic_of(topic)) && !(lacks_deletions && lite::split(topic).is_some());
         let ConsumerOffsets { committed, version, rewinds, lacks_rewind_records, .. } = slave;
         let mut changed_count = self.apply_deletions(&committed, &rewinds);
         // A slave that runs Java or an older release has no rewind records. However, it copies the data version along
         // with the master's table, so its offsets reflect every rewind up to that version's timestamp.
         let slave_synced_at = if lacks_rewind_records { Millis(version.timestamp) } else { Millis(0) };
-        for (key, queues) in committed.iter().filter(|(key, _)| is_current(&key.topic)) {
+        for (key, queues) in committed.iter().filter(|(key, _)| should_merge(&key.topic)) {
             if self.committed.len() >= PAIRS_MAX && !self.committed.contains_key(key) {
                 continue;
             }
             let (local_rewind, slave_rewind) = (self.rewinds.last_rewind(key), rewinds.last_rewind(key));
+            // Skip the pair if the slave's offsets predate this master's last rewind of it.
             if slave_rewind.max(slave_synced_at) < local_rewind {
                 continue;
             }

@@ -64,23 +64,23 @@ pub(crate) struct MailboxRequest {
 pub struct StartedBroker {
     /// The handle to the broker.
     pub handle: Handle,
-    /// The number of messages retained in its non-system topics.
+    /// The number of messages retained in the broker's non-system topics.
     pub retained_messages: i64,
     /// Publishes the topics to register and the current configuration after every change.
     pub registrations: tokio::sync::watch::Receiver<RegistrationInfo>,
-    /// Whether it is a master that started with an empty store. The container must then check for other brokers with
-    /// the same broker name, which may hold earlier data.
+    /// Whether the broker is a master that started with an empty store. The container must then check for other brokers
+    /// with the same broker name, which may hold earlier data.
     pub must_check_for_replicas: bool,
-    /// Whether it is online or pre-online (still catching up with its group). It is registered with NameServers only
-    /// when online.
+    /// Whether the broker is online or pre-online (still catching up with its group). It is registered with NameServers
+    /// only when online.
     pub presence: tokio::sync::watch::Receiver<Presence>,
     /// The current status of a DLedger member; `None` for any other broker.
     pub raft_status: tokio::sync::watch::Receiver<Option<RaftStatus>>,
-    /// Whether it is currently replicating from another broker.
+    /// Whether the broker is currently replicating from another broker.
     pub is_following: tokio::sync::watch::Receiver<bool>,
-    /// The link through which slaves in the same process replicate from it.
+    /// The link through which slaves in the same process replicate from the broker.
     pub local_link: LocalLink,
-    /// Its replication tasks. They end with the broker, which also closes the HA port.
+    /// The broker's replication tasks. They end with the broker, which also closes the HA port.
     pub replication_tasks: Tasks,
     /// Completes when the broker's actor ends.
     pub join_handle: tokio::task::JoinHandle<Result<Exit, Panicked>>,
@@ -97,6 +97,7 @@ pub enum Exit {
 
 /// A control message from the container to a broker.
 pub(crate) enum Control {
+    /// Shuts the broker down gracefully.
     Stop(oneshot::Sender<()>),
     /// Hands over the master role before a shutdown.
     HandOver(oneshot::Sender<()>),
@@ -268,7 +269,7 @@ impl Service for Handle {
 
     fn closed(&self, connection: &Connection) {
         if let Err(TrySendError::Full(_)) = self.control.try_send(Control::ConnectionClosed(connection.clone())) {
-            // The flag makes the actor check all its connections instead.
+            // The notification is lost, so this flag makes the actor check which of its connections have closed.
             self.missed_closes.store(true, Ordering::Release);
         }
     }

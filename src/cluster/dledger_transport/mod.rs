@@ -1,6 +1,6 @@
 //! Message transport between members (brokers) of DLedger groups. Delivery is direct within a container. Between two
 //! containers, one connection, called a stream, carries all groups. An envelope is a Raft message with its group,
-//! sender and recipient.
+//! sender and recipient. The actor is the transport's own task, which leaves its decisions to `plan`.
 //!
 //! ```text
 //!  broker --Envelope--\                                     /--> broker of this process (deliver, on_peer_stopped)
@@ -13,9 +13,10 @@
 //! - A stream begins with a greeting that identifies the container's process, followed by a roster (the list of its
 //!   members), which is sent again whenever it changes. Dialing the address of one member therefore reveals all members
 //!   of that member's container, and the same stream serves them all.
-//! - A container dials every peer that it has no route to, immediately and then with a backoff of up to one second. If
-//!   two containers have dialed each other, the stream dialed by the one with the lower container id (from the
-//!   greeting) stays. Of two streams dialed by the same side, the newer stays. Both sides reach the same decision.
+//! - A container dials every peer (another member of a local member's group) that it has no route to, immediately and
+//!   then with a backoff of up to one second. If two containers have dialed each other, they keep the stream dialed by
+//!   the container whose greeting has the lower id. Of two streams dialed by the same side, they keep the newer. Both
+//!   sides reach the same decision.
 //! - A member has certainly stopped when its container's roster no longer lists it, when it appears in another process,
 //!   or when its stream was closed and its port refuses connections. Only then are its peers notified
 //!   ([`MemberSink::on_peer_stopped`]), after all its messages have been delivered.
@@ -59,8 +60,8 @@ const EVENTS_WAITING_MAX: usize = 256;
 /// Maximum number of replication connections queued for a member's broker.
 const HANDOFF_QUEUE_MAX: usize = 16;
 
-/// Passes replication connections (all connections that are not from another container's transport) to the member's
-/// broker.
+/// Passes replication connections to a member's broker. Streams and replication share the member's port, so every
+/// connection that is not a stream is passed on.
 pub(crate) type HandoffSender = Sender<Stream>;
 
 /// Creates the channel that passes replication connections to a broker.
@@ -151,8 +152,8 @@ impl DledgerTransport {
     /// containers itself, and passes all other connections to `handoff`. `owner` is the name of the member's broker,
     /// for log lines and tasks.
     ///
-    /// This is called only once the member has started. While the member is still opening its store, a container that
-    /// dials it is not refused, but waits for the greeting.
+    /// This is called only after the member has started, but the port is bound earlier. A container that dials the
+    /// member while it is still opening its store therefore waits in the listen backlog instead of being refused.
     pub(crate) fn listen(&self, owner: &Arc<str>, listener: TcpListener, tasks: &Tasks, handoff: HandoffSender) {
         let member_listener = MemberListener {
             owner: Arc::clone(owner),

@@ -48,7 +48,7 @@ pub struct BrokerStatus {
     pub group: Option<Arc<str>>,
     /// The broker's member id in its DLedger group.
     pub member: Option<MemberId>,
-    /// Where a DLedger member stands in its group: its Raft role, term and leader. Set only while it is serving.
+    /// The Raft status of a DLedger member: its role, term and leader. Set only while it is serving.
     pub standing: Option<RaftStatus>,
 }
 
@@ -82,7 +82,7 @@ pub struct Serving {
     pub handle: broker::Handle,
     /// Admission control, which counts the broker's requests in flight.
     pub admission: Arc<Admission>,
-    /// Traffic counters of `listenPort` and `listenPort` - 2.
+    /// Traffic counters of `listenPort` and of the VIP channel port (`listenPort` - 2).
     pub ports: [Arc<Counters>; 2],
     /// Duration of the broker's startup.
     pub took: Duration,
@@ -93,9 +93,9 @@ pub struct Serving {
     /// Set while the broker is pre-online. The text says what it is waiting for. Until it goes online, it is not
     /// registered and serves no clients.
     pub joining: Option<Arc<str>>,
-    /// A divergence warning for operators. Set if the commit log has, or may have, diverged ("grown apart") from that
-    /// of the master or a slave. The text describes the divergence and how to resolve it. The field is also set while a
-    /// master that started with an empty store checks whether other brokers of its group have data.
+    /// A divergence warning for operators, which describes the problem and how to resolve it. Set if the commit log
+    /// has, or may have, diverged from that of the master or a slave. Also set while a master that started with an
+    /// empty store checks whether other brokers of its group have data.
     pub apart: Option<Arc<str>>,
 }
 
@@ -160,8 +160,8 @@ impl BrokerStatus {
     /// Returns whether the broker is ready. In a rolling restart, this means that the next broker may now be stopped or
     /// have its disk replaced.
     ///
-    /// A ready broker serves clients and is not hung. It has caught up with its master or leader, or cannot reach it.
-    /// Its commit log has not diverged from that of its master or of a slave.
+    /// A ready broker serves clients and is not hung. It has caught up with its master or leader, unless that broker is
+    /// unreachable. The ready broker's commit log has not diverged from that of its master or of a slave.
     #[must_use]
     pub fn is_ready(&self, now: Duration) -> bool {
         let lacks_messages = match (self.replication_progress(), self.replication_source()) {
@@ -235,16 +235,16 @@ impl BrokerStatus {
     /// not caught up. Returns an empty string if there is none. The text is displayed after the state's name, as in
     /// "serving: but lacks ...".
     fn replication_detail(&self, progress: &CatchUpStatus) -> String {
-        let kind = if self.group.is_some() { "leader" } else { "master" };
-        let Some(source) = self.replication_source() else { return format!("no {kind} is known") };
+        let source_role = if self.group.is_some() { "leader" } else { "master" };
+        let Some(source) = self.replication_source() else { return format!("no {source_role} is known") };
         match (progress.upstream, progress.lag_bytes()) {
-            (UpstreamStatus::Unreachable, _) => format!("its {kind} {source} is unreachable"),
+            (UpstreamStatus::Unreachable, _) => format!("its {source_role} {source} is unreachable"),
             _ if progress.has_caught_up => String::new(),
-            (_, Some(behind)) if progress.is_linked => {
-                format!("but lacks {behind} bytes of what its {kind} {source} has")
+            (_, Some(lag_bytes)) if progress.is_linked => {
+                format!("but lacks {lag_bytes} bytes of what its {source_role} {source} has")
             }
-            (_, Some(_)) => format!("but does not follow its {kind} {source}, the log says why"),
-            (_, None) => format!("but does not know yet what its {kind} {source} has"),
+            (_, Some(_)) => format!("but does not follow its {source_role} {source}, the log says why"),
+            (_, None) => format!("but does not know yet what its {source_role} {source} has"),
         }
     }
 
@@ -329,8 +329,8 @@ impl State {
     pub fn detail(&self, now: Duration) -> String {
         match self {
             State::Starting { progress } => describe_recovery(progress),
-            State::Failed { reason, restart_at: Some(at) } => {
-                format!("{reason}; next start in {} s", at.saturating_sub(now).as_secs_f32().ceil())
+            State::Failed { reason, restart_at: Some(restart_at) } => {
+                format!("{reason}; next start in {} s", restart_at.saturating_sub(now).as_secs_f32().ceil())
             }
             State::Failed { reason, restart_at: None } => reason.to_string(),
             State::Serving(Serving { joining: Some(waits_for), .. }) => waits_for.to_string(),

@@ -14,7 +14,7 @@ pub struct LocalBroker {
     pub(super) name: String,
     /// The address that the broker registered with the NameServers when it started.
     pub(super) address: String,
-    /// The address that it registers now, if that was changed at run time. Cached routes may list either.
+    /// The broker's new address, if it was changed at run time. Cached routes may list either address.
     pub(super) changed_address: Mutex<Option<String>>,
     /// The broker's stored users, which exist even if its access control is disabled.
     pub users: SharedTable,
@@ -39,12 +39,12 @@ impl LocalBroker {
 
     /// Completes at the first change of the broker's users or ACL 1.0 files after this call.
     pub fn next_change(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (users, mut rules) = (self.users.clone(), self.policy.as_ref().map(|policy| policy.subscribe()));
-        let mut table = users.subscribe();
+        let (users, mut rule_changes) = (self.users.clone(), self.policy.as_ref().map(|policy| policy.subscribe()));
+        let mut user_changes = users.subscribe();
         async move {
-            match &mut rules {
-                Some(rules) => rules.next().await,
-                None => _ = table.changed().await,
+            match &mut rule_changes {
+                Some(rule_changes) => rule_changes.next().await,
+                None => _ = user_changes.changed().await,
             }
             // `users` holds the sending side of the watch channel, so it must live until the wait is over.
             drop(users);

@@ -37,7 +37,8 @@ pub type Job = Box<dyn FnOnce() + Send>;
 /// A job with the permit from its share. The permit is released when the job has run, panicked or been dropped.
 struct QueuedJob {
     job: Job,
-    /// The job's slot in its share, or `None` if the job's closure owns it and releases it earlier.
+    /// `None` for a job from `PoolShare::run`, whose closure owns the permit and releases it before it sends the
+    /// result.
     permit: Option<JobPermit>,
 }
 
@@ -268,8 +269,8 @@ impl PoolShare {
         result.await.map_err(|_| PoolError::Panicked)
     }
 
-    /// Tells the scheduler which device the share's jobs use. It limits the threads per device, so that a hung device
-    /// cannot block all of them.
+    /// Tells the scheduler which device the share's jobs use. The scheduler limits the threads per device, so that a
+    /// hung device cannot block all threads.
     pub fn set_device(&self, device: &Device) {
         self.registration.queue.scheduler().set_device(self.registration.id, device.id);
     }
@@ -281,7 +282,7 @@ impl PoolShare {
     }
 }
 
-/// One job's slot in its share. It is released on drop, even if the job panics or never runs.
+/// Counts one job against its share's limit. The permit is released on drop, even if the job panics or never runs.
 struct JobPermit(Arc<AtomicUsize>);
 
 impl Drop for JobPermit {

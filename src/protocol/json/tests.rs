@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::*;
 
 /// Checks that the fastjson text `java` is rewritten as the JSON text `standard`, and can be parsed.
-fn check(java: &str, standard: &str) {
+fn assert_rewritten(java: &str, standard: &str) {
     let rewritten = Rewriter::rewrite(java.as_bytes(), InvalidText::Reject).unwrap();
     assert_eq!(String::from_utf8(rewritten).unwrap(), standard);
     let value: Value = from_java(java.as_bytes()).unwrap();
@@ -18,14 +18,14 @@ fn check(java: &str, standard: &str) {
 
 #[test]
 fn fastjson_extensions_are_rewritten_as_standard_json() {
-    check(r#"{0:"x",-1:[1, 2 ,{a:true}]}"#, r#"{"0":"x","-1":[1,2,{"a":true}]}"#);
-    check(
+    assert_rewritten(r#"{0:"x",-1:[1, 2 ,{a:true}]}"#, r#"{"0":"x","-1":[1,2,{"a":true}]}"#);
+    assert_rewritten(
         r#"{{"brokerName":"}","queueId":0}:{"a":1},{}:2}"#,
         r#"{"{\"brokerName\":\"}\",\"queueId\":0}":{"a":1},"{}":2}"#,
     );
-    check(r#"{"a":null,"b":1,"c":null,"d":[null],"e": null }"#, r#"{"b":1,"d":[null]}"#);
-    check(r#" { "a\"" : "\\" , "nullable" : 1.5e3 } "#, r#"{"a\"":"\\","nullable":1.5e3}"#);
-    check("[]", "[]");
+    assert_rewritten(r#"{"a":null,"b":1,"c":null,"d":[null],"e": null }"#, r#"{"b":1,"d":[null]}"#);
+    assert_rewritten(r#" { "a\"" : "\\" , "nullable" : 1.5e3 } "#, r#"{"a\"":"\\","nullable":1.5e3}"#);
+    assert_rewritten("[]", "[]");
 }
 
 #[test]

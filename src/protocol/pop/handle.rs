@@ -34,10 +34,10 @@ pub enum Source {
 impl Source {
     /// Derives the source from the name of the topic that stores the message.
     #[must_use]
-    pub fn from_topic(stored_in: &str) -> Source {
-        match topic_name::is_retry(stored_in) {
+    pub fn from_topic(storage_topic: &str) -> Source {
+        match topic_name::is_retry(storage_topic) {
             false => Source::Topic,
-            true if stored_in.contains('+') => Source::RetryV2,
+            true if storage_topic.contains('+') => Source::RetryV2,
             true => Source::RetryV1,
         }
     }
@@ -45,8 +45,8 @@ impl Source {
     /// Former name of [`Self::from_topic`].
     #[deprecated(note = "renamed to `from_topic`")]
     #[must_use]
-    pub fn of(stored_in: &str) -> Source {
-        Self::from_topic(stored_in)
+    pub fn of(storage_topic: &str) -> Source {
+        Self::from_topic(storage_topic)
     }
 
     /// Returns the topic that stores a message which `group` popped from `topic`.
@@ -59,11 +59,12 @@ impl Source {
         }
     }
 
-    /// Returns the topic that `group` pops to receive the messages in `stored_in`. This is the inverse of `topic`.
+    /// Returns the topic that `group` pops to receive the messages in `storage_topic`. This is the inverse of
+    /// `Source::topic`.
     #[must_use]
-    pub fn popped_topic<'t>(stored_in: &'t str, group: &str) -> &'t str {
-        let after_group = stored_in.strip_prefix(RETRY_PREFIX).and_then(|rest| rest.strip_prefix(group));
-        after_group.and_then(|rest| rest.strip_prefix(['_', '+'])).unwrap_or(stored_in)
+    pub fn popped_topic<'t>(storage_topic: &'t str, group: &str) -> &'t str {
+        let after_group = storage_topic.strip_prefix(RETRY_PREFIX).and_then(|rest| rest.strip_prefix(group));
+        after_group.and_then(|rest| rest.strip_prefix(['_', '+'])).unwrap_or(storage_topic)
     }
 
     /// Returns the retry flag, the digit that represents this source in a handle.
@@ -120,7 +121,7 @@ impl<'a> Handle<'a> {
         text: &'a str,
     ) -> Result<(Handle<'a>, Option<impl Iterator<Item = &'a str>>), ReceiptError> {
         let (mut fields, mut offset_field) = (text.split(' '), None);
-        let mut read = || {
+        let mut parse_fields = || {
             let start = QueueOffset(fields.next()?.parse().ok()?);
             Some(Handle {
                 start,
@@ -137,7 +138,7 @@ impl<'a> Handle<'a> {
             })
         };
         let expected = "start offset, pop time, invisible time, revive queue, retry flag, broker, queue and offset";
-        let handle = read().ok_or_else(|| ReceiptError::new("the handle", text, expected))?;
+        let handle = parse_fields().ok_or_else(|| ReceiptError::new("the handle", text, expected))?;
         Ok((handle, offset_field.map(|_| fields)))
     }
 

@@ -14,8 +14,8 @@ use crate::proxy::Error;
 use crate::proxy::routes::Master;
 
 impl Access {
-    /// Waits until the user and policies at `master` no longer allow the request, and returns the error for the client.
-    /// If `master` is `None`, waits until no broker allows it. This method is cancel safe.
+    /// Waits until the users and policies of the broker `master` no longer allow the request, and returns the error for
+    /// the client. If `master` is `None`, waits until no broker allows it. This method is cancel safe.
     pub(in crate::proxy) async fn wait_until_revoked(&self, requester: &Requester, master: Option<&Master>) -> Error {
         match requester {
             // The future is boxed, so that its size does not add to every long poll while access control is off.
@@ -30,8 +30,8 @@ impl Access {
             match master
                 .map_or_else(|| self.decide_by_any_broker(client), |master| self.decide_by_broker(client, master))
             {
-                // Keep waiting if the users are unavailable, as during a broker restart. This is safe, because the
-                // request is checked again before any message is delivered.
+                // Keep waiting if the broker's user table is unavailable, as during its restart. This is safe, because
+                // the request is checked again before any message is delivered.
                 Ok(()) | Err(Denial::UsersUnavailable) => {}
                 Err(denial) => return self.refuse(client, denial),
             }

@@ -104,15 +104,15 @@ pub struct ForeignStore {
 impl fmt::Display for ForeignStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ForeignStore { dir, key, marker, opener, marker_paths } = self;
-        let found =
+        let owner =
             StoreOwner { cluster: marker.cluster.clone(), broker: marker.broker.clone(), member: marker.member };
         let dir = dir.display();
-        write!(f, "{dir} is the store of {found}, but {opener} tried to open it: correct {key}")?;
-        if (&found.cluster, &found.broker) == (&opener.cluster, &opener.broker) {
+        write!(f, "{dir} is the store of {owner}, but {opener} tried to open it: correct {key}")?;
+        if (&owner.cluster, &owner.broker) == (&opener.cluster, &opener.broker) {
             return write!(f, "; a member that uses another member's store could vote twice");
         }
-        if found.cluster == opener.cluster {
-            write!(f, ", or set brokerName={} if only the host name has changed", found.broker)?;
+        if owner.cluster == opener.cluster {
+            write!(f, ", or set brokerName={} if only the host name has changed", owner.broker)?;
         }
         let marker_paths: Vec<String> = marker_paths.iter().map(|marker| marker.display().to_string()).collect();
         write!(
@@ -195,13 +195,13 @@ pub fn read_marker(disk: &dyn Disk, dir: &Path) -> Option<OwnerMarker> {
 /// # Errors
 /// [`Error::ForeignStore`] if a directory belongs to another broker.
 pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Result<(), Error> {
-    let foreign = |store_dir: StoreDir| {
+    let read_foreign_marker = |store_dir: StoreDir| {
         let marker = read_marker(disk, &store_dir.marker_root).filter(|marker| !may_open(Some(marker), opener))?;
         Some((store_dir, marker))
     };
-    let found: Vec<(StoreDir, OwnerMarker)> = store_dirs(disk, store).into_iter().filter_map(foreign).collect();
-    let marker_paths = found.iter().map(|(store_dir, _)| store_dir.marker_root.join(DIR_NAME)).collect();
-    match found.into_iter().next() {
+    let foreign_dirs: Vec<(StoreDir, OwnerMarker)> = store_dirs(disk, store).into_iter().filter_map(read_foreign_marker).collect();
+    let marker_paths = foreign_dirs.iter().map(|(store_dir, _)| store_dir.marker_root.join(DIR_NAME)).collect();
+    match foreign_dirs.into_iter().next() {
         None => Ok(()),
         Some((StoreDir { key, dir, .. }, marker)) => {
             Err(Error::ForeignStore(Box::new(ForeignStore { dir, key, marker, opener: opener.clone(), marker_paths })))
@@ -220,9 +220,9 @@ pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, 
     let lock_inode = disk.inode(&path).map_err(Error::io("inspect", &path))?;
     for StoreDir { marker_root, .. } in store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.has_own_marker)
     {
-        let found = read_marker(disk, &marker_root);
-        let marker = new_marker(found.as_ref(), opener, lock_inode, new_copy_id);
-        if found.as_ref() == Some(&marker) {
+        let existing = read_marker(disk, &marker_root);
+        let marker = new_marker(existing.as_ref(), opener, lock_inode, new_copy_id);
+        if existing.as_ref() == Some(&marker) {
             continue;
         }
         let marker_dir = marker_root.join(DIR_NAME);
@@ -245,8 +245,8 @@ mod tests {
 
     /// Tries to open one directory several times. Each attempt is an opener and the inode of the lock file.
     /// `expected_refused` lists the indexes of the attempts that must be refused. `expected_copy_ids` lists the copy id
-    /// after each accepted attempt. An id is the index of the attempt that created it, without leading zeros, so `""`
-    /// is the id from attempt 0.
+    /// after each accepted attempt. In this test, a copy id is the index of the attempt that created it. Leading zeros
+    /// are stripped, so attempt 0 creates the id `""`.
     fn assert_attempts(attempts: &[(StoreOwner, u64)], expected_refused: &[usize], expected_copy_ids: &[&str]) {
         let (mut marker, mut refused, mut copy_ids) = (None, Vec::new(), Vec::new());
         for (index, (opener, lock_inode)) in attempts.iter().enumerate() {

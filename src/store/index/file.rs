@@ -53,8 +53,8 @@ impl Header {
 
     /// Returns whether the file's time range overlaps `begin..=end` (Java: `IndexFile.isTimeMatched`).
     pub(super) fn overlaps(&self, begin: i64, end: i64) -> bool {
-        let inside = |time: i64| time >= self.begin_time && time <= self.end_time;
-        begin < self.begin_time && end > self.end_time || inside(begin) || inside(end)
+        let is_in_range = |time: i64| time >= self.begin_time && time <= self.end_time;
+        begin < self.begin_time && end > self.end_time || is_in_range(begin) || is_in_range(end)
     }
 }
 

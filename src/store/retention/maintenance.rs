@@ -1,16 +1,18 @@
 //! Background maintenance: writes buffered queue entries and index keys, fsyncs them and deletes old files. One such
 //! job runs at a time.
 //!
-//! ```text
-//! buffered queue entries --1 s if a queue has many--> files (page cache) --60 s or 1 GiB of log--> fsync, checkpoint
-//! buffered index keys ------5 s or 256 Ki keys------>
-//! disk usage check --10 s--> retention policy --> delete
-//! ```
+//! With the default settings:
+//!
+//! - Every second, the queues with many buffered entries are written to their files.
+//! - Every 5 s, or once there are 256 Ki of them, the buffered index keys are written.
+//! - Every 60 s, or after 1 GiB of log, everything buffered is written and fsynced, and a checkpoint is saved.
+//! - Every 10 s, disk usage is checked, and the retention policy chooses the files to delete.
 //!
 //! A queue's buffered entries (units) are called its tail. Pending work is work that the broker has accepted but not
-//! finished, such as a timer message or an open transaction. It pins its log file until the broker has copied it
-//! forward, which means appending it again. A segment is one commit log file, and its base is the position at which it
-//! starts. The checkpoint records the log position up to which the queues and the index are durable.
+//! finished, such as a timer message or an open transaction. Pending work pins its log file (keeps it from being
+//! deleted) until the broker has copied the work forward, which means appending its record again. A segment is one
+//! commit log file, and its base is the position at which it starts. The checkpoint records the log position up to
+//! which the queues and the index are durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,9 +35,9 @@ use crate::store::replica::truncate::TruncationResult;
 use crate::store::shared::{Shared, index_file_name};
 use crate::store::store::{Event, Store};
 
-/// Maximum number of buffered queue entries, at 24 bytes each, before dispatch waits for them to be written. From half
-/// this number on, all tails are written regardless of length. Even with 40,000 busy queues, each write then covers
-/// about 50 entries.
+/// Maximum number of buffered queue entries, at 24 bytes each, before dispatch waits for them to be written. Once half
+/// this number is buffered, all tails are written regardless of length. Even with 40,000 busy queues, each write then
+/// covers about 50 entries.
 pub(crate) const TAIL_UNITS_MAX: usize = 4 * 1024 * 1024;
 /// Interval at which long tails, those with at least `TAIL_UNITS_LONG` entries, are written.
 const TAIL_INTERVAL_MILLIS: i64 = 1_000;
@@ -64,8 +66,8 @@ pub(crate) struct Maintenance {
     /// Whether a job that writes or deletes queue and index files is running.
     pub(crate) is_job_running: bool,
     pub(crate) is_checking_disk: bool,
-    /// Whether log files are chosen for deletion but still exist. A disk usage check would count their space as used
-    /// and delete more.
+    /// Whether log files are chosen for deletion but still exist. No disk usage check runs meanwhile, because it would
+    /// count their space as used and delete more.
     pub(crate) is_deleting: bool,
     /// Number of consume queue entries buffered in memory.
     pub(crate) tail_units: usize,
@@ -79,8 +81,8 @@ pub(crate) struct Maintenance {
     /// in `backlog`.
     pinned_from: Option<PhysicalOffset>,
     backlog: Backlog,
-    /// The number of queues that have files on disk, out of all that were loaded or created since the store was opened.
-    /// The next checkpoint creates files for the rest.
+    /// The number of queues that have files on disk. It is counted among all queues that were loaded or created since
+    /// the store was opened. The other queues get their files at the next checkpoint.
     queues_with_files: u64,
     /// The value that `queues_with_files` gets once the running checkpoint is done.
     next_queues_with_files: u64,
@@ -103,11 +105,11 @@ pub(crate) struct Maintenance {
     pub(crate) unsynced_files: BTreeMap<(u64, i64), QueueFile>,
     /// Names of the index files that need an fsync.
     unsynced_index_files: BTreeSet<u64>,
-    /// Queues whose files hold stale entries. These must be erased before the checkpoint passes the record that made
-    /// them stale.
+    /// Queues whose files hold stale entries, because the queue was truncated or restarted at a new offset. The entries
+    /// must be erased (trimmed) before the checkpoint passes the record that made them stale.
     pub(crate) queues_to_trim: Vec<Arc<Queue>>,
     /// Queues whose stale entries a job is erasing. They stay here until the job has succeeded.
-    being_trimmed: Vec<Arc<Queue>>,
+    queues_being_trimmed: Vec<Arc<Queue>>,
     pub(crate) topics_to_delete: Vec<String>,
     /// Set when another broker has reported the max offsets of its queues and they are not saved yet. The value is that
     /// broker's log position at the time of the report.
@@ -129,7 +131,7 @@ struct QueueTotals {
     position: PhysicalOffset,
     max_offset_sum: i64,
     /// Number of topic removals at that time. A later removal invalidates `max_offset_sum`.
-    removals: u64,
+    removal_count: u64,
 }
 
 impl Maintenance {
@@ -175,7 +177,7 @@ impl Maintenance {
             unsynced_files: BTreeMap::new(),
             unsynced_index_files: unsynced_index_files.into_iter().collect(),
             queues_to_trim: Vec::new(),
-            being_trimmed: Vec::new(),
+            queues_being_trimmed: Vec::new(),
             topics_to_delete: Vec::new(),
             unsaved_queue_ends_position: None,
             segments_to_delete: Vec::new(),
@@ -192,13 +194,14 @@ impl Maintenance {
         (self.is_checkpoint_requested, self.check_disk_after_checkpoint) = (true, true);
     }
 
-    /// Moves `queues_to_trim` to `being_trimmed`, and returns all queues whose stale entries the next job must erase.
+    /// Moves `queues_to_trim` to `queues_being_trimmed`, and returns all queues whose stale entries the next job must
+    /// erase.
     fn start_trimming(&mut self) -> Vec<Arc<Queue>> {
-        self.being_trimmed.append(&mut self.queues_to_trim);
-        self.being_trimmed.sort_by_key(|queue| queue.serial);
-        self.being_trimmed.dedup_by_key(|queue| queue.serial);
-        self.being_trimmed.retain(|queue| !queue.is_deleted());
-        self.being_trimmed.clone()
+        self.queues_being_trimmed.append(&mut self.queues_to_trim);
+        self.queues_being_trimmed.sort_by_key(|queue| queue.serial);
+        self.queues_being_trimmed.dedup_by_key(|queue| queue.serial);
+        self.queues_being_trimmed.retain(|queue| !queue.is_deleted());
+        self.queues_being_trimmed.clone()
     }
 
     /// Updates the state after the log was truncated, possibly below checkpointed or written data.
@@ -221,8 +224,8 @@ impl Maintenance {
     /// Records written files that need an fsync. A file stays marked as new until its directory has been fsynced.
     fn note_unsynced(&mut self, files: impl Iterator<Item = QueueFile>) {
         for written in files {
-            let known = self.unsynced_files.entry((written.queue.serial, written.file.file_start));
-            let file = known.or_insert_with(|| written.clone());
+            let entry = self.unsynced_files.entry((written.queue.serial, written.file.file_start));
+            let file = entry.or_insert_with(|| written.clone());
             file.file.is_new |= written.file.is_new;
         }
     }
@@ -246,7 +249,7 @@ impl Store {
     /// [`Store::set_backlog`] first.
     #[must_use]
     pub fn is_disk_check_due(&self, now: Moment) -> bool {
-        !self.stopping && self.disk_check_deadline().is_some_and(|at| now >= at)
+        !self.stopping && self.disk_check_deadline().is_some_and(|deadline| now >= deadline)
     }
 
     /// Sets the oldest half and delayed messages that retention must keep, like [`Store::pin_from`] but by queue
@@ -257,8 +260,8 @@ impl Store {
 
     pub(crate) fn begin_disk_check(&mut self, now: Now) -> DiskCheckInput {
         (self.maintenance.is_checking_disk, self.maintenance.last_disk_check) = (true, Some(now.steady));
-        // A check is also due once the log reaches `disk_check_offset`. Clearing that position ensures that a failed
-        // check is retried only after the normal interval.
+        // A check is also due once the log reaches `disk_check_offset`. Disable that trigger, so that a failed check is
+        // retried only after the normal interval.
         self.admission.byte_limits.disk_check_offset = PhysicalOffset(i64::MAX);
         self.maintenance.clock_jumps.observe(now, millis(self.shared.settings().retention.file_reserved));
         let (queues_with_files, backlog) = (self.maintenance.queues_with_files, self.maintenance.backlog.clone());
@@ -287,9 +290,10 @@ impl Store {
         }
         let log_start = self.shared.log.start();
         // Appends do not wait for the job that creates a file ahead of time, so the log may already be past that file.
-        // If it were deleted before the job ends, the job would recreate it and leave a gap in the file sequence.
-        let is_being_created = self.maintenance.creating_segment.is_some_and(|base| base < log_start.0);
-        if !self.maintenance.segments_to_delete.is_empty() && !is_being_created {
+        // If retention deleted the file before the job ends, the job would recreate it and leave a gap in the file
+        // sequence.
+        let is_creating_obsolete_segment = self.maintenance.creating_segment.is_some_and(|base| base < log_start.0);
+        if !self.maintenance.segments_to_delete.is_empty() && !is_creating_obsolete_segment {
             let segments = std::mem::take(&mut self.maintenance.segments_to_delete);
             return Some(Work::DeleteSegments { segments, log_start });
         }
@@ -358,9 +362,9 @@ impl Store {
             self.shared.queues.has_long_tails().then(|| self.maintenance.last_tail_write.plus(TAIL_INTERVAL_MILLIS));
         let has_pending_keys = self.shared.index.pending_count() > 0;
         let index = has_pending_keys.then(|| self.maintenance.last_index_write.plus(INDEX_INTERVAL_MILLIS));
-        let uncheckpointed = self.reput.dispatched() > self.maintenance.checkpoint.queues_flushed_up_to;
+        let has_uncheckpointed_data = self.reput.dispatched() > self.maintenance.checkpoint.queues_flushed_up_to;
         let interval = millis(self.shared.settings().flush.consume_queue_thorough_interval);
-        let checkpoint = uncheckpointed.then(|| self.maintenance.last_checkpoint.plus(interval));
+        let checkpoint = has_uncheckpointed_data.then(|| self.maintenance.last_checkpoint.plus(interval));
         [tails, index, checkpoint].into_iter().flatten().min()
     }
 
@@ -396,19 +400,21 @@ impl Store {
         QueueTotals {
             position: self.reput.dispatched(),
             max_offset_sum: queues.max_offset_sum(),
-            removals: queues.removal_count(),
+            removal_count: queues.removal_count(),
         }
     }
 
     /// Returns the checkpoint to save once everything dispatched so far is durable.
     fn next_checkpoint(&self, planned: Option<QueueTotals>) -> Checkpoint {
         // Recovery needs the sum of the queues' max offsets at the checkpoint's position to notice missing queue files.
-        // The current sum is usable only if everything dispatched is durable. In a busy store with ASYNC_FLUSH,
-        // dispatch is ahead of the flush, so the planned position and its sum are used. The last resort is the flushed
-        // position without a sum. All three positions are record boundaries.
+        // The checkpoint takes the first of these positions that is usable, all of which are record boundaries:
+        // 1. The dispatched position with the current sum, if everything dispatched is durable. In a busy store with
+        //    ASYNC_FLUSH it is not, because dispatch is ahead of the flush.
+        // 2. The planned position with its sum, if that position is durable and no topic was removed since.
+        // 3. The flushed position without a sum.
         let flushed = self.flush.flushed();
         let is_valid =
-            |totals: &QueueTotals| totals.position <= flushed && totals.removals == self.shared.queues.removal_count();
+            |totals: &QueueTotals| totals.position <= flushed && totals.removal_count == self.shared.queues.removal_count();
         let totals =
             if self.reput.dispatched() <= flushed { Some(self.queue_totals()) } else { planned.filter(is_valid) };
         let position = totals.map_or(flushed, |totals| totals.position);
@@ -459,7 +465,7 @@ impl Store {
             self.maintenance.checkpoint = checkpoint;
             self.maintenance.unsynced_files.clear();
             self.maintenance.unsynced_index_files.clear();
-            self.maintenance.being_trimmed.clear();
+            self.maintenance.queues_being_trimmed.clear();
         }
         match written.failure {
             None => {}
@@ -480,7 +486,7 @@ impl Store {
         let settings = self.shared.settings();
         let retention = &settings.retention;
         let retained_from = self.flush.flushed().min(self.reput.dispatched());
-        let retained_from = self.retained_from.map_or(retained_from, |kept| kept.min(retained_from));
+        let retained_from = self.retained_from.map_or(retained_from, |position| position.min(retained_from));
         let first_retained_base = self.shared.log.base_of(retained_from);
         let is_manual = self.maintenance.manual_checks_left > 0;
         // A replica's log start may have moved since the check ran.
@@ -498,13 +504,14 @@ impl Store {
         // Ask the broker to copy the pending work below this position forward.
         let copy_forward_before = first_pinned_file_end.filter(|_| is_copying && has_space);
         self.shared.expiring_before.store(copy_forward_before.unwrap_or_default().0, Ordering::Relaxed);
-        // Delivering a pending message appends a record, but makes the old one deletable. On a disk that is too full
-        // for sends, deliveries continue only if a pinned file awaits deletion or forced cleaning can reclaim the old
-        // records. If copying them forward has freed too little, they may also use the headroom (`MustProceed`).
-        let frees_space = disk.is_leader && retention.clean_forcibly && !decision.is_queue_disk_full();
+        // Decide whether pending messages are still delivered on a disk that is too full for sends. A delivery appends
+        // a record, but makes the old record deletable. That frees space only if a pinned file awaits deletion, or if
+        // forced cleaning can reclaim the old records. If a file is still pinned after all pending work was copied
+        // forward, deliveries may also use the space that is reserved for such copies (`MustProceed`).
+        let can_reclaim_old_records = disk.is_leader && retention.clean_forcibly && !decision.is_queue_disk_full();
         self.set_byte_limits(disk.limits(match first_pinned_file_end {
             Some(_) if disk.is_leader && !is_copying => PendingWork::MustProceed,
-            None if !frees_space => PendingWork::Waits,
+            None if !can_reclaim_old_records => PendingWork::Waits,
             _ => PendingWork::Proceeds,
         }));
         self.update_queue_limits(report.inodes, report.input.queues_with_files);
@@ -561,8 +568,9 @@ impl Store {
         )
     }
 
-    /// Advances the pass that copies pending work forward, and returns whether a leader should now copy the work below
-    /// `first_pinned_file_end`, the end of the first pinned file.
+    /// A copy pass copies the pending work of each pinned file forward, one file at a time. This method starts,
+    /// continues or ends the pass, and returns whether a leader should now copy the work below `first_pinned_file_end`,
+    /// the end of the first pinned file.
     fn advance_copy_pass(
         &mut self,
         first_pinned_file_end: Option<PhysicalOffset>,

@@ -17,18 +17,18 @@ use crate::protocol::record::RecordView;
 use crate::protocol::{java_hash, timer};
 
 pub(super) const UNIT_BYTES: usize = 52;
-/// Byte offset of the magic. The checksum excludes the magic, which only Java reads and which may later be overwritten
-/// with `MAGIC_DONE`.
+/// Byte offset of the `magic` field, which holds flags that only Java reads. The checksum excludes the field, because
+/// it may later be overwritten with `MAGIC_DONE`.
 pub(super) const MAGIC_AT: usize = 12;
-/// Java's magic is a set of bits. This one is always set.
-const MAGIC: i32 = 1;
+/// The flag in `magic` that is always set.
+const MAGIC_DEFAULT: i32 = 1;
 /// Makes Java append the timer to the timer topic again instead of delivering it.
 const MAGIC_ROLL: i32 = 2;
 /// Marks a recall: a record that cancels another timer.
 const MAGIC_DELETE: i32 = 4;
 /// Magic for a unit that Java must not deliver. Java treats such a unit as a recall, which has no effect because the
 /// unit's record names no timer to cancel.
-pub(super) const MAGIC_DONE: i32 = MAGIC | MAGIC_DELETE;
+pub(super) const MAGIC_DONE: i32 = MAGIC_DEFAULT | MAGIC_DELETE;
 /// Number of slots that the wheel spans: seven days at one slot per second, as in Java.
 pub(super) const SPAN_SLOTS: i64 = 7 * 24 * 3_600;
 
@@ -69,13 +69,13 @@ impl TimerUnit {
         let slot = timer::slot_of(Millis(properties.slot?.parse().ok()?).plus(precision_millis), precision_millis);
         let last_slot = timer::slot_of(store_time, precision_millis).plus(SPAN_SLOTS * precision_millis);
         let (is_recall, is_beyond_span) = (properties.recalls.is_some(), slot > last_slot);
-        let is_in_first_tick = properties
+        let is_in_first_half = properties
             .delivery_time(store_time)
             .is_some_and(|time| time <= Tick::new(slot, false).due_time(precision_millis));
         Some(TimerUnit {
             previous: None,
             // A recall goes into the slot's second tick, because the timer that it cancels may be in either tick.
-            tick: Tick::new(slot.min(last_slot), is_recall || !is_in_first_tick),
+            tick: Tick::new(slot.min(last_slot), is_recall || !is_in_first_half),
             store_time,
             offset: record.queue_offset,
             physical: record.physical_offset,
@@ -93,7 +93,7 @@ impl TimerUnit {
         let flags = [self.tick.is_second_half(), self.is_recall, self.is_beyond_span, self.is_rolled];
         out.put_uint(UNIT_BYTES as u64, 4);
         out.put_i64(self.previous.map_or(-1, |position| position.0));
-        out.put_i32(MAGIC + MAGIC_ROLL * i32::from(self.is_beyond_span) + MAGIC_DELETE * i32::from(self.is_recall));
+        out.put_i32(MAGIC_DEFAULT + MAGIC_ROLL * i32::from(self.is_beyond_span) + MAGIC_DELETE * i32::from(self.is_recall));
         out.put_i64(slot.0 - i64::from(delay));
         out.put_i32(delay);
         out.put_i64(self.physical.0);
@@ -112,9 +112,9 @@ impl TimerUnit {
         let (previous, _magic, store_time, delay) =
             (fields.get_i64(), fields.get_i32(), Millis(fields.get_i64()), fields.get_i32());
         let (physical, size, topic_hash) = (PhysicalOffset(fields.get_i64()), fields.get_u32(), fields.get_i32());
-        let bits = fields.get_uint(6).cast_signed();
-        let [is_second_half, is_recall, is_beyond_span, is_rolled] = [8, 4, 2, 1].map(|flag| bits & flag != 0);
-        let (previous, offset) = ((previous >= 0).then_some(TimerLogOffset(previous)), QueueOffset(bits >> 4));
+        let offset_and_flags = fields.get_uint(6).cast_signed();
+        let [is_second_half, is_recall, is_beyond_span, is_rolled] = [8, 4, 2, 1].map(|flag| offset_and_flags & flag != 0);
+        let (previous, offset) = ((previous >= 0).then_some(TimerLogOffset(previous)), QueueOffset(offset_and_flags >> 4));
         let tick = Tick::new(store_time.plus(delay.into()), is_second_half);
         Some(TimerUnit {
             previous,
@@ -152,8 +152,8 @@ mod tests {
             flags: [bool; 5],
             bit in 0..UNIT_BYTES * 8,
         ) {
-            let ([previous, slot, offset, physical], [is_chained, is_second_half, is_recall, is_beyond_span, is_rolled]) = (numbers, flags);
-            let (previous, tick) = (is_chained.then_some(TimerLogOffset(previous)), Tick::new(Millis(slot), is_second_half));
+            let ([previous, slot, offset, physical], [has_previous, is_second_half, is_recall, is_beyond_span, is_rolled]) = (numbers, flags);
+            let (previous, tick) = (has_previous.then_some(TimerLogOffset(previous)), Tick::new(Millis(slot), is_second_half));
             let (store_time, offset, physical) = (Millis(slot - i64::from(delay)), QueueOffset(offset), PhysicalOffset(physical));
             let unit = TimerUnit { previous, tick, store_time, offset, physical, size, topic_hash, is_recall, is_beyond_span, is_rolled };
             let mut bytes = Vec::new();
@@ -161,6 +161,7 @@ mod tests {
             let mut bytes: [u8; UNIT_BYTES] = bytes.try_into().unwrap();
             prop_assert_eq!(TimerUnit::decode(&bytes), Some(unit));
             bytes[bit / 8] ^= 1 << (bit % 8);
+            // Only a flip in `magic` goes undetected, because the checksum excludes that field.
             prop_assert_eq!(TimerUnit::decode(&bytes), (bit / 32 == MAGIC_AT / 4).then_some(unit));
         }
     }

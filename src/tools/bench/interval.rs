@@ -19,7 +19,7 @@ const LATENCY_MAX: Duration = Duration::from_secs(3_600);
 const ERROR_REASONS_MAX: usize = 64;
 /// Maximum number of recorders, except that each broker gets at least one. Each recorder takes 190 KB of memory.
 const RECORDERS_MAX: usize = 64;
-/// Maximum number of brokers with separate statistics. Any further brokers share the last slot.
+/// Maximum number of brokers with separate statistics. Any further brokers are counted together with the last of them.
 pub(super) const BROKERS_MAX: usize = 128;
 /// At the end of a run, each request that a stall kept from being sent is recorded with its age as its latency. There
 /// may be millions, so their ages are approximated by at most this many distinct values.
@@ -41,7 +41,7 @@ pub(super) struct IntervalStats {
     /// Latencies in microseconds.
     latency: Histogram<u64>,
     /// Ages of the requests that were in flight when the run ended.
-    in_flight: Vec<Duration>,
+    in_flight_ages: Vec<Duration>,
 }
 
 /// The number of requests that were in flight when the run ended, however briefly they had been waiting, and the age of
@@ -79,7 +79,7 @@ impl IntervalStats {
             errors: BTreeMap::new(),
             sent_late: 0,
             latency,
-            in_flight: Vec::new(),
+            in_flight_ages: Vec::new(),
         }
     }
 
@@ -104,7 +104,7 @@ impl IntervalStats {
         let lost = self.messages.saturating_sub(stored);
         if lost > 0 {
             let stored_share_of =
-                |whole: u64| u64::try_from(u128::from(whole) * u128::from(stored) / u128::from(self.messages));
+                |total: u64| u64::try_from(u128::from(total) * u128::from(stored) / u128::from(self.messages));
             let (requests, bytes) =
                 (stored_share_of(self.requests).unwrap_or(0), stored_share_of(self.bytes).unwrap_or(0));
             self.add_errors(reason, self.requests - requests);
@@ -114,7 +114,7 @@ impl IntervalStats {
 
     /// Records the age of a request that is still in flight when the run ends.
     pub(super) fn record_in_flight(&mut self, age: Duration) {
-        self.in_flight.push(age);
+        self.in_flight_ages.push(age);
     }
 
     /// Adds unfinished requests to the latencies at the end of a run.
@@ -126,10 +126,10 @@ impl IntervalStats {
     pub(super) fn finalize(&mut self, is_open_loop: bool, overdue: Option<Overdue>) -> InFlightAtEnd {
         let micros = |age: Duration| u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
         let (median_us, longest_us) = (self.latency.value_at_quantile(0.5), self.latency.max());
-        let ages: Vec<u64> = std::mem::take(&mut self.in_flight).into_iter().map(micros).collect();
+        let ages: Vec<u64> = std::mem::take(&mut self.in_flight_ages).into_iter().map(micros).collect();
         for age in ages.iter().copied().filter(|age| *age >= median_us) {
-            let delayed_requests = if is_open_loop || median_us == 0 { 1 } else { age / median_us };
-            self.record_ages(age, delayed_requests);
+            let affected_requests = if is_open_loop || median_us == 0 { 1 } else { age / median_us };
+            self.record_ages(age, affected_requests);
         }
         if let Some(overdue) = overdue {
             self.record_ages(micros(overdue.oldest_age), overdue.requests);
@@ -166,7 +166,7 @@ impl IntervalStats {
         for (reason, count) in &other.errors {
             self.add_errors(reason, *count);
         }
-        self.in_flight.extend_from_slice(&other.in_flight);
+        self.in_flight_ages.extend_from_slice(&other.in_flight_ages);
         let added = self.latency.add(&other.latency);
         debug_assert!(added.is_ok(), "all intervals have the same bounds");
     }
@@ -178,19 +178,19 @@ impl IntervalStats {
         self.requests = 0;
         self.sent_late = 0;
         self.errors.clear();
-        self.in_flight.clear();
+        self.in_flight_ages.clear();
         // Use `reset`, because `Histogram::clear` would keep the maximum value.
         self.latency.reset();
     }
 
     /// Returns `None` if no latency was recorded.
     pub(super) fn percentiles(&self) -> Option<Percentiles> {
-        let at = |quantile| self.latency.value_at_quantile(quantile);
+        let latency_at = |quantile| self.latency.value_at_quantile(quantile);
         (!self.latency.is_empty()).then(|| Percentiles {
-            p50_us: at(0.5),
-            p90_us: at(0.9),
-            p99_us: at(0.99),
-            p99_9_us: at(0.999),
+            p50_us: latency_at(0.5),
+            p90_us: latency_at(0.9),
+            p99_us: latency_at(0.99),
+            p99_9_us: latency_at(0.999),
             max_us: self.latency.max(),
             mean_us: self.latency.mean(),
         })

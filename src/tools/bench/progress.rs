@@ -81,15 +81,15 @@ impl<'r> Monitor<'r> {
     pub(super) async fn warm_up(&mut self, warmup: Warmup) -> Result<Duration, Error> {
         let started_at = self.env.clock.monotonic();
         let show_progress = self.show_progress;
-        let show = |second: &SecondSample| {
+        let show = |sample: &SecondSample| {
             if show_progress {
-                eprintln!("warm-up {}", progress_line(second));
+                eprintln!("warm-up {}", progress_line(sample));
             }
         };
         match warmup {
             Warmup::Time(time) => {
-                let show_and_continue = |second: &SecondSample, _: &IntervalStats, _: &Usage| {
-                    show(second);
+                let show_and_continue = |sample: &SecondSample, _: &IntervalStats, _: &Usage| {
+                    show(sample);
                     true
                 };
                 self.run_phase(time, show_and_continue).await;
@@ -101,8 +101,8 @@ impl<'r> Monitor<'r> {
             }
             Warmup::Steady => {
                 let (mut detector, mut messages) = (SteadyStateDetector::default(), 0);
-                let should_continue = |second: &SecondSample, interval: &IntervalStats, server: &Usage| {
-                    show(second);
+                let should_continue = |sample: &SecondSample, interval: &IntervalStats, server: &Usage| {
+                    show(sample);
                     messages += interval.messages;
                     detector.record(messages, server.cpu);
                     !detector.is_steady()
@@ -119,14 +119,14 @@ impl<'r> Monitor<'r> {
         let warmup = self.warm_up(warmup).await?;
         let server_before = self.servers.sample();
         let generator_before = Usage::now().ok();
-        let mut seconds = Vec::new();
+        let mut per_second_samples = Vec::new();
         let started_at = self.env.clock.monotonic();
         let show_progress = self.show_progress;
-        let record_second = |second: &SecondSample, _: &IntervalStats, _: &Usage| {
+        let record_second = |sample: &SecondSample, _: &IntervalStats, _: &Usage| {
             if show_progress {
-                eprintln!("{}", progress_line(second));
+                eprintln!("{}", progress_line(sample));
             }
-            seconds.push(second.clone());
+            per_second_samples.push(sample.clone());
             true
         };
         let mut brokers = self.run_phase(duration, record_second).await;
@@ -152,7 +152,7 @@ impl<'r> Monitor<'r> {
         let server = (!self.servers.is_empty()).then_some((server_before, server_after));
         let total = sum(&brokers);
         let brokers = brokers.into_iter().zip(in_flight).collect();
-        Ok(Measurement { brokers, total, elapsed, warmup, per_second_samples: seconds, server, generator })
+        Ok(Measurement { brokers, total, elapsed, warmup, per_second_samples, server, generator })
     }
 
     /// Samples once a second for `length`, or until `should_continue` returns false. Returns the totals for each
@@ -163,8 +163,8 @@ impl<'r> Monitor<'r> {
         mut should_continue: impl FnMut(&SecondSample, &IntervalStats, &Usage) -> bool,
     ) -> Vec<IntervalStats> {
         let started_at = self.env.clock.monotonic();
-        let (mut broker_stats, mut last_sample_at, mut continues) = (Vec::new(), Duration::ZERO, true);
-        while last_sample_at < length && continues && !self.interrupt.has_arrived && !self.is_load_complete {
+        let (mut broker_stats, mut last_sample_at, mut is_running) = (Vec::new(), Duration::ZERO, true);
+        while last_sample_at < length && is_running && !self.interrupt.has_arrived && !self.is_load_complete {
             let next_sample_at = length.min(last_sample_at + SECOND);
             let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
             tokio::select! {
@@ -175,7 +175,7 @@ impl<'r> Monitor<'r> {
             let intervals = self.load.recorders.take();
             let total = sum(&intervals);
             let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
-            continues = should_continue(
+            is_running = should_continue(
                 &SecondSample::new(elapsed, elapsed.saturating_sub(last_sample_at), &total),
                 &total,
                 &self.servers.sample(),

@@ -30,6 +30,7 @@ const ERROR_PAUSE: Duration = Duration::from_millis(10);
 /// A task that sends the requests of one connection.
 struct Worker {
     context: Arc<SendContext>,
+    /// The connection to the broker, with the requests that await a response.
     pipeline: Pipeline<SentRequest>,
     builder: RequestBuilder,
     slots: Slots,
@@ -59,7 +60,7 @@ struct Now {
 struct SendContext {
     env: Env,
     /// The task group of all workers, which is cancelled when the run ends.
-    workers: Tasks,
+    worker_tasks: Tasks,
     brokers: Vec<BrokerSchedule>,
     recorders: Arc<Recorders>,
     oneway: bool,
@@ -100,11 +101,11 @@ pub(super) async fn start(arguments: &SendArguments, env: &Env) -> Result<Runnin
     let stored_message_counter =
         if oneway { Some(StoredMessageCounter::take_baseline(&cluster, &brokers).await?) } else { None };
     let builder = RequestBuilder::new("bench-producer", arguments.request_shape(), run_id);
-    let broker = |(index, targets)| BrokerSchedule { targets, schedule: Schedule::new(rate, index, broker_count) };
+    let new_schedule = |(index, targets)| BrokerSchedule { targets, schedule: Schedule::new(rate, index, broker_count) };
     let context = Arc::new(SendContext {
         env: env.clone(),
-        workers: cluster.worker_tasks.clone(),
-        brokers: brokers.into_iter().enumerate().map(broker).collect(),
+        worker_tasks: cluster.worker_tasks.clone(),
+        brokers: brokers.into_iter().enumerate().map(new_schedule).collect(),
         recorders: Arc::clone(&recorders),
         oneway,
         started_at: env.clock.monotonic(),
@@ -141,7 +142,7 @@ impl SendContext {
     }
 
     /// Builds a request to `broker`, whose queues are used round-robin. Also returns the size of its message bodies.
-    fn build<'b>(
+    fn build_request<'b>(
         &self,
         builder: &'b mut RequestBuilder,
         broker: usize,
@@ -171,7 +172,7 @@ impl Worker {
         let context = Arc::clone(&self.context);
         let send_all = async { if context.oneway { self.send_oneway().await } else { self.send().await } };
         tokio::select! {
-            () = context.workers.cancelled() => self.record_in_flight(),
+            () = context.worker_tasks.cancelled() => self.record_in_flight(),
             () = send_all => context.completion.finish_part(),
         }
         self.pipeline
@@ -195,10 +196,12 @@ impl Worker {
         self.context.recorders.record(self.recorder_key, update);
     }
 
+    /// Fills the free slots from the schedule, and records the requests that are late because this process was short of
+    /// CPU.
     fn advance_slots(&mut self, now: Now) {
-        let late = self.slots.advance(&self.context.brokers[self.recorder_key.0].schedule, now.elapsed);
-        if late > 0 {
-            self.record(|interval| interval.sent_late += late);
+        let late_count = self.slots.advance(&self.context.brokers[self.recorder_key.0].schedule, now.elapsed);
+        if late_count > 0 {
+            self.record(|interval| interval.sent_late += late_count);
         }
     }
 
@@ -213,7 +216,7 @@ impl Worker {
             while self.pipeline.has_capacity()
                 && let Some(request) = self.slots.take_due()
             {
-                let (command, bytes) = self.context.build(&mut self.builder, self.recorder_key.0, request, now);
+                let (command, bytes) = self.context.build_request(&mut self.builder, self.recorder_key.0, request, now);
                 let sent = SentRequest { latency_start: request.latency_start, bytes };
                 self.pipeline.queue(command, sent, now.monotonic);
             }
@@ -259,7 +262,7 @@ impl Worker {
             {
                 match self.pipeline.connect().await {
                     Ok(()) => {
-                        let (command, bytes) = self.context.build(&mut self.builder, self.recorder_key.0, request, now);
+                        let (command, bytes) = self.context.build_request(&mut self.builder, self.recorder_key.0, request, now);
                         self.pipeline.queue_oneway(command);
                         self.record(|interval| interval.record_success(self.builder.messages_per_request(), bytes));
                     }
@@ -276,7 +279,7 @@ impl Worker {
                 return;
             }
             self.pipeline.exchange(self.slots.time_until_due(now.elapsed)).await;
-            // One-way requests get no responses. This only discards anything else that the broker has sent.
+            // One-way requests get no responses. Discard anything that the broker has sent nevertheless.
             while self.pipeline.next_outcome().is_some() {}
             // Yield, because a socket that always accepts more would starve the other workers on this thread.
             tokio::task::yield_now().await;

@@ -71,10 +71,10 @@ struct Sender {
     /// The message to send. Only its body changes between sends.
     message: NewMessage,
     /// How many times each body is sent (`--count`).
-    copies: u64,
-    sent: u64,
+    sends_per_body: u64,
+    sent_count: u64,
     /// Number of messages that a broker accepted but did not flush or replicate as configured.
-    unconfirmed: u64,
+    unconfirmed_count: u64,
     last_receipt: Option<SendReceipt>,
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let message = NewMessage { body: Bytes::new(), tag, keys, properties, message_group, delay, compression };
     let producer = admin.producer(&topic).await?;
     let creates_topic = producer.creates_topic();
-    let mut sender = Sender { producer, message, copies: count, sent: 0, unconfirmed: 0, last_receipt: None };
+    let mut sender = Sender { producer, message, sends_per_body: count, sent_count: 0, unconfirmed_count: 0, last_receipt: None };
     let is_interactive = body.is_none() && io::stdin().is_terminal();
     if is_interactive {
         out.note("Each line is sent as one message. Ctrl-D ends the input.");
@@ -107,19 +107,19 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     if let Some(last) = sender.last_receipt.as_ref().filter(|_| creates_topic) {
         out.note(format_args!("Created topic {topic} on {}.", last.broker));
     }
-    if sender.unconfirmed > 0 {
-        let messages = format::count(sender.unconfirmed, "message");
+    if sender.unconfirmed_count > 0 {
+        let messages = format::count(sender.unconfirmed_count, "message");
         out.warn(format_args!("{messages} reached the broker without being flushed or replicated as it requires"));
     }
     match (result, &sender.last_receipt) {
         (Err(error), Some(_)) => {
-            Err(Error::Failed(format!("stopped after {}: {error}", format::count(sender.sent, "message"))))
+            Err(Error::Failed(format!("stopped after {}: {error}", format::count(sender.sent_count, "message"))))
         }
         (result, _) if result.is_err() || out.is_json() => result,
-        (_, Some(SendReceipt { id, broker, queue, .. })) if sender.sent == 1 => {
+        (_, Some(SendReceipt { id, broker, queue, .. })) if sender.sent_count == 1 => {
             out.line(format!("Sent {id} to {topic}, queue {queue} of {broker}."))
         }
-        _ => out.line(format!("Sent {} to {topic}.", format::count(sender.sent, "message"))),
+        _ => out.line(format!("Sent {} to {topic}.", format::count(sender.sent_count, "message"))),
     }
 }
 
@@ -155,15 +155,15 @@ impl Sender {
             return Err(Error::Failed(format!("the body is larger than {} MiB", BODY_BYTES_MAX >> 20)));
         }
         self.message.body = body.into();
-        for _ in 0..self.copies {
+        for _ in 0..self.sends_per_body {
             let receipt = self.producer.send(&self.message).await;
             if receipt.is_err() && self.producer.may_have_stored() {
                 out.note("No broker confirmed the last message, but one may have stored it.");
             }
             let receipt = receipt?;
-            self.sent += 1;
-            self.unconfirmed += u64::from(!receipt.is_confirmed());
-            out.progress().set(self.sent);
+            self.sent_count += 1;
+            self.unconfirmed_count += u64::from(!receipt.is_confirmed());
+            out.progress().set(self.sent_count);
             let receipt = self.last_receipt.insert(receipt);
             if out.is_json() {
                 out.print_json_line(receipt)?;

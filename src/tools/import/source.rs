@@ -116,10 +116,10 @@ impl Source {
         })
     }
 
-    /// Returns the facts by which the import chooses the member with the newest log. They include how many members in
-    /// `all` last voted for this one.
-    pub(super) fn candidate(&self, all: &[Source]) -> Candidate {
-        let votes = all.iter().filter(|other| self.id.is_some() && other.voted_for == self.id).count();
+    /// Returns the facts by which the import chooses the member with the newest log. They include how many of `members`
+    /// last voted for this one.
+    pub(super) fn candidate(&self, members: &[Source]) -> Candidate {
+        let votes = members.iter().filter(|other| self.id.is_some() && other.voted_for == self.id).count();
         Candidate {
             last_entry: self.end.last,
             votes,

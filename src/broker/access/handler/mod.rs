@@ -88,7 +88,7 @@ impl UserService {
         (client, actor): (&Client, Sender<Control>),
         sources: RoleSources,
     ) -> Arc<UserService> {
-        let users = Arc::new(UserService {
+        let service = Arc::new(UserService {
             config,
             context,
             env,
@@ -101,8 +101,8 @@ impl UserService {
             users_complete_in_term: AtomicI64::new(-1),
             synced_master: watch::Sender::new(None),
         });
-        users.spawn(Arc::clone(&users).run());
-        users
+        service.spawn(Arc::clone(&service).run());
+        service
     }
 
     /// Returns whether [`Self::serve`] handles this request code.
@@ -110,28 +110,29 @@ impl UserService {
         matches!(code, request::AUTH_CREATE_USER..=request::AUTH_LIST_ACL | own::SYNC_USERS)
     }
 
-    /// Handles a request in a task of its own. Admission control limits their number.
+    /// Handles a request in a task of its own. Admission control limits the number of these tasks.
     pub(crate) fn serve(self: &Arc<UserService>, Request { command, mut reply, connection }: Request) {
-        let users = Arc::clone(self);
+        let service = Arc::clone(self);
         self.spawn(async move {
             let result = match command.code {
-                own::SYNC_USERS => users.respond_to_replica(&command, &connection, &mut reply).await,
-                _ => users.respond_to_admin(command).await,
+                own::SYNC_USERS => service.respond_to_replica(&command, &connection, &mut reply).await,
+                _ => service.respond_to_admin(command).await,
             };
             reply.respond(result.unwrap_or_else(|error| error.to_response()));
         });
     }
 
-    /// Rejects an UPDATE_BROKER_CONFIG that sets an address, such as `namesrvAddr`, unless a super user signed it or
-    /// there are no credentials to protect. An attacker could otherwise point the broker at their own host, capture the
-    /// broker's signed requests there, and replay them. Other requests pass.
+    /// Requires a super user for an UPDATE_BROKER_CONFIG that sets an address, such as `namesrvAddr`. An attacker could
+    /// otherwise point the broker at their own host, capture the broker's signed requests there, and replay them. The
+    /// check does not apply to other requests, or if the broker neither authenticates clients nor signs its own
+    /// requests.
     pub(crate) fn authorize_address_change(&self, command: &Command) -> Result<(), Error> {
         if command.code != request::UPDATE_BROKER_CONFIG {
             return Ok(());
         }
         let container_credentials = &self.context.container_credentials;
-        // ACL 1.0 is left out of this condition because it has no super users. Its own check has already limited this
-        // request to admin accounts.
+        // `authenticates` covers only ACL 2.0. ACL 1.0 has no super users, and has already limited this request to
+        // admin accounts.
         let has_credentials = self.config.access.authenticates || self.context.credentials.is_some();
         let is_denied = has_credentials
             && contains_address_key(&String::from_utf8_lossy(&command.body.to_bytes()))
@@ -140,7 +141,7 @@ impl UserService {
     }
 
     /// In Controller mode, returns a channel with the address of the master whose users this slave has fetched. A slave
-    /// must have them before it joins the SyncStateSet.
+    /// must have those users before it joins the SyncStateSet.
     pub(crate) fn synced_master(&self) -> Option<watch::Receiver<Option<String>>> {
         (self.config.controller_mode.is_some() && self.context.credentials.is_some())
             .then(|| self.synced_master.subscribe())
@@ -152,8 +153,8 @@ impl UserService {
 }
 
 /// Returns the credentials with which a master signs its response to the request with this nonce. The signature proves
-/// that the master knows the slave's secret key. It cannot be reused for a request, because the signing key differs
-/// from that secret key.
+/// that the master knows the slave's secret key. The signature cannot be reused for a request, because the signing key
+/// differs from that secret key.
 fn response_credentials(slave: &Credentials, nonce: i64) -> Credentials {
     let secret_key = Secret::new(format!("{}\0response {nonce}", slave.secret_key.expose()));
     Credentials { access_key: slave.access_key.clone(), secret_key }

@@ -46,14 +46,14 @@ impl ReplicationLinks {
     }
 
     /// Records that a follower has connected, by removing it from `disconnected`. A Java slave is identified only by
-    /// its host. If that host is not in `disconnected`, the slave is assumed to be a disconnected Java slave that now
-    /// has a new address, and the entry of one such slave is removed.
+    /// its host, which may change when it restarts. A host that is not in `disconnected` is therefore assumed to be the
+    /// new host of a disconnected Java slave, and the entry of one such slave is removed.
     pub(crate) fn on_opened(&mut self, replica: Replica) {
         if self.disconnected.remove(&replica).is_none()
             && let Replica::Host(_) = replica
-            && let Some(gone) = self.disconnected.keys().copied().find(|known| matches!(known, Replica::Host(_)))
+            && let Some(previous_host) = self.disconnected.keys().copied().find(|known| matches!(known, Replica::Host(_)))
         {
-            self.disconnected.remove(&gone);
+            self.disconnected.remove(&previous_host);
         }
     }
 }

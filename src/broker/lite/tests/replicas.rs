@@ -9,7 +9,7 @@
 
 use super::*;
 
-fn slave() -> LiteFixture {
+fn new_slave() -> LiteFixture {
     let mut slave = lite_fixture(EXPIRING, "");
     slave.machine.core.turn.set_role(Role::Slave, BrokerId(1));
     slave.machine.store.follow_master();
@@ -36,7 +36,7 @@ fn promote(slave: &mut TestBroker) {
 
 #[test]
 fn slave_expires_lite_topics_by_master_journal_not_by_own_clock() {
-    let (master, slave) = (&mut lite_fixture(EXPIRING, ""), &mut slave());
+    let (master, slave) = (&mut lite_fixture(EXPIRING, ""), &mut new_slave());
     send(master, "aab");
     replicate_log(master, slave);
     slave.advance_millis(600_000);
@@ -50,20 +50,20 @@ fn slave_expires_lite_topics_by_master_journal_not_by_own_clock() {
 
 #[test]
 fn stale_consumer_offsets_skip_no_message_of_a_recreated_lite_topic_after_failover_or_crash() {
-    let (master, slave) = (&mut lite_fixture(EXPIRING, ""), &mut slave());
+    let (master, slave) = (&mut lite_fixture(EXPIRING, ""), &mut new_slave());
     subscribe(master, "one", "PARTIAL_ADD", "ab", "");
     send(master, "aab");
     assert_eq!(consume(master, "one"), "a0 a1 b0");
-    let stale = saved_offsets(master);
+    let stale_offsets = saved_offsets(master);
     master.advance_millis(40_000);
     send(master, "b");
     master.advance_millis(40_000);
-    // `a` has expired by now. This recreates it at offset 0, while `stale` still has its consumer offset 2.
+    // `a` has expired by now. This recreates it at offset 0, while `stale_offsets` still has its consumer offset 2.
     send(master, "aaa");
     replicate_log(master, slave);
-    replicate_offsets(&stale, slave);
+    replicate_offsets(&stale_offsets, slave);
     promote(slave);
-    restart(master, stale);
+    restart(master, stale_offsets);
     for broker in [master, slave] {
         subscribe(broker, "one", "COMPLETE_ADD", "ab", "");
         assert_eq!(consume(broker, "one"), "a0 a1 a2 b1");
@@ -76,18 +76,18 @@ fn stale_consumer_offsets_skip_no_message_of_a_recreated_lite_topic_after_failov
 #[test]
 fn a_message_that_races_with_the_expiry_of_its_lite_topic_is_kept() {
     for (sends_before_deletion, expected) in [(true, "a0 a1"), (false, "a1")] {
-        let (master, slave) = (&mut lite_fixture("", ""), &mut slave());
+        let (master, slave) = (&mut lite_fixture("", ""), &mut new_slave());
         send(master, "a");
         let (mut actions, now) = (Vec::new(), master.now.wall);
-        let line = LiteDeletion::Expired { queue: "%LMQ%$t$a", end: QueueOffset(1) }.to_string();
+        let deletion = LiteDeletion::Expired { queue: "%LMQ%$t$a", end: QueueOffset(1) }.to_string();
         let (_, mut context) = lite_and_context(&mut master.machine.core, &mut actions);
-        journal::write(&mut context, LITE_DELETIONS_QUEUE, [line]);
-        let Some(Action::Append { messages, .. }) = actions.pop() else { panic!("no record") };
+        journal::write(&mut context, LITE_DELETIONS_QUEUE, [deletion]);
+        let Some(Action::Append { messages, .. }) = actions.pop() else { panic!("the journal must append a deletion record") };
         if sends_before_deletion {
             send(master, "a");
         }
-        // Append the deletion record directly to the store, without running a turn. It is then not yet dispatched when
-        // the next send arrives.
+        // Append the deletion record directly to the store, without running a turn. The record is then not yet
+        // dispatched when the next send arrives.
         master.machine.store.append(&[messages], now).pop().unwrap().unwrap();
         if !sends_before_deletion {
             send(master, "a");
@@ -103,7 +103,7 @@ fn a_message_that_races_with_the_expiry_of_its_lite_topic_is_kept() {
 
 #[test]
 fn slave_drops_old_messages_and_offsets_when_the_master_recreates_the_parent_topic() {
-    let (master, slave) = (&mut lite_fixture("", ""), &mut slave());
+    let (master, slave) = (&mut lite_fixture("", ""), &mut new_slave());
     subscribe(master, "one", "PARTIAL_ADD", "a", "");
     send(master, "ab");
     consume(master, "one");

@@ -28,6 +28,7 @@ impl ActorHost {
         self.queue_write(write, move |result| Event::ReplicaFileSaved { file, result });
     }
 
+    /// Publishes the master's addresses and epoch to the replication tasks.
     pub(super) fn follow_master(&self, term: Term, master: Upstream) {
         let leader = LeaderEndpoint { term: Some(term), ..master.replication_endpoint() };
         self.resources.leader.send_if_modified(|current| std::mem::replace(current, leader.clone()) != leader);

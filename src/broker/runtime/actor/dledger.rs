@@ -39,8 +39,8 @@ impl ActorHost {
         let Some(member) = core.ha.dledger_member() else { return };
         let envelope = Envelope { group: Arc::clone(member.group()), from: member.me(), to, message };
         // Raft tolerates lost messages, so a full queue drops the message instead of blocking the broker.
-        if let Err(refused) = self.resources.outgoing_raft_messages.try_send(envelope) {
-            tracing::debug!(broker = %self.resources.broker_label, %to, %refused, "dropped a Raft message that could not be queued");
+        if let Err(error) = self.resources.outgoing_raft_messages.try_send(envelope) {
+            tracing::debug!(broker = %self.resources.broker_label, %to, refused = %error, "dropped a Raft message that could not be queued");
         }
     }
 
@@ -81,7 +81,7 @@ impl ActorHost {
             is_changed
         });
         // Metadata is fetched from the leader's request address.
-        let upstream = Upstream { address: request_address.map(|at| at.to_string()), ha_address, local_link: None };
+        let upstream = Upstream { address: request_address.map(|address| address.to_string()), ha_address, local_link: None };
         self.resources.upstream.send_if_modified(|current| {
             let is_changed = *current != upstream;
             *current = upstream;

@@ -11,7 +11,8 @@ use crate::broker::testing::messages::{bodies, broker_with_topic, expire_first_f
 use crate::broker::testing::{TestBroker, client};
 use crate::protocol::codes::response::ILLEGAL_OPERATION;
 
-/// Brings a new transaction into a state. Returns the copy of the half message to which the producer's decision refers.
+/// Brings a new transaction into one of the `STATES`. Returns the half message (the original or a copy) to which the
+/// producer's decision refers.
 type StateSetup = fn(&mut TestBroker, HalfReceipt) -> HalfReceipt;
 
 /// Lets two check rounds pass. With `transactionCheckMax = 1`, the first sends a check and the second gives up.
@@ -53,8 +54,8 @@ fn a_decision_is_final_in_every_state() {
             (0, 1),
             "{state}"
         );
-        for restarts in [false, true] {
-            if restarts {
+        for should_restart in [false, true] {
+            if should_restart {
                 broker = broker.crash_and_reopen();
             }
             let before = (broker.machine.store.written(), broker.snapshot().transactions);
@@ -97,8 +98,8 @@ fn decision_racing_with_a_check_round_is_final() {
             1 => [round_events, decision_events],
             _ => [round_events.into_iter().chain(decision_events).collect(), Vec::new()],
         };
-        let later: Vec<_> = turns.into_iter().flat_map(|events| broker.single_turn(events)).collect();
-        later.into_iter().for_each(|event| broker.handle_event(event));
+        let follow_up_events: Vec<_> = turns.into_iter().flat_map(|events| broker.single_turn(events)).collect();
+        follow_up_events.into_iter().for_each(|event| broker.handle_event(event));
         broker.advance_millis(0);
         let case = format!("{decision} with {checks_max} checks, order {order}");
         assert_eq!(broker.take_response(RequestId(u64::MAX)).unwrap().code, 0, "{case}");
@@ -128,8 +129,10 @@ fn rollback_is_final_for_a_half_message_copied_before_its_file_expired() {
 fn a_repeated_decision_gets_no_response_before_the_first_is_on_disk() {
     let mut broker = broker_with_topic("flushDiskType = \"SYNC_FLUSH\"");
     let half = prepare(&mut broker, "a", &[]);
+    // Without store jobs, no fsync runs.
     broker.store_jobs_enabled = false;
-    broker.send_together(&[end_request(&half, COMMIT, &[]), end_request(&half, COMMIT, &[])], true);
+    let use_fast_path = true;
+    broker.send_together(&[end_request(&half, COMMIT, &[]), end_request(&half, COMMIT, &[])], use_fast_path);
     assert_eq!(broker.replies, []);
     broker.store_jobs_enabled = true;
     broker.advance_millis(0);

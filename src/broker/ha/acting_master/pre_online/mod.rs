@@ -14,12 +14,12 @@
 //! known then.
 //!
 //! An operator can make a master resync, that is, discard its log and replicate that of a slave, by creating the file
-//! `give-way`. The master then leads only once it has the whole log of one slave, however long that takes and however
-//! often it is restarted meanwhile.
+//! `give-way` in `storePathRootDir`. That slave is called the source. The master then leads only once it has the
+//! source's whole log, however long that takes and however often it is restarted meanwhile.
 //!
 //! A master that had slaves and did not shut down gracefully goes through this phase even without
 //! `enableSlaveActingMaster`. The NameServers do not report its slaves then, but they connect to its HA port by
-//! themselves. It waits a few seconds for them.
+//! themselves. The master waits a few seconds for them.
 //!
 //! There are two reasons for this phase. While the master was down, its slave served consumers and delivered delayed
 //! messages, and the master's old offsets would repeat all of that. Also, after a power failure with ASYNC_FLUSH, a
@@ -136,6 +136,14 @@ enum Stage {
     ConsumerOffsets,
 }
 
+/// The state of the epoch that a master starts when it begins to lead. On a slave it stays `NotStarted`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NewEpoch {
+    NotStarted,
+    Starting,
+    Saved,
+}
+
 /// The state machine of one broker's pre-online phase.
 #[derive(Debug)]
 pub struct PreOnline {
@@ -147,9 +155,7 @@ pub struct PreOnline {
     slave_wait_deadline: Option<Moment>,
     /// The members from whose logs there is nothing more to fetch.
     compared_members: BTreeSet<BrokerId>,
-    /// The state of a master's new epoch: `Some(false)` while it is being started, and `Some(true)` once it is saved.
-    /// `None` before that, and always on a slave.
-    is_epoch_saved: Option<bool>,
+    new_epoch: NewEpoch,
     /// The members whose metadata and offsets have been merged.
     merged_members: BTreeSet<BrokerId>,
     /// The member that is being contacted, and how far the exchange with it has come.
@@ -180,7 +186,7 @@ impl PreOnline {
             connected_slaves: BTreeMap::new(),
             slave_wait_deadline: None,
             compared_members: BTreeSet::new(),
-            is_epoch_saved: None,
+            new_epoch: NewEpoch::NotStarted,
             merged_members: BTreeSet::new(),
             current_exchange: None,
             is_query_in_flight: false,
@@ -210,27 +216,27 @@ impl PreOnline {
         &self.compared_members
     }
 
-    /// Returns the next step. `end` is the end of the local log, and `linked` returns whether a replication link to the
-    /// given member is open.
+    /// Returns the next step. `end` is the end of the local log, and `has_link_to` returns whether a replication link
+    /// to the given member is open.
     pub fn step(
         &mut self,
         now: Moment,
         members: Option<&Members>,
         end: PhysicalOffset,
-        linked: impl Fn(BrokerId, &str) -> bool,
+        has_link_to: impl Fn(BrokerId, &str) -> bool,
     ) -> Step {
         if members.is_none() && !self.awaited.lacks_namesrv_member_list {
             return self.wait_step(None, "a NameServer to report the members of the group");
         }
-        let until = *self.slave_wait_deadline.get_or_insert(now.plus(SLAVE_WAIT_MILLIS));
-        let members = &self.prune_and_list_members(now >= until, members);
+        let slave_wait_deadline = *self.slave_wait_deadline.get_or_insert(now.plus(SLAVE_WAIT_MILLIS));
+        let members = &self.prune_and_list_members(now >= slave_wait_deadline, members);
         if let Some((member, Stage::CatchUp { target, .. })) = self.current_exchange
             && end >= target
         {
             self.mark_caught_up(member);
             self.current_exchange = None;
         }
-        let Some((member, address)) = self.next_member(members) else { return self.step_after_last_member(now, until) };
+        let Some((member, address)) = self.next_member(members) else { return self.step_after_last_member(now, slave_wait_deadline) };
         let member_name = describe_member(member, address);
         if self.is_query_in_flight {
             return self.wait_step(None, &format!("a response from {member_name}"));
@@ -246,7 +252,7 @@ impl PreOnline {
         };
         let stage =
             self.current_exchange.filter(|(current, _)| *current == member).map_or(first_stage, |(_, stage)| stage);
-        self.step_with_member(now, (member, address), stage, end, linked(member, address))
+        self.step_with_member(now, (member, address), stage, end, has_link_to(member, address))
     }
 
     /// Returns the next step of the exchange with one member.
@@ -311,7 +317,7 @@ impl PreOnline {
 
     /// Returns the members that the NameServers report, plus the slaves that connected by themselves. After
     /// `slave_wait_deadline`, a slave that no NameServer reports is dropped once an exchange with it has failed,
-    /// because it may never return. It is kept if a resync may need it.
+    /// because it may never return. The slave is kept if it is, or may become, the source of a resync.
     fn prune_and_list_members(&mut self, is_past_deadline: bool, reported: Option<&Members>) -> Members {
         let reported = reported.cloned().unwrap_or_default().0;
         if is_past_deadline && !self.is_query_in_flight {
@@ -327,8 +333,8 @@ impl PreOnline {
     }
 
     /// Counts a stalled catch-up, and gives up on the member after `STALLS_MAX` stalls unless a resync is pending. A
-    /// catch-up stalls, for example, if the member's log starts after the end of the local log. Giving up leaves the
-    /// messages that this master lacks on that member.
+    /// catch-up stalls, for example, if the member's log starts after the end of the local log. After giving up, the
+    /// master continues without the messages that only that member has.
     fn on_stall(&mut self, member: BrokerId) {
         let stalls = self.stall_counts.entry(member).or_default();
         *stalls += 1;
@@ -432,32 +438,32 @@ impl PreOnline {
 
     /// Records that the master's new epoch is on disk and that its log accepts messages.
     pub fn on_started_leading(&mut self) {
-        self.is_epoch_saved = Some(true);
+        self.new_epoch = NewEpoch::Saved;
     }
 
     /// Returns whether [`Step::Lead`] was returned and [`PreOnline::on_started_leading`] has not been called yet.
     #[must_use]
     pub fn is_about_to_lead(&self) -> bool {
-        self.is_epoch_saved == Some(false)
+        self.new_epoch == NewEpoch::Starting
     }
 
     /// Returns whether the master leads. By then it has fetched the log data that only its slaves had, so they may
     /// connect.
     #[must_use]
     pub fn is_leading(&self) -> bool {
-        self.is_epoch_saved == Some(true)
+        self.new_epoch == NewEpoch::Saved
     }
 
     /// Returns whether this is a master that is still comparing its log with those of its slaves.
     fn is_comparing_logs(&self) -> bool {
-        self.own_id == BrokerId::MASTER && self.is_epoch_saved.is_none()
+        self.own_id == BrokerId::MASTER && self.new_epoch == NewEpoch::NotStarted
     }
 
     fn step_after_last_member(&mut self, now: Moment, slave_wait_deadline: Moment) -> Step {
-        if self.own_id != BrokerId::MASTER || self.is_epoch_saved == Some(true) {
+        if self.own_id != BrokerId::MASTER || self.new_epoch == NewEpoch::Saved {
             return Step::Online;
         }
-        if self.is_epoch_saved.is_none() {
+        if self.new_epoch == NewEpoch::NotStarted {
             let SlavesFile { ids, needs_resync, source } = &self.awaited.slaves;
             match source {
                 None if *needs_resync => return self.wait_step(None, "a slave to resync the commit log from"),
@@ -473,7 +479,7 @@ impl PreOnline {
                 return self
                     .wait_step(Some(slave_wait_deadline), &format!("broker {slave}, a previous slave of this master"));
             }
-            self.is_epoch_saved = Some(false);
+            self.new_epoch = NewEpoch::Starting;
             return Step::Lead;
         }
         self.wait_step(None, "its epoch to be saved to disk")
