@@ -1,6 +1,6 @@
 //! Paths with non-ASCII letters in `.conf` files.
 //!
-//! Java reads these files as ISO-8859-1, so a path that was written in UTF-8 names a different directory there: `é`
+//! Java reads these files as ISO-8859-1, so a path that was written in UTF-8 names a different directory for Java: `é`
 //! becomes `Ã©`. mqcontainer reads UTF-8, but must find the data that a Java process left under the other name.
 
 use std::io;
@@ -17,10 +17,11 @@ use super::values::{Entry, Value, Values};
 /// closing the lock file would release this process's lock on it.
 const STORE_FILES: [&str; 3] = ["checkpoint", "abort", "config/topics.json"];
 
-/// Looks for data under both the UTF-8 and the ISO-8859-1 (Java) reading of each path in `values`. Switches to Java's
-/// reading if the data is only there, and reports an error if both directories hold data. `entries` are the lines from
-/// which the values came. `computed_default` recomputes the default of a key, because it may depend on a path that was
-/// switched.
+/// Decodes each path in `values` both as UTF-8 and as ISO-8859-1 (Java's encoding), and looks for data under both
+/// names. Switches to Java's path if the data is only there, and reports an error if both paths hold data.
+///
+/// `entries` are the lines from which the values came. `computed_default` recomputes the default of a key, because it
+/// may depend on a path that was switched.
 pub(super) fn use_java_paths_that_hold_data<'a>(
     values: &mut Values,
     entries: impl IntoIterator<Item = &'a RawEntry>,
@@ -36,12 +37,13 @@ pub(super) fn use_java_paths_that_hold_data<'a>(
         else {
             continue;
         };
-        let java_path = as_java_reads(path);
+        let java_path = decode_as_iso_8859_1(path);
+        // If the locations differ, another line has overridden this one.
         if *location != line.location || !holds_data(&line.key, &java_path, host_env) {
             continue;
         }
         if holds_data(&line.key, path, host_env) {
-            diagnostics.errors.push(both_hold_data(&line.key, location, path, &java_path));
+            diagnostics.errors.push(both_hold_data_error(&line.key, location, path, &java_path));
         } else {
             const WARNING: &str = "the path is read as ISO-8859-1, as in Java, because the data is under that name";
             diagnostics.warnings.push(location, &line.key, WARNING);
@@ -57,7 +59,7 @@ pub(super) fn use_java_paths_that_hold_data<'a>(
     }
 }
 
-fn as_java_reads(path: &Path) -> PathBuf {
+fn decode_as_iso_8859_1(path: &Path) -> PathBuf {
     path.to_string_lossy().bytes().map(char::from).collect::<String>().into()
 }
 
@@ -72,7 +74,7 @@ fn holds_data(key: &str, path: &Path, host_env: &HostEnv) -> bool {
     }
 }
 
-fn both_hold_data(key: &str, location: &SourceLocation, path: &Path, java_path: &Path) -> Error {
+fn both_hold_data_error(key: &str, location: &SourceLocation, path: &Path, java_path: &Path) -> Error {
     let what = format!(
         "{key} is {} in UTF-8 and {} as Java reads it, and both hold data: move one away, or write the intended \
          path with \\uXXXX escapes",

@@ -16,7 +16,7 @@ pub enum StartError {
          serverWorkerThreads and io_threads"
     )]
     Threads(io::Error),
-    /// A port of the container or of an embedded service could not be opened, or its TLS or audit log could not be set
+    /// A port of the container or of an embedded service could not be opened, or TLS or the audit log could not be set
     /// up.
     #[error(transparent)]
     Port(#[from] dispatch::Error),

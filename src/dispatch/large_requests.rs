@@ -15,27 +15,30 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Sleep, sleep, timeout};
 
-/// How often the first connection checks for memory that other brokers or closed connections have released.
+/// How often the connection at the head of the queue checks for memory that other brokers or closed connections have
+/// released.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(super) struct LargeRequestQueue {
     /// How long connections wait without progress before the broker counts as stalled.
     stall_timeout: Duration,
-    /// The timer for `stall_timeout`. It starts when a connection has to wait, and progress resets it. The mutex is
-    /// also the queue: it is granted in order of arrival, and its holder is the first connection.
+    /// The timer for `stall_timeout`. It starts when a connection has to wait, and progress resets it.
+    ///
+    /// The mutex also serves as the queue: tokio grants it in order of arrival, so the connection that holds it is at
+    /// the head of the queue.
     stall_timer: Mutex<Option<Pin<Box<Sleep>>>>,
     /// Whether a request with a reservation has been admitted since `stall_timer` was last cleared.
     has_progressed: AtomicBool,
-    /// Whether a connection may be waiting for `released`.
+    /// Whether a connection may be waiting for `memory_released`.
     has_waiter: AtomicBool,
-    released: Notify,
+    memory_released: Notify,
 }
 
 impl LargeRequestQueue {
     pub(super) fn new(stall_timeout: Duration) -> LargeRequestQueue {
-        let (stall_timer, has_progressed, has_waiter, released) = Default::default();
-        LargeRequestQueue { stall_timeout, stall_timer, has_progressed, has_waiter, released }
+        let (stall_timer, has_progressed, has_waiter, memory_released) = Default::default();
+        LargeRequestQueue { stall_timeout, stall_timer, has_progressed, has_waiter, memory_released }
     }
 
     /// Waits until the caller is first in the queue and `try_reserve` succeeds. Returns `None` if the broker is
@@ -54,7 +57,7 @@ impl LargeRequestQueue {
             tokio::select! {
                 biased;
                 () = stalled.as_mut() => return try_reserve(),
-                _ = timeout(RECHECK_INTERVAL, self.released.notified()) => {}
+                _ = timeout(RECHECK_INTERVAL, self.memory_released.notified()) => {}
             }
         }
     }
@@ -64,11 +67,11 @@ impl LargeRequestQueue {
         self.has_progressed.store(true, Ordering::Relaxed);
     }
 
-    /// Wakes the first connection after a request has released its memory. A wakeup that is missed only delays that
-    /// connection until its next check.
+    /// Wakes the connection at the head of the queue after a request has released its memory. A wakeup that is missed
+    /// only delays that connection until its next check.
     pub(super) fn notify_released(&self) {
         if self.has_waiter.load(Ordering::Relaxed) && self.has_waiter.swap(false, Ordering::Relaxed) {
-            self.released.notify_one();
+            self.memory_released.notify_one();
         }
     }
 }
@@ -80,7 +83,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_admitted_requests_postpone_a_stall() {
         let queue = LargeRequestQueue::new(RECHECK_INTERVAL * 100);
-        // Each reservation becomes available after 60 % of the stall timeout.
+        // Each reservation becomes available after 60 % of the stall timeout. Without progress, the timer keeps running
+        // across reservations, so it expires during the second one.
         let reserve = || {
             let mut checks = 0..60;
             queue.wait(move || checks.next().is_none().then_some(()))

@@ -1,5 +1,6 @@
-//! The I/O half of the NameServer: one task, the owner task, holds the pure state machine (`Core`), receives requests
-//! from the port's connections, and carries out the resulting effects (file writes, notifications and log lines).
+//! The I/O half of the NameServer. A single task, the owner task, holds the pure state machine (`Core`). It receives
+//! requests from the port's connections, and carries out the resulting effects: file writes, notifications and log
+//! lines.
 //!
 //! When two masters register the same broker name, the "holder" is the one that is already registered, and the
 //! "registrant" is the new one. A `ReplySlot` is the handle through which a request's response is sent, and a
@@ -88,6 +89,7 @@ impl From<&config::Namesrv> for Options {
 pub struct Handle {
     /// The request queue of the owner task.
     mailbox: Sender<QueuedRequest>,
+    /// Parses large registrations on another thread, and keeps related requests in order.
     parse_queues: Arc<ParseQueues>,
     closed: Arc<ClosedConnections>,
     counts: Arc<SharedCounts>,
@@ -186,7 +188,7 @@ pub async fn start_with_credentials(
         effective_config: config_sender,
         notifier: push::start(new_client(), &tasks, &task_name),
         client: new_client(),
-        pending_checks: 0,
+        running_duplicate_checks: 0,
         check_sender,
         finished_checks,
         awaiting_write: Vec::new(),
@@ -297,8 +299,8 @@ struct NameServerTask {
     core: Core,
     env: Env,
     pool_share: PoolShare,
-    /// Runs the steps that visit many topics. Route queries wait for each step, so a step must not queue behind other
-    /// work in the process's shared compute pool.
+    /// Runs operations that visit many topics (see `run_step`). Route queries wait meanwhile, so the NameServer has its
+    /// own pool, in which these operations do not queue behind the process's other work.
     compute_pool: ComputePool,
     files: Arc<Files>,
     requests: Receiver<QueuedRequest>,
@@ -309,8 +311,8 @@ struct NameServerTask {
     notifier: BrokerNotifier,
     /// The client that queries two conflicting masters.
     client: Client,
-    /// The number of duplicate-master checks in progress.
-    pending_checks: usize,
+    running_duplicate_checks: usize,
+    /// The channel through which the duplicate-master checks return their decisions.
     check_sender: Sender<DuplicateCheck>,
     finished_checks: Receiver<DuplicateCheck>,
     /// The timer of the scan for brokers whose heartbeat has timed out.
@@ -335,7 +337,7 @@ impl NameServerTask {
                 _ = self.scan_timer.tick() => self = self.on_scan_due().await,
                 Some(check) = self.finished_checks.recv() => {
                     let topic_count = self.core.topics_visited_by(&check.queued.request);
-                    self = self.step(topic_count, |task| task.finish_duplicate_check(check)).await;
+                    self = self.run_step(topic_count, |task| task.finish_duplicate_check(check)).await;
                 }
                 received = self.requests.recv() => match received {
                     Some(received) => self = self.handle_batch(received).await,
@@ -352,9 +354,9 @@ impl NameServerTask {
         }
     }
 
-    /// Runs `step`, which visits `topic_count` topics. For a long step, the task's state moves to another thread and
-    /// back, so that the runtime's thread can serve the brokers of this process meanwhile.
-    async fn step(mut self, topic_count: usize, step: impl FnOnce(&mut Self) + Send + 'static) -> NameServerTask {
+    /// Runs `step`, which visits `topic_count` topics. If these are more than `INLINE_ITEMS_MAX`, the task's state
+    /// moves to another thread and back, so that the runtime's thread can serve the brokers of this process meanwhile.
+    async fn run_step(mut self, topic_count: usize, step: impl FnOnce(&mut Self) + Send + 'static) -> NameServerTask {
         if topic_count <= INLINE_ITEMS_MAX {
             step(&mut self);
             return self;
@@ -372,13 +374,13 @@ impl NameServerTask {
         for _ in 0..BATCH_MAX {
             let Some(queued) = first.take().or_else(|| self.requests.try_recv().ok()) else { break };
             let topic_count = self.core.topics_visited_by(&queued.request);
-            self = self.step(topic_count, |task| task.handle(queued)).await;
+            self = self.run_step(topic_count, |task| task.check_conflict_or_process(queued)).await;
         }
         self
     }
 
     /// Processes a request. A registration that conflicts with a registered master is checked first.
-    fn handle(&mut self, queued: QueuedRequest) {
+    fn check_conflict_or_process(&mut self, queued: QueuedRequest) {
         let (table, connection) = (self.core.table(), queued.connection.id());
         let existing_master =
             registration(&queued).and_then(|registration| table.conflicting_master(registration, connection));
@@ -390,11 +392,11 @@ impl NameServerTask {
 
     /// Queries two masters with the same name in a separate task, so that other requests are not delayed.
     fn check_duplicate_master(&mut self, queued: QueuedRequest, holder: String) {
-        if self.pending_checks >= DUPLICATE_CHECKS_MAX {
+        if self.running_duplicate_checks >= DUPLICATE_CHECKS_MAX {
             return queued.reply.respond(error_response(&Error::Busy { limit: DUPLICATE_CHECKS_MAX }));
         }
         let Some(address) = registration(&queued).map(|registration| registration.address.clone()) else { return };
-        self.pending_checks += 1;
+        self.running_duplicate_checks += 1;
         let (client, check_sender) = (self.client.clone(), self.check_sender.clone());
         let task = async move {
             let decision = duplicate_master::resolve(&client, &address, &holder).await;
@@ -406,12 +408,12 @@ impl NameServerTask {
 
     /// Accepts or rejects a conflicting registration, now that both masters have been queried.
     fn finish_duplicate_check(&mut self, DuplicateCheck { queued, holder, decision }: DuplicateCheck) {
-        self.pending_checks -= 1;
+        self.running_duplicate_checks -= 1;
         let Some(registrant) = registration(&queued) else { return };
         match self.core.table().conflicting_master(registrant, queued.connection.id()).map(str::to_owned) {
             None => return self.process(queued),
             // A third master has registered meanwhile, so check again.
-            Some(other) if other != holder => return self.handle(queued),
+            Some(other) if other != holder => return self.check_conflict_or_process(queued),
             Some(_) => {}
         }
         let (name, address) = (registrant.name.clone(), registrant.address.clone());
@@ -427,7 +429,8 @@ impl NameServerTask {
                     second = holder,
                     "two live masters have the same broker name; routing to the one that {reason}"
                 );
-                // Notifying the displaced master makes it register again; the refusal then tells it why it lost.
+                // The notification makes the displaced master register again. That registration is refused with the
+                // reason why the master was displaced.
                 self.notifier.push(MinBrokerChanged {
                     to: vec![holder],
                     name,
@@ -498,13 +501,13 @@ impl NameServerTask {
         let closed = std::mem::take(&mut *self.closed.connections.lock().unwrap_or_else(PoisonError::into_inner));
         let table = self.core.table();
         let topic_count = if table.has_broker_on(&closed) { table.topic_count() } else { 0 };
-        self.step(topic_count, |task| task.remove_brokers_on(closed)).await
+        self.run_step(topic_count, |task| task.remove_brokers_on(closed)).await
     }
 
     async fn on_scan_due(self) -> NameServerTask {
         let (table, now) = (self.core.table(), self.env.clock.monotonic());
         let topic_count = if table.next_expiry().is_some_and(|expiry| expiry < now) { table.topic_count() } else { 0 };
-        self.step(topic_count, move |task| task.remove_expired_brokers(now)).await
+        self.run_step(topic_count, move |task| task.remove_expired_brokers(now)).await
     }
 
     fn remove_brokers_on(&mut self, closed: Vec<ConnectionId>) {
@@ -523,8 +526,8 @@ impl NameServerTask {
     }
 
     fn apply_effects(&mut self, effects: Effects) {
-        for note in effects.log_lines {
-            tracing::info!("{note}");
+        for line in effects.log_lines {
+            tracing::info!("{line}");
         }
         for notification in effects.notifications {
             self.notifier.push(notification);
@@ -538,8 +541,8 @@ impl NameServerTask {
         }
     }
 
-    /// Starts one write of a file's latest content for all responses that wait for it. Other files are written
-    /// afterwards.
+    /// Starts writing the file that the oldest pending response waits for. The write has the file's latest content, so
+    /// it serves all responses that wait for that file. Other files are written afterwards.
     fn begin_write(&mut self) {
         let Some(file) = self.awaiting_write.first().map(|waiting| waiting.file) else { return };
         let (waiting, others) =

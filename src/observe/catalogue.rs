@@ -406,8 +406,8 @@ pub fn document() -> String {
             Scope::Process => "process",
         };
         let (name, kind, labels) = (family.name, family.kind.as_str(), family.labels.join(", "));
-        let wrote = writeln!(markdown, "| {name} | {kind} | {scope} | {labels} | {} |", family.help);
-        debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+        let write_result = writeln!(markdown, "| {name} | {kind} | {scope} | {labels} | {} |", family.help);
+        debug_assert!(write_result.is_ok(), "writing into a String does not fail");
     }
     markdown
 }
@@ -435,9 +435,9 @@ mod tests {
             // suffix, and the series would have the wrong name.
             let has_suffix = ["bucket", "sum", "count"].iter().any(|suffix| family.name.ends_with(suffix));
             assert!(family.kind != Kind::Histogram || !has_suffix, "{}", family.name);
-            let colliding =
+            let repeated_base_labels =
                 family.labels.iter().filter(|label| family.scope != Scope::Process && BASE_LABELS.contains(label));
-            assert_eq!(colliding.count(), 0, "{}", family.name);
+            assert_eq!(repeated_base_labels.count(), 0, "{}", family.name);
         }
     }
 }

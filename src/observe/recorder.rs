@@ -1,6 +1,8 @@
-//! Recording of metrics through the `metrics` crate: builds series keys from the list of all metrics (`catalogue.rs`),
-//! and holds a container's long-lived recorder. A family is all series with one metric name. A recorder stores series;
-//! "the exporter" is `metrics-exporter-prometheus`, which provides the recorder used here.
+//! Recording of metrics through the `metrics` crate. This module builds series keys from the list of all metrics
+//! (`catalogue.rs`), and holds a container's long-lived recorder.
+//!
+//! A family is all series with one metric name, and a recorder stores series. "The exporter" is the crate
+//! `metrics-exporter-prometheus`, which provides the recorder used here.
 //!
 //! No recorder is installed globally, so several containers can share a process with each other and with an application
 //! that has its own metrics.
@@ -27,13 +29,13 @@ pub(super) fn label(name: &'static str, value: SharedString) -> Label {
     if value.contains('\\') { Label::new(name, value.replace('\\', "\\\\")) } else { Label::new(name, value) }
 }
 
-/// Returns the key of one series: the `base` labels, which identify a broker or port and are empty for the process,
-/// followed by the family's own labels with these values.
+/// Returns the key of one series. Its labels are `base`, followed by the family's own labels with the given `values`.
+/// The `base` labels identify a broker or port, and are empty for a process-wide metric.
 pub(super) fn key(family: &Family, base: &[Label], values: impl ExactSizeIterator<Item = SharedString>) -> Key {
     debug_assert_eq!(family.labels.len(), values.len(), "labels of {}", family.name);
     debug_assert_eq!(family.scope == Scope::Process, base.is_empty(), "base labels of {}", family.name);
-    let own = family.labels.iter().zip(values).map(|(name, value)| label(name, value));
-    Key::from_parts(family.name, base.iter().cloned().chain(own).collect::<Vec<_>>())
+    let family_labels = family.labels.iter().zip(values).map(|(name, value)| label(name, value));
+    Key::from_parts(family.name, base.iter().cloned().chain(family_labels).collect::<Vec<_>>())
 }
 
 /// Gives the recorder the family's help text.
@@ -84,8 +86,8 @@ impl ProcessMetrics {
             tokio::time::sleep(UPKEEP_INTERVAL).await;
             // The first use builds the recorder, whose clock calibration busy-waits, so it runs on the I/O pool. If the
             // pool is full, `recorder.handle()` below calibrates in this task instead.
-            let first_use = Arc::clone(&recorder);
-            let _pool_result = pool.share(1, 1).run(move || drop(first_use.handle())).await;
+            let recorder_to_build = Arc::clone(&recorder);
+            let _pool_result = pool.share(1, 1).run(move || drop(recorder_to_build.handle())).await;
             let handle = recorder.handle();
             loop {
                 handle.run_upkeep();

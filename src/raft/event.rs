@@ -85,8 +85,10 @@ pub enum Event {
         end: PhysicalOffset,
     },
     /// On a leader: `member` has the leader's log below `end`, written or fsynced as its flush mode requires (Raft's
-    /// `matchIndex[member]`). On a follower, with itself as `member`: replication has truncated any divergent tail, and
-    /// the local log matches the leader's up to `end`.
+    /// `matchIndex[member]`).
+    ///
+    /// On a follower: `member` is the follower itself. Replication has truncated any divergent tail, and the local log
+    /// matches the leader's up to `end`.
     ///
     /// A leader keeps the largest `end` that a member reports in the term. `end` must be a record boundary, because a
     /// member that restarts discards a partial record and would then have less than it reported.
@@ -122,10 +124,13 @@ pub enum Event {
         /// Where the leader's log begins.
         leader_start: PhysicalOffset,
     },
-    /// The local log is durable, as its flush mode defines it, up to `end`. A leader counts only reports made after its
-    /// [`Action::Lead`], so the first one must accompany [`Event::TermOpened`] even if the offset has not changed. A
-    /// follower uses these reports only if it may have lost data that it had acknowledged: they tell it when it has
-    /// caught up again.
+    /// The local log is durable, as its flush mode defines it, up to `end`.
+    ///
+    /// A leader counts only the `Durable` events that follow its [`Action::Lead`]. The caller must therefore send one
+    /// together with [`Event::TermOpened`], even if the offset has not changed.
+    ///
+    /// A follower needs these events only if it may have lost data that it had acknowledged. They then show when the
+    /// follower has caught up again.
     Durable {
         /// The durable offset.
         end: PhysicalOffset,

@@ -29,8 +29,8 @@ impl Raft {
         if term > self.hard_state.term {
             self.adopt_term(now, term);
         }
-        // Raft elects one leader per term, so a second one must belong to another group that has the same name. Ignore
-        // it, so that it cannot take this member away from its own group.
+        // Raft elects one leader per term, so a second leader must belong to another group that has the same name.
+        // Ignore its heartbeats, so that this member keeps following its own group's leader.
         let is_second_leader =
             matches!(self.state, State::Leader(_)) || self.leader.is_some_and(|leader| leader != from);
         if is_second_leader {
@@ -50,9 +50,11 @@ impl Raft {
             (self.hard_state.term, self.hard_state.membership.id, self.has_disk_space);
         if self.saved_hard_state.term == term && self.saved_hard_state != self.hard_state {
             // The term is on disk, but another change is still being saved. Respond at once with the saved membership,
-            // or the leader could step down while it waits for a slow disk. This early response claims that the disk is
-            // full (`has_room: false`), so that the leader does not transfer leadership to this member during the
-            // write. The second response, below, reports the real value once the write has finished.
+            // or the leader could step down while it waits for this member's slow disk.
+            //
+            // This early response claims that the disk is full (`has_room: false`), so that the leader does not
+            // transfer leadership to this member during the write. The second response, below, reports the real value
+            // once the write has finished.
             self.send(
                 to,
                 Message::HeartbeatAnswer {
@@ -85,8 +87,8 @@ impl Raft {
         self.election_at = self.election_at.min(now.plus(wait));
     }
 
-    /// Handles [`Message::TakeOver`]: the leader has stopped writing for the rest of its term and has waited for this
-    /// member to catch up.
+    /// Handles [`Message::TakeOver`], with which the leader asks this member to start an election at once. The leader
+    /// has stopped writing for the rest of its term and has waited for this member to catch up.
     pub(super) fn on_take_over(&mut self, now: Moment, from: MemberId, term: Term, log: LogEnd) {
         let is_saved = self.hard_state == self.saved_hard_state;
         let is_from_leader =

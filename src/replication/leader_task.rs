@@ -1,8 +1,9 @@
 //! The leader's replication task: accepts followers, sends them the log, and reports their offsets to the broker.
 //!
-//! Leader and follower mean master and slave in any HA mode. A session is the leader's side of one link. The hello is a
-//! follower's handshake, and the welcome is the leader's response. `Dialect` is the wire protocol: Java's, or
-//! mqcontainer's (`Ours`, also called native). `auto_switch` is Java's protocol in Controller mode (AutoSwitchHA).
+//! Leader and follower mean master and slave in any HA mode. A link is the connection to one follower, and a session is
+//! the leader's side of it. A report is the message in which a follower states up to which offset it has the log. The
+//! hello is a follower's handshake, and the welcome is the leader's response. `Dialect` is the wire protocol: Java's,
+//! or mqcontainer's (`Ours`, also called native). `auto_switch` is Java's protocol in Controller mode (AutoSwitchHA).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -164,8 +165,8 @@ impl LeaderTask {
     /// unauthenticated peers cannot use up the sessions. `handshakes` limits the number and duration of these attempts.
     async fn authenticate(self: Arc<Self>, stream: Stream, handshakes: Arc<Handshakes>) {
         let (remote, security) = (stream.remote(), &self.security);
-        let admitted = async { security.admit(security.accept(stream).await?, LinkKind::Replication).await };
-        match handshakes.run(remote.ip(), admitted).await {
+        let handshake = async { security.admit(security.accept(stream).await?, LinkKind::Replication).await };
+        match handshakes.run(remote.ip(), handshake).await {
             Ok(stream) => {
                 if let Ok(permit) = self.connection_limit.admit(&self.broker_label, Some(remote)) {
                     self.on_accepted(AcceptedConnection { stream, permit });
@@ -184,19 +185,19 @@ impl LeaderTask {
         }
     }
 
-    /// Returns whether new connections may start a handshake. A master that is configured rather than elected, and so
-    /// has no term, always allows it, because it learns of its slaves from their hellos before it starts replicating to
-    /// them. A DLedger member that is not the leader has no use for a follower's hello.
+    /// Returns whether new connections may start a handshake. A master whose role comes from the configuration has no
+    /// term. It always allows handshakes, because it must learn of its slaves from their hellos before it starts
+    /// replicating to them. A DLedger member that is not the leader has no use for a follower's hello.
     fn accepts_connections(&self) -> bool {
         let log = self.log_state.borrow();
         log.accepts_followers || log.term.is_none()
     }
 
-    fn spawn_session(self: &Arc<Self>, permit: Permit, serving: impl Future<Output = ()> + Send + 'static) {
+    fn spawn_session(self: &Arc<Self>, permit: Permit, session: impl Future<Output = ()> + Send + 'static) {
         let leader = Arc::clone(self);
         drop(self.env.tasks.spawn(TaskKind::Replication, &self.broker_label, async move {
             tokio::select! {
-                () = serving => {}
+                () = session => {}
                 () = leader.env.tasks.cancelled() => {}
             }
             drop(permit);
@@ -213,34 +214,34 @@ impl LeaderTask {
             return self.serve_auto_switch(stream, idle_timeout).await;
         }
         let (mut reader, mut writer) = stream.into_split();
-        let hello_kind = match tokio::time::timeout(idle_timeout, tcp::read_hello(&mut reader)).await {
-            Ok(Ok(hello_kind)) => hello_kind,
-            Ok(Err(error)) => return self.reject(remote, &error),
+        let follower_hello = match tokio::time::timeout(idle_timeout, tcp::read_hello(&mut reader)).await {
+            Ok(Ok(follower_hello)) => follower_hello,
+            Ok(Err(error)) => return self.log_rejection(remote, &error),
             Err(_) => {
-                return self.reject(remote, &LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis });
+                return self.log_rejection(remote, &LinkCloseReason::IdleTimeout { millis: self.options.idle_timeout_millis });
             }
         };
-        let (dialect, replica, term, first_report) = match hello_kind {
+        let (dialect, replica, term, first_report) = match follower_hello {
             FollowerHello::Java(_) if !self.log_state.borrow().accepts_followers => {
-                return self.reject(remote, &LinkCloseReason::TermMismatch { link_term: None, current_term: None });
+                return self.log_rejection(remote, &LinkCloseReason::TermMismatch { link_term: None, current_term: None });
             }
             FollowerHello::Java(report) => (Dialect::Java, Replica::Host(remote.ip()), None, Some(report)),
             FollowerHello::Native(hello) | FollowerHello::Learner(hello) => {
-                self.report_hello(hello, remote.ip()).await;
+                self.forward_hello_to_broker(hello, remote.ip()).await;
                 let welcome = match self.build_welcome(hello) {
                     Ok(welcome) => welcome.encode(),
-                    Err(reason) => return self.reject(remote, &reason),
+                    Err(reason) => return self.log_rejection(remote, &reason),
                 };
-                let sent = async {
+                let send_welcome = async {
                     writer.write_all(&welcome).await?;
                     writer.flush().await
                 };
-                if let Err(error) = sent.await {
-                    return self.reject(remote, &error);
+                if let Err(error) = send_welcome.await {
+                    return self.log_rejection(remote, &error);
                 }
-                let replica =
-                    if hello_kind == FollowerHello::Native(hello) { Replica::Broker } else { Replica::Learner };
-                (Dialect::Ours, replica(hello.broker), hello.term, None)
+                let replica_with_id =
+                    if follower_hello == FollowerHello::Native(hello) { Replica::Broker } else { Replica::Learner };
+                (Dialect::Ours, replica_with_id(hello.broker), hello.term, None)
             }
         };
         let reports = ReportSource::Tcp(tcp::ReportSource::new(reader, dialect));
@@ -252,11 +253,11 @@ impl LeaderTask {
         let (remote, (reader, writer)) = (stream.remote(), stream.into_split());
         let opened = tokio::time::timeout(idle_timeout, auto_switch::ReportSource::open(reader)).await;
         let Ok(Ok((SlaveFrame::Hello { broker, from_last_file, is_learner }, reports))) = opened else {
-            return self.reject(remote, &"expected the handshake of a broker with enableControllerMode");
+            return self.log_rejection(remote, &"expected the handshake of a broker with enableControllerMode");
         };
         let log = self.log_state.borrow().clone();
         if !log.accepts_followers {
-            return self.reject(remote, &LinkCloseReason::TermMismatch { link_term: log.term, current_term: log.term });
+            return self.log_rejection(remote, &LinkCloseReason::TermMismatch { link_term: log.term, current_term: log.term });
         }
         let replica = if is_learner { Replica::Learner(broker) } else { Replica::Broker(broker) };
         // `from_last_file` asks for Java's behaviour, in which an empty slave receives only the newest file. On this
@@ -269,7 +270,7 @@ impl LeaderTask {
 
     async fn serve_local(self: Arc<Self>, connect_request: local::ConnectRequest) {
         let term = connect_request.hello.term;
-        self.report_hello(connect_request.hello, self.request_address.ip()).await;
+        self.forward_hello_to_broker(connect_request.hello, self.request_address.ip()).await;
         let welcome = match self.build_welcome(connect_request.hello) {
             Ok(welcome) => welcome,
             Err(reason) => {
@@ -277,8 +278,8 @@ impl LeaderTask {
                 return;
             }
         };
-        let ((frames, reports), (source, sink)) = local::link();
-        let accepted = local::AcceptedLink { welcome, frames: source, reports: sink };
+        let ((frames, reports), (follower_frames, follower_reports)) = local::link();
+        let accepted = local::AcceptedLink { welcome, frames: follower_frames, reports: follower_reports };
         if connect_request.reply.send(accepted).is_err() {
             return;
         }
@@ -295,7 +296,7 @@ impl LeaderTask {
 
     /// Passes a slave's hello to the broker in plain master-slave mode, where hellos carry no term. A starting master
     /// may be waiting to hear from its slaves before it goes online.
-    async fn report_hello(&self, hello: Hello, host: IpAddr) {
+    async fn forward_hello_to_broker(&self, hello: Hello, host: IpAddr) {
         if hello.term.is_none() {
             let address = (hello.port > 0).then(|| SocketAddr::new(host, hello.port).to_string());
             let event = LinkEvent::SlaveConnected { slave: hello.broker, address, end: hello.end };
@@ -304,7 +305,7 @@ impl LeaderTask {
         }
     }
 
-    fn reject(&self, remote: SocketAddr, reason: &dyn std::fmt::Display) {
+    fn log_rejection(&self, remote: SocketAddr, reason: &dyn std::fmt::Display) {
         match self.log_state.borrow().accepts_followers {
             true => {
                 tracing::warn!(broker = %self.broker_label, %remote, %reason, "closed a connection that did not complete a slave's handshake")
@@ -374,7 +375,7 @@ impl LeaderTask {
     }
 
     /// Reads up to `max` bytes of the log. Returns `None` if they have been deleted.
-    async fn read(&self, at: PhysicalOffset, max: usize) -> Result<Option<Bytes>, DisconnectReason> {
+    async fn read_log(&self, at: PhysicalOffset, max: usize) -> Result<Option<Bytes>, DisconnectReason> {
         match self.view.read_log_bytes(at, max, ReadMode::CacheOnly) {
             Ok(bytes) => return Ok(bytes),
             Err(ReadError::WouldBlock) => {}
@@ -394,7 +395,7 @@ impl LeaderTask {
 struct ActiveSession<'a> {
     leader: &'a Arc<LeaderTask>,
     id: SessionId,
-    /// The follower's identity, its address (`None` in this process), and the term of the link.
+    /// The follower's identity, its address (`None` if the follower runs in this process), and the term of the link.
     peer: (Replica, Option<SocketAddr>, Option<Term>),
     sender: Sender,
     traffic: Arc<Traffic>,
@@ -444,9 +445,9 @@ impl ActiveSession<'_> {
     /// Reads the next frame from the log and queues it for sending.
     async fn queue_frame(&mut self, now: Moment, step: Step, frames: &mut FrameSink) -> Result<(), DisconnectReason> {
         let (epoch, at, body) = match step {
-            Step::Send { epoch, at, max } => match self.leader.read(at, max).await? {
+            Step::Send { epoch, at, max } => match self.leader.read_log(at, max).await? {
                 Some(body) => (epoch, at, body),
-                // Retention has just deleted these bytes. The next step reports the error.
+                // Retention has just deleted these bytes. The next call of `Sender::step` reports the error.
                 None => return Ok(()),
             },
             Step::Heartbeat { epoch, at } => (epoch, at, Bytes::new()),

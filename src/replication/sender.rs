@@ -46,7 +46,8 @@ pub struct LogState {
     pub min_offset: PhysicalOffset,
     /// End offset of the written bytes.
     pub end: PhysicalOffset,
-    /// Offset up to which a follower may acknowledge: the written end or, with SYNC_FLUSH, the flushed end.
+    /// Offset up to which this broker may acknowledge data when it is a follower: the written end or, with SYNC_FLUSH,
+    /// the flushed end.
     pub durable: PhysicalOffset,
     /// Size of one commit log file in bytes.
     pub segment_bytes: i64,
@@ -283,27 +284,27 @@ impl Sender {
         }
     }
 
-    fn start_offset(&self, end: PhysicalOffset, log: &LogState) -> Result<PhysicalOffset, LinkCloseReason> {
-        if end.0 == 0 {
+    fn start_offset(&self, follower_end: PhysicalOffset, log: &LogState) -> Result<PhysicalOffset, LinkCloseReason> {
+        if follower_end.0 == 0 {
             // As in Java, an empty Java slave gets only the newest file. An empty mqcontainer slave gets the whole log.
             return Ok(match self.dialect {
                 Dialect::Java => PhysicalOffset(log.end.0 - log.end.0 % log.segment_bytes).max(log.min_offset),
                 Dialect::Ours => log.min_offset,
             });
         }
-        if end > log.end || end.0 < 0 {
-            return Err(LinkCloseReason::FollowerAhead { follower: end, leader: log.end });
+        if follower_end > log.end || follower_end.0 < 0 {
+            return Err(LinkCloseReason::FollowerAhead { follower: follower_end, leader: log.end });
         }
-        // The bytes that the follower needs next have been deleted. On a link with a term, the follower is not
-        // rejected: the first frame's offset tells it where to resync from. A follower running an older release closes
-        // the link instead.
-        if end < log.min_offset && self.term.is_some() {
+        // The bytes that the follower needs next have been deleted. In DLedger and Controller mode, where links have a
+        // term, the follower is not rejected: the first frame's offset tells it where to resync from. A follower
+        // running an older release closes the link instead.
+        if follower_end < log.min_offset && self.term.is_some() {
             return Ok(log.min_offset);
         }
-        if end < log.min_offset {
-            return Err(LinkCloseReason::FollowerTooFarBehind { follower: end, first: log.min_offset });
+        if follower_end < log.min_offset {
+            return Err(LinkCloseReason::FollowerTooFarBehind { follower: follower_end, first: log.min_offset });
         }
-        Ok(end)
+        Ok(follower_end)
     }
 
     /// Returns the sender's next action.
@@ -328,18 +329,18 @@ impl Sender {
             return Err(LinkCloseReason::FollowerAhead { follower: next, leader: log.end });
         }
         let epoch = log.epochs.number_at(next).unwrap_or(0);
-        let allowed = self.remaining_rate_budget(now);
-        if next < log.end && allowed > 0 {
+        let allowed_bytes = self.remaining_rate_budget(now);
+        if next < log.end && allowed_bytes > 0 {
             let epoch_end = log.epochs.epoch_end_at(next).unwrap_or(log.end).min(log.end);
             let file_end = next.0 - next.0 % log.segment_bytes + log.segment_bytes;
-            let available = usize::try_from(epoch_end.0.min(file_end) - next.0).unwrap_or(0);
-            return Ok(Step::Send { epoch, at: next, max: available.min(allowed).min(self.options.batch_bytes) });
+            let available_bytes = usize::try_from(epoch_end.0.min(file_end) - next.0).unwrap_or(0);
+            return Ok(Step::Send { epoch, at: next, max: available_bytes.min(allowed_bytes).min(self.options.batch_bytes) });
         }
-        let heartbeat = self.last_sent.plus(self.options.heartbeat_millis);
-        if now >= heartbeat || now < self.last_sent {
+        let heartbeat_at = self.last_sent.plus(self.options.heartbeat_millis);
+        if now >= heartbeat_at || now < self.last_sent {
             return Ok(Step::Heartbeat { epoch, at: next });
         }
-        let mut until = heartbeat.min(deadline);
+        let mut until = heartbeat_at.min(deadline);
         if self.pending_confirm_offset(log).is_some() {
             until = until.min(self.last_confirm_update.1.plus(CONFIRM_INTERVAL_MILLIS));
         }
@@ -394,10 +395,10 @@ mod tests {
         request_port: 10_921,
     };
 
-    fn log(first: i64, end: i64) -> LogState {
+    fn log(min_offset: i64, end: i64) -> LogState {
         let epoch = |number, start| Epoch { number, start: PhysicalOffset(start) };
         LogState {
-            min_offset: PhysicalOffset(first),
+            min_offset: PhysicalOffset(min_offset),
             end: PhysicalOffset(end),
             durable: PhysicalOffset(end),
             segment_bytes: 1_000,

@@ -150,7 +150,7 @@ pub(super) enum WorkResult {
 
 /// The result of `WriteTails`. After a failure, the unwritten data stays in memory.
 pub(super) struct TailsWritten {
-    /// Number of queue entries that have left memory.
+    /// Number of queue entries that were written and removed from memory.
     pub(super) unit_count: usize,
     /// Files that were written but not yet fsynced.
     pub(super) files: Vec<QueueFile>,
@@ -285,7 +285,7 @@ impl WriteTails {
     }
 }
 
-/// Writes the selected tails. The written entries are also freed here, because doing that for forty thousand queues
+/// Writes the selected tails and frees their memory. The job frees it, because doing so for tens of thousands of queues
 /// would stall the task that owns the store.
 fn write_queues(
     shared: &Shared,
@@ -324,15 +324,15 @@ impl CheckpointWork {
         disk: &dyn Disk,
         index: Option<&index::IndexWriteResult>,
     ) -> Result<Checkpoint, Error> {
-        let id = |written: &QueueFile| (written.queue.serial, written.file.file_start);
+        let file_id = |queue_file: &QueueFile| (queue_file.queue.serial, queue_file.file.file_start);
         shared.persist_deletions(disk)?;
         for queue in &self.queues_to_trim {
             shared.queues.erase_stale_entries(disk, queue)?;
         }
-        self.queue_files.retain(|written| written.queue.uses_file(written.file.file_start));
+        self.queue_files.retain(|queue_file| queue_file.queue.uses_file(queue_file.file.file_start));
         // Among duplicates of a file, sort the one marked as new first so that it survives `dedup_by_key`.
-        self.queue_files.sort_by_key(|written| (id(written), !written.file.is_new));
-        self.queue_files.dedup_by_key(|written| id(written));
+        self.queue_files.sort_by_key(|queue_file| (file_id(queue_file), !queue_file.file.is_new));
+        self.queue_files.dedup_by_key(|queue_file| file_id(queue_file));
         self.index_files.sort();
         self.index_files.dedup();
         if self.queue_files.len() > INDIVIDUAL_FSYNCS_MAX {
@@ -351,11 +351,11 @@ impl CheckpointWork {
 
     fn sync_files(&self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
         let mut dirs: Vec<PathBuf> = Vec::new();
-        for written in &self.queue_files {
-            shared.queues.sync(&written.queue, written.file.file_start)?;
-            if written.file.is_new {
+        for queue_file in &self.queue_files {
+            shared.queues.sync(&queue_file.queue, queue_file.file.file_start)?;
+            if queue_file.file.is_new {
                 // The queue directory, the topic directory and `consumequeue` itself may be new as well.
-                dirs.extend(shared.queues.queue_dir(&written.queue).ancestors().take(3).map(PathBuf::from));
+                dirs.extend(shared.queues.queue_dir(&queue_file.queue).ancestors().take(3).map(PathBuf::from));
             }
         }
         for name in &self.index_files {
@@ -391,17 +391,17 @@ fn delete_segments(
     deleted_count: &mut usize,
 ) -> Result<(), Error> {
     let all_queues = shared.queues.all();
-    let affected: Vec<_> = all_queues.iter().filter(|queue| queue.needs_new_min(log_start)).collect();
+    let affected_queues: Vec<_> = all_queues.iter().filter(|queue| queue.needs_new_min(log_start)).collect();
     // An error in advancing the min offsets is returned only after the log files are deleted, because an unreadable
     // queue must not keep the disk full.
     let advance_result =
-        affected.iter().map(|queue| shared.queues.advance_min(queue, log_start)).fold(Ok(()), Result::and);
+        affected_queues.iter().map(|queue| shared.queues.advance_min(queue, log_start)).fold(Ok(()), Result::and);
     shared.queues.ends_file.mark_expired_for_save(&all_queues);
     let (store, dir) = (&shared.options.store, &shared.options.store.commit_log);
-    // The reserve file holds back disk space for emergencies. The save of the max offsets may use that space only if
-    // these log files are on the same disk, so that deleting them frees the space to recreate the reserve.
-    let is_one_disk = disk.device(dir).ok() == disk.device(&store.root).ok();
-    shared.queues.ends_file.save_expired(disk, &shared.queues, is_one_disk.then(|| store.reserve()).as_deref());
+    // The reserve file holds back disk space for emergencies. Saving the max offsets may use that space only if the log
+    // files are on the same disk as the reserve. Deleting the log files then frees the space to recreate the reserve.
+    let is_log_on_reserve_disk = disk.device(dir).ok() == disk.device(&store.root).ok();
+    shared.queues.ends_file.save_expired(disk, &shared.queues, is_log_on_reserve_disk.then(|| store.reserve()).as_deref());
     for base in segments {
         let path = shared.log.path_of(*base);
         disk.remove(&path).map_err(Error::io("delete", &path))?;
@@ -413,7 +413,7 @@ fn delete_segments(
     // Try again to save the max offsets, in case the first attempt failed for lack of space.
     shared.queues.ends_file.save_expired(disk, &shared.queues, None);
     advance_result?;
-    affected.iter().try_for_each(|queue| shared.queues.delete_expired(disk, queue))?;
+    affected_queues.iter().try_for_each(|queue| shared.queues.delete_expired(disk, queue))?;
     shared.index.delete_before(disk, log_start)
 }
 
@@ -426,9 +426,11 @@ fn clean_queues(shared: &Shared, disk: &dyn Disk, log_start: PhysicalOffset) -> 
     shared.index.delete_before(disk, log_start)
 }
 
-/// Deletes the queue files of topics. Two steps come first, in case of a crash. The deletions are saved, so that
-/// recovery does not restore the queues. The checkpoint's sum of max offsets is cleared, because recovery compares it
-/// with the queues on disk, and would mistake the missing queues for data loss and rebuild all queues.
+/// Deletes the queue files of topics.
+///
+/// To be safe against a crash, this function first saves the deletions, so that recovery does not restore the queues.
+/// It also clears the checkpoint's sum of max offsets. Recovery compares that sum with the queues on disk, and would
+/// otherwise mistake the missing queues for data loss and rebuild all queues.
 pub(super) fn delete_topics(
     shared: &Shared,
     disk: &dyn Disk,
@@ -436,13 +438,13 @@ pub(super) fn delete_topics(
     checkpoint: &mut Checkpoint,
 ) -> Result<(), Error> {
     let (store, dir) = (&shared.options.store, &shared.options.store.consume_queue());
-    let saved = shared.persist_deletions(disk);
-    let saved = saved.and_then(|()| checkpoint.clear_max_offset_sum(disk, &store.checkpoint()));
+    let save_result = shared.persist_deletions(disk);
+    let save_result = save_result.and_then(|()| checkpoint.clear_max_offset_sum(disk, &store.checkpoint()));
     // Process every topic even after a failure. A skipped topic would stay marked as pending deletion, which excludes
     // its queues from checkpoints.
-    let deleted = topics.iter().map(|topic| shared.queues.delete_files(disk, topic)).fold(Ok(()), Result::and);
+    let delete_result = topics.iter().map(|topic| shared.queues.delete_files(disk, topic)).fold(Ok(()), Result::and);
     shared.queues.close_removed_files();
-    saved.and(deleted)?;
+    save_result.and(delete_result)?;
     disk.sync_dir(dir).map_err(Error::io("sync", dir))
 }
 

@@ -14,14 +14,14 @@ pub(super) struct AddressPattern {
 
 impl AddressPattern {
     pub(super) fn parse(text: &str) -> Option<AddressPattern> {
-        let single = |text: &str| text.trim().parse::<IpAddr>().ok().map(|ip| ip.to_canonical()..=ip.to_canonical());
+        let parse_single_address = |text: &str| text.trim().parse::<IpAddr>().ok().map(|ip| ip.to_canonical()..=ip.to_canonical());
         let ranges = if matches!(text, "*" | "*.*.*.*" | "*:*:*:*:*:*:*:*") {
             vec![IpAddr::from(Ipv4Addr::UNSPECIFIED)..=IpAddr::from([u16::MAX; 8])]
-        } else if let Some((head, list)) = text.strip_suffix('}').and_then(|text| text.split_once('{')) {
-            let head = Some(head).filter(|head| head.ends_with(['.', ':']))?;
-            list.split(',').map(|last| single(&format!("{head}{}", last.trim()))).collect::<Option<_>>()?
+        } else if let Some((prefix, list)) = text.strip_suffix('}').and_then(|text| text.split_once('{')) {
+            let prefix = Some(prefix).filter(|prefix| prefix.ends_with(['.', ':']))?;
+            list.split(',').map(|last| parse_single_address(&format!("{prefix}{}", last.trim()))).collect::<Option<_>>()?
         } else if !text.contains(['*', '-']) {
-            text.split(',').filter(|item| !item.is_empty()).map(single).collect::<Option<_>>()?
+            text.split(',').filter(|item| !item.is_empty()).map(parse_single_address).collect::<Option<_>>()?
         } else if text.contains(':') {
             vec![ipv6_range(text)?]
         } else {
@@ -63,12 +63,13 @@ fn ipv4_range(text: &str) -> Option<RangeInclusive<IpAddr>> {
 
 /// Parses an IPv6 pattern: `prefix:*`, `prefix:1-ff` or `prefix:1-ff:*`, where the prefix may contain `::`.
 fn ipv6_range(text: &str) -> Option<RangeInclusive<IpAddr>> {
+    // A `:*` after a range becomes the last part of the lowest and of the highest address.
     let (rest, tail) = match text.strip_suffix(":*").filter(|rest| rest.contains('-')) {
         Some(rest) => (rest, [":0", ":ffff"]),
         None => (text, ["", ""]),
     };
-    let (head, part) = rest.rsplit_once(':')?;
+    let (prefix, part) = rest.rsplit_once(':')?;
     let (low, high) = part_range(part, 16, u16::MAX)?;
-    let address = |part: u16, tail: &str| format!("{head}:{part:x}{tail}").parse::<Ipv6Addr>().ok().map(IpAddr::V6);
+    let address = |part: u16, tail: &str| format!("{prefix}:{part:x}{tail}").parse::<Ipv6Addr>().ok().map(IpAddr::V6);
     Some(address(low, tail[0])?..=address(high, tail[1])?)
 }

@@ -21,7 +21,8 @@ use crate::auth::{AccessTable, EditError, User};
 use crate::protocol::body::access::{PolicyInfo, UserInfo};
 use crate::protocol::ids::Millis;
 
-/// Maximum size of the remembered deletions of users and policy entries. Beyond it, the oldest are forgotten.
+/// Maximum total size of the tombstones, which are the remembered deletions of users and policy entries. Beyond it, the
+/// oldest are forgotten.
 const TOMBSTONE_BYTES_MAX: usize = 2 << 20;
 /// The approximate size of a deletion in JSON, without its name.
 const TOMBSTONE_OVERHEAD_BYTES: usize = 48;
@@ -44,7 +45,7 @@ struct Stamped<T> {
 }
 
 impl<T: PartialEq + Serialize> Stamped<T> {
-    fn set(&mut self, at: Stamp, value: T) {
+    fn set_if_changed(&mut self, at: Stamp, value: T) {
         if self.value != value {
             *self = Stamped { at, value };
         }
@@ -67,9 +68,9 @@ struct Record {
     since: Stamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<Fields>,
-    /// Set on a deletion if another replica, unaware of it, changed the user later: the stamp of the newest such
-    /// change. If the name is created again, its stamp must be higher than this one. Otherwise a merge with that
-    /// replica would apply the change to the new user.
+    /// Only for a deleted user: the stamp of the newest change that another replica made to the user after the
+    /// deletion, without knowing of it. If the user is created again, the creation must get a higher stamp. Otherwise a
+    /// merge with that replica would apply the change to the new user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     overridden: Option<Stamp>,
 }
@@ -99,8 +100,8 @@ impl Fields {
 pub(super) enum ExplicitValues {
     /// The fields that are not blank in this `UserInfo`.
     Fields(UserInfo),
-    /// The policy entries that the request names. The `User` only carries them, and only their policy types and
-    /// resources are used.
+    /// The policy entries that the request names. The `User` is just a container for these entries, of which only the
+    /// policy types and resources are used.
     Entries(User),
     /// All entries, which the request deletes.
     AllEntries,
@@ -112,6 +113,7 @@ impl Record {
     }
 
     fn merge(&mut self, mut other: Record) {
+        // Make `self` the record with the later creation or deletion. If the stamps are equal, a deletion wins.
         if (other.since, other.user.is_none()) > (self.since, self.user.is_none()) {
             std::mem::swap(self, &mut other);
         }
@@ -124,7 +126,7 @@ impl Record {
         fields.user_status.merge(other.user_status);
         for (key, entry) in other.entries.into_iter().filter(|(_, entry)| entry.at >= self.since) {
             match fields.entries.get_mut(&key) {
-                Some(known) => known.merge(entry),
+                Some(existing) => existing.merge(entry),
                 None => drop(fields.entries.insert(key, entry)),
             }
         }
@@ -174,14 +176,14 @@ impl Ledger {
             entries: BTreeMap::new(),
             cleared: None,
         });
-        fields.password.set(at, password);
-        fields.user_type.set(at, user_type);
-        fields.user_status.set(at, user_status);
-        let mut wanted = entries_by_key(user);
+        fields.password.set_if_changed(at, password);
+        fields.user_type.set_if_changed(at, user_type);
+        fields.user_status.set_if_changed(at, user_status);
+        let mut new_entries = entries_by_key(user);
         for (key, entry) in &mut fields.entries {
-            entry.set(at, wanted.remove(key));
+            entry.set_if_changed(at, new_entries.remove(key));
         }
-        fields.entries.extend(wanted.into_iter().map(|(key, policy)| (key, Stamped { at, value: Some(policy) })));
+        fields.entries.extend(new_entries.into_iter().map(|(key, policy)| (key, Stamped { at, value: Some(policy) })));
     }
 
     /// Stamps the values that a request set explicitly, even if they did not change. It is called after
@@ -190,12 +192,12 @@ impl Ledger {
         let Some(fields) = self.0.get_mut(name).and_then(|record| record.user.as_mut()) else { return };
         match explicit {
             ExplicitValues::Fields(info) => {
-                for (field, given) in [
+                for (field, requested_value) in [
                     (&mut fields.password, &info.password),
                     (&mut fields.user_type, &info.user_type),
                     (&mut fields.user_status, &info.user_status),
                 ] {
-                    if given.as_deref().is_some_and(|text| !text.trim().is_empty()) {
+                    if requested_value.as_deref().is_some_and(|text| !text.trim().is_empty()) {
                         field.at = at;
                     }
                 }
@@ -218,7 +220,7 @@ impl Ledger {
     pub(super) fn merge(&mut self, other: Ledger) {
         for (name, record) in other.0 {
             match self.0.get_mut(&name) {
-                Some(known) => known.merge(record),
+                Some(existing) => existing.merge(record),
                 None => drop(self.0.insert(name, record)),
             }
         }
@@ -226,10 +228,10 @@ impl Ledger {
 
     /// Forgets the oldest deletions that exceed `TOMBSTONE_BYTES_MAX`.
     pub(super) fn forget_oldest_deletions(&mut self) {
-        self.trim_to(TOMBSTONE_BYTES_MAX);
+        self.trim_tombstones_to(TOMBSTONE_BYTES_MAX);
     }
 
-    fn trim_to(&mut self, bytes_max: usize) {
+    fn trim_tombstones_to(&mut self, bytes_max: usize) {
         let mut tombstones = Vec::new();
         for (name, record) in &self.0 {
             let Some(fields) = &record.user else {
@@ -241,11 +243,11 @@ impl Ledger {
         }
         tombstones.sort_unstable();
         let mut bytes = 0;
-        let excess = tombstones.into_iter().rev().find(|(_, length)| {
+        let newest_beyond_limit = tombstones.into_iter().rev().find(|(_, length)| {
             bytes += length + TOMBSTONE_OVERHEAD_BYTES;
             bytes > bytes_max
         });
-        let Some((newest_forgotten, _)) = excess else { return };
+        let Some((newest_forgotten, _)) = newest_beyond_limit else { return };
         self.0.retain(|_, record| record.user.is_some() || record.since > newest_forgotten);
         for fields in self.0.values_mut().filter_map(|record| record.user.as_mut()) {
             fields.entries.retain(|_, entry| entry.value.is_some() || entry.at > newest_forgotten);
@@ -388,7 +390,7 @@ mod tests {
         ledger.delete(Stamp(2), "x");
         ledger.put(Stamp(3), &user("u", "p", &["b"]));
         ledger.delete(Stamp(4), "y");
-        ledger.trim_to(TOMBSTONE_OVERHEAD_BYTES + 1);
+        ledger.trim_tombstones_to(TOMBSTONE_OVERHEAD_BYTES + 1);
         assert_eq!(describe(&ledger), ["u:p Topic:b"]);
         assert!(!ledger.has_user_or_deletion("x") && ledger.has_user_or_deletion("y"));
         assert_eq!(ledger.0["u"].user.as_ref().unwrap().entries.len(), 1);

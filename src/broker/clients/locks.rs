@@ -41,12 +41,12 @@ impl Locks {
         client: &str,
         queues: &BTreeSet<LockedQueue>,
     ) -> BTreeSet<LockedQueue> {
-        let held = self.groups.entry(group.to_owned()).or_default();
+        let group_locks = self.groups.entry(group.to_owned()).or_default();
         let mut granted = BTreeSet::new();
         for queue in queues {
-            let is_available = held.get(queue).is_none_or(|lock| lock.client_id == client || lock.is_expired(now));
+            let is_available = group_locks.get(queue).is_none_or(|lock| lock.client_id == client || lock.is_expired(now));
             if is_available {
-                held.insert(queue.clone(), Lock { client_id: client.to_owned(), renewed_at: now });
+                group_locks.insert(queue.clone(), Lock { client_id: client.to_owned(), renewed_at: now });
                 granted.insert(queue.clone());
             }
         }
@@ -55,13 +55,13 @@ impl Locks {
 
     /// Releases the client's locks on `queues`. Locks held by other clients are unaffected.
     pub fn unlock(&mut self, group: &str, client: &str, queues: &BTreeSet<LockedQueue>) {
-        let Some(held) = self.groups.get_mut(group) else { return };
+        let Some(group_locks) = self.groups.get_mut(group) else { return };
         for queue in queues {
-            if held.get(queue).is_some_and(|lock| lock.client_id == client) {
-                held.remove(queue);
+            if group_locks.get(queue).is_some_and(|lock| lock.client_id == client) {
+                group_locks.remove(queue);
             }
         }
-        if held.is_empty() {
+        if group_locks.is_empty() {
             self.groups.remove(group);
         }
     }
@@ -69,7 +69,7 @@ impl Locks {
     /// Returns whether the group holds an unexpired lock on any queue, which shows that it has ordered consumers.
     #[must_use]
     pub fn has_active_lock(&self, now: Moment, group: &str) -> bool {
-        self.groups.get(group).is_some_and(|held| held.values().any(|lock| !lock.is_expired(now)))
+        self.groups.get(group).is_some_and(|group_locks| group_locks.values().any(|lock| !lock.is_expired(now)))
     }
 
     /// Drops all locks. Used when another broker takes over granting them.
@@ -79,9 +79,9 @@ impl Locks {
 
     /// Removes expired locks, so that groups that no longer exist do not leak memory.
     pub fn expire(&mut self, now: Moment) {
-        self.groups.retain(|_, held| {
-            held.retain(|_, lock| !lock.is_expired(now));
-            !held.is_empty()
+        self.groups.retain(|_, group_locks| {
+            group_locks.retain(|_, lock| !lock.is_expired(now));
+            !group_locks.is_empty()
         });
     }
 }
@@ -96,21 +96,21 @@ mod tests {
 
     /// Runs lock requests, each given as (time in milliseconds, client id, queue ids), and asserts the queue ids
     /// granted to each.
-    fn check(requests: &[(i64, &str, &[i32])], granted: &[&[i32]]) {
+    fn assert_grants(requests: &[(i64, &str, &[i32])], granted: &[&[i32]]) {
         let mut locks = Locks::default();
-        let got: Vec<Vec<i32>> = requests
+        let actual: Vec<Vec<i32>> = requests
             .iter()
             .map(|(now, client, ids)| {
                 let queues: BTreeSet<_> = ids.iter().map(|id| queue(*id)).collect();
                 locks.lock(Moment(*now), "g", client, &queues).iter().map(|queue| queue.queue_id).collect()
             })
             .collect();
-        assert_eq!(got, granted.iter().map(|ids| ids.to_vec()).collect::<Vec<_>>());
+        assert_eq!(actual, granted.iter().map(|ids| ids.to_vec()).collect::<Vec<_>>());
     }
 
     #[test]
     fn a_lock_stays_with_its_holder_until_it_expires() {
-        check(
+        assert_grants(
             &[
                 (0, "a", &[0, 1]),
                 (1, "b", &[0, 1, 2]),
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn renewal_extends_the_lock() {
-        check(&[(0, "a", &[0]), (50_000, "a", &[0]), (100_000, "b", &[0])], &[&[0], &[0], &[]]);
+        assert_grants(&[(0, "a", &[0]), (50_000, "a", &[0]), (100_000, "b", &[0])], &[&[0], &[0], &[]]);
     }
 
     #[test]

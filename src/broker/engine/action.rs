@@ -2,8 +2,8 @@
 //! in the order in which they were produced.
 //!
 //! A `then` field says what to do with the action's result. A reader is a task that reads the store outside the
-//! broker's actor. The fast path is a cheaper way to handle ordinary sends. An epoch or a term is the period of one
-//! master or leader, and a pre-online broker is still catching up and is not yet registered with the NameServers.
+//! broker's actor. The fast path prepares ordinary sends in the connection's task instead of the actor. A `Term` is a
+//! Raft term in DLedger mode, and a master epoch in Controller mode.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -63,7 +63,7 @@ pub enum Action {
         /// What to do with the result.
         then: AfterAppend,
     },
-    /// Appends a send accepted by the fast path. The result goes to `Core::on_fast_path_appended`.
+    /// Appends the message of a send accepted by the fast path. The result goes to `Core::on_fast_path_appended`.
     AppendFastPath(AcceptedSend),
     /// Responds to a send, and leaves the work of building the response to the connection's task.
     RespondLazily {
@@ -108,9 +108,10 @@ pub enum Action {
     /// Runs a scan: a store read that a feature, such as POP, defines for its own use. The result is the event that the
     /// scan returns.
     Scan(Arc<dyn Scan>),
-    /// Looks up a timestamp's offset in several queues. The result is `Event::OffsetsFound`.
+    /// Looks up a timestamp's offset in several queues, for a consumer offset reset. The result is
+    /// `Event::OffsetsFound`.
     FindOffsets {
-        /// The search.
+        /// The offset reset, with the queues and the timestamp to look up.
         search: Box<ResetLookup>,
     },
     /// Sends a one-way request to a client.
@@ -173,7 +174,7 @@ pub enum Action {
     },
     /// Runs a computation outside the broker's actor, and passes the resulting event to the core.
     Compute(Computation<Event>),
-    /// Frees a large table outside the broker's actor, by running the computation that owns it.
+    /// Frees a large table outside the broker's actor. The computation owns the table and drops it when it runs.
     DropOnComputePool(Computation<()>),
     /// Writes the epoch file. The result is `Event::EpochsSaved`.
     SaveEpochs {
@@ -274,7 +275,7 @@ pub enum Action {
         /// The max offset of each queue.
         ends: QueueEnds,
     },
-    /// Discards the queues' max offsets that `AdoptQueueEnds` has set. It is used when a replica with an empty log
+    /// Discards the queues' max offsets that `AdoptQueueEnds` has set. This is needed when a replica with an empty log
     /// starts to replicate a different commit log, to which those offsets do not apply.
     ClearQueueEnds,
     /// Forwards a message to the master of another broker group, because a slave may not store it (Java:
@@ -297,7 +298,7 @@ pub enum Action {
     RewriteConfig {
         /// The file.
         path: PathBuf,
-        /// The keys.
+        /// The changed keys and their values.
         changes: Vec<Change>,
     },
     /// Closes the connection of a client that has been inactive for too long.
@@ -373,8 +374,8 @@ pub enum AfterAppend {
         /// The topic it was delivered to.
         topic: Arc<str>,
     },
-    /// One of three timer records: the delivery of a timer message, a new copy of one whose commit log file is about to
-    /// expire, or the progress record that says which timers have been delivered.
+    /// The delivery of a timer message, a new copy of a timer message whose commit log file is about to expire, or a
+    /// progress record that says which timer messages have been delivered.
     Timer {
         /// The destination topic.
         topic: Arc<str>,
@@ -442,7 +443,8 @@ pub enum AfterCall {
 pub enum AfterEscape {
     /// The half message of an open transaction, which another master takes over.
     HalfMessage {
-        /// A slave can be acting master several times. This identifies the period in which it forwarded the message.
+        /// Identifies the period as acting master in which the slave forwarded the message. A slave can have several
+        /// such periods.
         generation: u64,
         /// The queue offset of the half message.
         offset: QueueOffset,

@@ -15,7 +15,7 @@ pub struct Consumption {
     /// The consumer offsets, saved in `consumerOffset.json`.
     pub offsets: ConsumerOffsets,
     /// Recent resets, clones and deletions of offsets. A reset first looks up its offsets in the store, which can be
-    /// slow. This list keeps it from overwriting a change that was requested later but finished first.
+    /// slow. This list keeps a slow reset from overwriting a change that was requested later but finished first.
     pub recent_changes: RecentOffsetChanges,
     /// Pulls that wait for a message.
     pub pending_pulls: PendingPulls,

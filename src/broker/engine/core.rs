@@ -3,7 +3,8 @@
 //! Besides its own tables, the core reads only the in-memory part of the store's view, such as queue offset ranges.
 //! Anything that may block is an action whose result returns as an event. A feature is one area of the broker, such as
 //! POP or transactions. A turn is the handling of one batch of events. `Catalogue` holds the topic and group tables,
-//! and `Schedule` the delayed and timer messages.
+//! and `Schedule` the delayed and timer messages. `Now` holds both the wall clock time (`wall`) and the monotonic time
+//! (`steady`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +122,8 @@ pub struct Core {
     pub ha: HaState,
     pub(crate) responses: PendingResponses,
     pub(crate) stats: Stats,
-    /// Counts the JSON that the current turn has processed, so that the actor yields before it delays other tasks.
+    /// Counts the bytes of JSON that the current turn has processed, so that the actor yields before it delays other
+    /// tasks.
     pub(crate) budget: TurnBudget,
     /// The topic table's change count when the metrics last checked for new topics.
     pub(crate) metrics_topic_revision: Option<u64>,
@@ -150,28 +152,28 @@ impl Core {
         seed: u64,
     ) -> Result<Core, (ConfigFile, json::JsonError)> {
         let now = time.wall;
-        let in_file = |file: ConfigFile| move |error| (file, error);
-        let topics = Topics::load(loaded.topics.as_deref(), &config, now).map_err(in_file(ConfigFile::Topics))?;
-        let groups = Groups::load(loaded.groups.as_deref(), now).map_err(in_file(ConfigFile::Groups))?;
+        let error_in_file = |file: ConfigFile| move |error| (file, error);
+        let topics = Topics::load(loaded.topics.as_deref(), &config, now).map_err(error_in_file(ConfigFile::Topics))?;
+        let groups = Groups::load(loaded.groups.as_deref(), now).map_err(error_in_file(ConfigFile::Groups))?;
         let offsets = loaded.consumer_offsets.as_deref().map(ConsumerOffsets::from_json).transpose();
-        let mut offsets = offsets.map_err(in_file(ConfigFile::offsets(&config.store)))?.unwrap_or_default();
+        let mut offsets = offsets.map_err(error_in_file(ConfigFile::offsets(&config.store)))?.unwrap_or_default();
         offsets.set_separate_lmq_table(config.store.lmq);
         if config.dledger.is_none() {
             // Only a DLedger member tracks up to which commit log position its consumer offsets are current. The file
             // may still hold such a position if the store once belonged to a member.
             offsets.set_log_position(None);
         }
-        let modes = RequestModes::load(loaded.request_modes.as_deref()).map_err(in_file(ConfigFile::RequestModes))?;
-        let levels: Vec<i64> =
+        let modes = RequestModes::load(loaded.request_modes.as_deref()).map_err(error_in_file(ConfigFile::RequestModes))?;
+        let level_delays_millis: Vec<i64> =
             config.delay_levels.0.iter().map(|delay| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX)).collect();
-        let mut delays = Delays::new(time, &levels);
+        let mut delays = Delays::new(time, &level_delays_millis);
         let queue_offset_range = |queue| {
             let range = view.queue_range(topic_name::SCHEDULE, queue);
             (range.min, range.max)
         };
         delays
             .load(time, loaded.delay_offsets.as_deref(), queue_offset_range)
-            .map_err(in_file(ConfigFile::DelayOffsets))?;
+            .map_err(error_in_file(ConfigFile::DelayOffsets))?;
         let unique_ids = UniqueIds::new(config.addresses.client, seed);
         let initial_end = view.log_range().1;
         let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
@@ -231,15 +233,15 @@ impl Core {
             Event::HeartbeatDecoded(decoded) => heartbeat::on_decoded(self, *decoded, actions),
             Event::ConnectionClosed(connection) => self.on_connection_closed(connection, actions),
             Event::CongestionCleared(connection) => self.pop.on_connection_drained(connection),
-            Event::PullCompleted(pulled) => self.on_pull_completed(&pulled),
+            Event::PullCompleted(pull) => self.on_pull_completed(&pull),
             Event::PopScanned(scanned) => pop::handler::on_scan_result(self, scanned, actions),
             Event::PullEmpty { pull, read } => {
                 on_empty_pull(&mut self.consumption, &self.ha, &mut self.stats, &self.turn, pull, &read, actions)
             }
             Event::RecordRead { then, record } => self.on_record_read(then, record, actions),
-            Event::TransactionsRead(found) => transactions::handler::on_read_done(self, *found, actions),
+            Event::TransactionsRead(read_result) => transactions::handler::on_read_done(self, *read_result, actions),
             Event::RecallLookedUp { recall, status } => recall::on_lookup_done(self, recall, status, actions),
-            Event::LiteRead(found) => lite::handler::on_read_result(self, *found, actions),
+            Event::LiteRead(read_result) => lite::handler::on_read_result(self, *read_result, actions),
             Event::ReplyPushed { reply, response } => {
                 on_reply_pushed(&self.ha, &mut self.stats, &self.turn, reply, response, actions)
             }
@@ -250,7 +252,7 @@ impl Core {
             Event::MetadataChanged(records) => self.on_metadata_changes_dispatched(now, &records, actions),
             Event::Persisted { file, result } => self.on_persisted(file, result, actions),
             Event::ConfigWritten { result } => self.responses.config_file.on_written(result, actions),
-            Event::Replication(incoming) => self.on_replication(now, incoming, actions),
+            Event::Replication(link_event) => self.on_replication(now, link_event, actions),
             Event::EpochsSaved { result } => self.on_epochs_saved(result),
             Event::SlavesSaved { result } => self.ha.group.slaves.on_written(self.turn.time.steady, result.is_ok()),
             Event::ReplicaFileSaved { file, result } => self.on_controller_mode_file_saved(file, result, actions),
@@ -298,6 +300,7 @@ impl Core {
     ) {
         let now = self.set_time(now);
         let first_new_action = actions.len();
+        // A member appends the term marker before it counts as the leader, so the marker skips the leadership check.
         let result = match then {
             AfterAppend::TermMarker { .. } => result.map_err(Error::Append),
             _ => self.ha.check_still_leader(&self.turn, result),
@@ -316,8 +319,8 @@ impl Core {
                 Ok(_) => self.consumption.offsets.on_record_appended(),
                 Err(_) => retry_offsets_append(&mut self.consumption, &mut self.ha, &self.turn, &table),
             },
-            AfterAppend::Send(sent) => self.on_send_appended(elapsed, sent, result, actions),
-            AfterAppend::Transaction(tag) => transactions::handler::on_write_done(self, *tag, result, actions),
+            AfterAppend::Send(pending_send) => self.on_send_appended(elapsed, pending_send, result, actions),
+            AfterAppend::Transaction(write) => transactions::handler::on_write_done(self, *write, result, actions),
             AfterAppend::ReplyMessage { reply, push_result, durability } => {
                 self.on_reply_stored(elapsed, (&reply, push_result, durability), result, actions);
             }
@@ -367,8 +370,8 @@ impl Core {
         append_metadata_changes(&mut self.metadata, &self.ha, &self.turn, now, first_new_action, actions);
     }
 
-    /// Runs after every batch of events: handles timeouts and due work, and saves or announces changes. `day` numbers
-    /// the current day in local time; daily statistics roll over when it changes.
+    /// Runs after every batch of events: handles timeouts and due work, and saves or announces changes. `day` is the
+    /// number of the current day in local time; daily statistics roll over when it changes.
     pub fn run_maintenance(&mut self, now: Now, day: i64, actions: &mut Vec<Action>) {
         let now = self.set_time(now);
         let steady = self.turn.time.steady;
@@ -468,13 +471,13 @@ impl Core {
         }
     }
 
-    fn on_pull_completed(&mut self, pulled: &PullCompleted) {
+    fn on_pull_completed(&mut self, pull: &PullCompleted) {
         let now = self.turn.time.steady;
-        let messages = pulled.messages as u64;
-        self.stats.record_delivery(now, &pulled.topic, &pulled.group, messages, pulled.bytes as u64);
+        let messages = pull.messages as u64;
+        self.stats.record_delivery(now, &pull.topic, &pull.group, messages, pull.bytes as u64);
         self.stats.delivered.add(now, messages);
         self.stats.pulls_found.add(now, 1);
-        self.consumption.offsets.record_pull_offset(&pulled.topic, &pulled.group, pulled.queue, pulled.next);
+        self.consumption.offsets.record_pull_offset(&pull.topic, &pull.group, pull.queue, pull.next);
     }
 
     fn on_record_read(
@@ -560,13 +563,13 @@ impl Core {
             }
             self.pop.on_arrival(&arrival);
             if !self.consumption.pending_pulls.is_empty() {
-                let woken = self.consumption.pending_pulls.release_matching(
+                let woken_pulls = self.consumption.pending_pulls.release_matching(
                     &arrival.topic,
                     arrival.queue,
                     arrival.queue_offset,
                     arrival.tags_code,
                 );
-                read_again(woken, actions);
+                read_again(woken_pulls, actions);
             }
         }
         reopen_deleted_topics(&mut self.metadata, &self.turn);
@@ -593,7 +596,7 @@ impl Core {
         self.handle_raft_event(now, raft::Event::DiskFailed { reason: "the broker stops".to_owned() }, actions);
         self.stop_controller_replica(actions);
         self.pop.begin_shutdown(&self.turn, actions);
-        // `None` releases the waiting lite requests of all connections.
+        // Release the long polls for lite topics. `None` stands for all connections.
         lite::handler::on_connection_closed(self, None, actions);
         self.release_watches_and_pulls(actions);
     }

@@ -42,7 +42,8 @@ pub enum Event {
     HeartbeatDecoded(Box<DecodedHeartbeat>),
     /// A connection has ended.
     ConnectionClosed(ConnectionId),
-    /// A congested connection, for which a scan was postponed, can take more responses again or has closed.
+    /// A connection that had too many unsent responses can take more again, or has closed. A scan for it had been
+    /// postponed.
     CongestionCleared(ConnectionId),
     /// A reader responded to a pull with messages.
     PullCompleted(PullCompleted),
@@ -91,7 +92,7 @@ pub enum Event {
     },
     /// A search for offsets by timestamp finished.
     OffsetsFound {
-        /// The search.
+        /// The offset reset that needs the offsets.
         search: Box<ResetLookup>,
         /// The offset of each queue.
         offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
@@ -172,7 +173,7 @@ pub enum Event {
 pub struct PullCompleted {
     /// The topic.
     pub topic: Arc<str>,
-    /// The group.
+    /// The consumer group.
     pub group: Arc<str>,
     /// The queue.
     pub queue: QueueId,
@@ -196,18 +197,19 @@ pub struct DelayedEntry {
     /// Whether the record is missing although it has not expired. Another replica may still have it.
     pub is_corrupt: bool,
     /// Whether a copy of the message is already on disk. Before retention deletes the commit log file of a waiting
-    /// message, the broker copies the message forward: it appends it again as a timer message. `None` means that the
-    /// reader did not check, because the file was not about to be deleted.
+    /// message, the broker "copies it forward" by appending it again as a timer message. `None` means that the reader
+    /// did not check, because the file was not about to be deleted.
     pub is_copied_forward: Option<bool>,
 }
 
 impl Event {
-    /// Returns the size of the messages that a scan has read for a connection.
+    /// If this event is the result of a scan, returns the size of the messages that were read for `connection`. Returns
+    /// 0 for any other event.
     #[must_use]
     pub fn bytes_for(&self, connection: ConnectionId) -> usize {
         match self {
             Event::PopScanned(scanned) => scanned.bytes_for(connection),
-            Event::LiteRead(found) => found.bytes(),
+            Event::LiteRead(read_result) => read_result.bytes(),
             _ => 0,
         }
     }

@@ -15,8 +15,8 @@
 //! - A change that was acknowledged is on disk.
 //! - In a DLedger group, the files hold only committed changes.
 //!
-//! Any other part of the broker may use this state. It knows nothing about clients, offsets or delay levels, and does
-//! not track the broker's role: lookups read the role from the `Turn` that they are given.
+//! Any other part of the broker may use this state. This module knows nothing about clients, offsets or delay levels,
+//! and does not track the broker's role. Lookups read the role from `Turn`, the context that all handlers share.
 
 pub mod attributes;
 pub mod broker_config_file;

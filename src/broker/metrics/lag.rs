@@ -2,7 +2,7 @@
 //! actor reports and the queue ranges in the store's read-only view.
 //!
 //! A pair is a topic and a consumer group. Only a limited number of pairs get a "slot", that is, their own Prometheus
-//! series. The lag of the other pairs is summed.
+//! series. The lag of the other pairs is summed. A collection is one pass that computes the lag of all pairs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,8 +80,8 @@ pub(crate) enum DefaultOffset {
 }
 
 impl GroupProgress {
-    /// Computes the group's lag. The returned flag is true if a message's age is missing because a cache-only read
-    /// would have needed the disk.
+    /// Computes the group's lag. The returned flag is true if a message's age is missing because the message is not in
+    /// memory and `read_mode` forbids reading from disk.
     pub(crate) fn lag(&self, view: &View, now: Millis, read_mode: ReadMode) -> (GroupLag, bool) {
         let TopicGroup { topic, group } = &self.pair;
         let mut lag = GroupLag {
@@ -116,10 +116,10 @@ impl GroupProgress {
             lag.lag_messages += range.max - delivered_offset + in_flight;
             lag.inflight_messages += in_flight;
             lag.ready_messages += range.max - delivered_offset;
-            let mut update_age = |age: &mut Option<i64>, first: QueueOffset| {
-                if first < range.max {
-                    match view.store_time(topic, queue, first, read_mode) {
-                        Ok(Some(stored)) => *age = age.map(|age| age.max(now.since(stored))),
+            let mut update_age = |age: &mut Option<i64>, oldest_offset: QueueOffset| {
+                if oldest_offset < range.max {
+                    match view.store_time(topic, queue, oldest_offset, read_mode) {
+                        Ok(Some(store_time)) => *age = age.map(|age| age.max(now.since(store_time))),
                         Err(ReadError::WouldBlock) => (*age, needs_disk_read) = (None, true),
                         // The message was just deleted or is corrupt. Use the ages from the other queues.
                         Ok(None) | Err(ReadError::Failed(_)) => {}
@@ -137,22 +137,24 @@ impl GroupProgress {
 #[derive(Debug, Default)]
 pub(crate) struct SeriesSlots {
     assigned: BTreeSet<TopicGroup>,
-    /// The pairs with a slot that the current collection of metrics has seen. The others lose their slots when it ends.
+    /// The pairs with a slot that the current collection of metrics has seen. All other pairs lose their slots when the
+    /// collection ends.
     seen_in_collection: BTreeSet<TopicGroup>,
 }
 
 /// Gathers the lags of one collection, and sums those that exceed the series limit.
 pub(crate) struct LagAggregator<'a> {
     slots: &'a mut SeriesSlots,
-    individual: Vec<GroupLag>,
-    /// Sums of the pairs without their own series: one per group, and one for all groups beyond the limit.
+    lags_with_own_series: Vec<GroupLag>,
+    /// The summed lags of the pairs without their own series, by group. Up to `PAIR_SERIES_MAX` groups get their own
+    /// sum, and all further groups share one.
     others: BTreeMap<Arc<str>, GroupLag>,
 }
 
 impl<'a> LagAggregator<'a> {
     pub(crate) fn new(slots: &'a mut SeriesSlots) -> LagAggregator<'a> {
         slots.seen_in_collection.clear();
-        LagAggregator { slots, individual: Vec::new(), others: BTreeMap::new() }
+        LagAggregator { slots, lags_with_own_series: Vec::new(), others: BTreeMap::new() }
     }
 
     /// Adds the lag of a pair. `all_pairs_fit` says that there are enough slots for all of the broker's pairs. If there
@@ -164,12 +166,12 @@ impl<'a> LagAggregator<'a> {
         if assigned.contains(&pair) || deserves_slot && assigned.len() < PAIR_SERIES_MAX {
             assigned.insert(pair.clone());
             seen_in_collection.insert(pair);
-            self.individual.push(lag);
+            self.lags_with_own_series.push(lag);
             return;
         }
-        let fits = self.others.len() < PAIR_SERIES_MAX || self.others.contains_key(&lag.group);
+        let has_own_group_sum = self.others.len() < PAIR_SERIES_MAX || self.others.contains_key(&lag.group);
         let others: Arc<str> = OTHERS.into();
-        let group = if fits { Arc::clone(&lag.group) } else { Arc::clone(&others) };
+        let group = if has_own_group_sum { Arc::clone(&lag.group) } else { Arc::clone(&others) };
         match self.others.get_mut(&group) {
             Some(sum) => sum.merge(&lag),
             None => {
@@ -182,7 +184,7 @@ impl<'a> LagAggregator<'a> {
     /// Returns all lags, and frees the slots of pairs that no longer exist.
     pub(crate) fn finish(self) -> Vec<GroupLag> {
         self.slots.assigned = std::mem::take(&mut self.slots.seen_in_collection);
-        self.individual.into_iter().chain(self.others.into_values()).collect()
+        self.lags_with_own_series.into_iter().chain(self.others.into_values()).collect()
     }
 }
 
@@ -213,7 +215,8 @@ mod tests {
         }
     }
 
-    /// Runs one collection and returns the summed lags of the pairs without their own series.
+    /// Runs one collection and returns the summed lags of the pairs without their own series, each as (group, lag in
+    /// messages, lag in milliseconds).
     fn collect_overflow(
         slots: &mut SeriesSlots,
         all: impl Iterator<Item = GroupLag>,

@@ -1,6 +1,6 @@
 //! Copying of in-flight messages. A message is copied to its group's retry topic when its invisible time ends (Java:
-//! `PopReviveService`). If retention is about to delete its file before then, it is copied to the *topic of kept
-//! messages*, the internal topic `POP_KEPT`.
+//! `PopReviveService`). If retention is about to delete the message's commit log file before then, the message is
+//! copied to the internal topic `POP_KEPT`.
 //!
 //! A *lease* is the record of one in-flight message, and a *checkpoint* is a set of leases in one queue that share an
 //! invisible time. A *scan* is a store read that runs outside the actor's turn.
@@ -61,14 +61,14 @@ pub(super) struct ReviveState {
     to_copy: Vec<MessageToCopy>,
     /// The lease table reflects all acks whose timers were due by this time.
     pub acks_complete_until: Millis,
-    /// The next value of `acks_complete_until`, and the end positions of the revive topic's queues. All timers due by
-    /// that time have fired, so their acks lie before those positions. The value takes effect once the revive topic has
-    /// been read up to them.
+    /// A time by which all due timers had fired, and the ends of the revive topic's queues when that was observed. The
+    /// acks of those timers lie before these ends. Once the revive topic has been read up to the ends, the time becomes
+    /// the new `acks_complete_until`.
     pending_advance: Option<(Millis, Vec<RevivePosition>)>,
     /// Checkpoints with messages in files that retention is about to delete.
     near_retention: VecDeque<CheckpointId>,
     /// The earliest time of the next search for checkpoints to add to `near_retention`.
-    next_search: Moment,
+    next_search_at: Moment,
 }
 
 impl ReviveState {
@@ -140,7 +140,7 @@ impl PopService {
         if !self.revive_state.to_copy.is_empty() {
             return std::mem::take(&mut self.revive_state.to_copy)
                 .into_iter()
-                .for_each(|message| self.copy(message, cx));
+                .for_each(|message| self.append_copy(message, cx));
         }
         if !self.can_write
             || self.is_stopping
@@ -150,26 +150,26 @@ impl PopService {
             return;
         }
         let expiring_before = self.refresh_near_retention(cx.turn);
-        let mut wanted = Vec::new();
+        let mut to_read = Vec::new();
         let near_retention = self.revive_state.near_retention.iter().map(|id| (*id, false));
         for (id, is_expired) in self.leases.expired().map(|id| (id, true)).take(COPIES_MAX / 2).chain(near_retention) {
             let checkpoint =
                 self.leases.get(id).filter(|checkpoint| (checkpoint.phase == Phase::Expired) == is_expired);
             let Some(Checkpoint { key, leases, .. }) = checkpoint else { continue };
             let leases = leases.iter().filter(|lease| is_expired || lease.physical_offset < expiring_before);
-            wanted.extend(leases.map(|lease| MessageToCopy {
+            to_read.extend(leases.map(|lease| MessageToCopy {
                 id,
                 queue: key.queue.clone(),
                 lease: *lease,
                 record: None,
             }));
-            if wanted.len() >= COPIES_MAX {
+            if to_read.len() >= COPIES_MAX {
                 break;
             }
         }
-        if !wanted.is_empty() {
+        if !to_read.is_empty() {
             self.revive_state.is_reading = true;
-            cx.effects.push(PopEffect::Scan(Arc::new(ReadMessagesToCopy { service_id: self.id, wanted })));
+            cx.effects.push(PopEffect::Scan(Arc::new(ReadMessagesToCopy { service_id: self.id, to_read })));
         }
     }
 
@@ -179,16 +179,17 @@ impl PopService {
         let is_near_retention = |id: &CheckpointId| {
             self.leases.get(*id).is_some_and(|checkpoint| checkpoint.min_physical_offset() < expiring_before)
         };
-        let ReviveState { near_retention, next_search, .. } = &mut self.revive_state;
+        let ReviveState { near_retention, next_search_at, .. } = &mut self.revive_state;
         while near_retention.pop_front_if(|id| !is_near_retention(id)).is_some() {}
-        if expiring_before.0 > 0 && near_retention.is_empty() && turn.time.steady >= *next_search {
-            *next_search = turn.time.steady.plus(RETRY_MILLIS);
+        if expiring_before.0 > 0 && near_retention.is_empty() && turn.time.steady >= *next_search_at {
+            *next_search_at = turn.time.steady.plus(RETRY_MILLIS);
             near_retention.extend(self.leases.checkpoints().keys().copied().filter(is_near_retention));
         }
         expiring_before
     }
 
-    fn copy(&mut self, MessageToCopy { id, queue, lease, record }: MessageToCopy, cx: &mut Context<'_>) {
+    /// Appends a copy of the message: to the retry topic if its invisible time has ended, and otherwise to `POP_KEPT`.
+    fn append_copy(&mut self, MessageToCopy { id, queue, lease, record }: MessageToCopy, cx: &mut Context<'_>) {
         // The message may have been acknowledged, or its invisible time changed, during the read.
         let Some(checkpoint) = self.leases.get(id).filter(|existing| existing.lease(lease.offset).is_some()) else {
             return;
@@ -201,7 +202,7 @@ impl PopService {
         if filter.zip(stored).is_some_and(|(filter, stored)| !filter.accepts(&stored)) {
             return self.finish_message(&queue, lease.offset, cx);
         }
-        let Some((mut copy, mut properties_text)) = record.and_then(|record| to_kept_message(&record, cx.turn)) else {
+        let Some((mut copy, mut properties_text)) = record.and_then(|record| build_copy(&record, cx.turn)) else {
             return self.drop_lost_message(&queue, lease.offset, cx);
         };
         if checkpoint.phase != Phase::Expired {
@@ -221,6 +222,7 @@ impl PopService {
         let attempts = lease.redeliveries.saturating_add((!checkpoint.skips_attempt_count).into());
         copy.reconsume_times = copy.reconsume_times.saturating_add(attempts);
         let (builder, topic) = (self.record_builder(cx.turn), Arc::clone(&copy.topic));
+        // If a crash loses the ack but not the copy, the marker counts as the ack, so the message is not revived twice.
         let mut records: SmallVec<_> =
             smallvec![builder.revive_marker(key, lease.offset), copy, builder.ack(key, &[lease.offset])];
         // A checkpoint with a long invisible time was also written as a timer message, so its ack must be too.
@@ -253,7 +255,7 @@ impl PopService {
         self.polls.wake_for_physical_topic(&queue.topic_group);
     }
 
-    /// Handles the result of copying a message to the topic of kept messages. A failed copy is retried later.
+    /// Handles the result of copying a message to `POP_KEPT`. A failed copy is retried later.
     pub fn on_retention_copy_appended(
         &mut self,
         id: CheckpointId,
@@ -280,8 +282,9 @@ impl PopService {
     }
 }
 
-/// Converts a record into a message for the topic of kept messages. The properties are returned separately for editing.
-fn to_kept_message(record: &Bytes, turn: &Turn) -> Option<(NewMessage, String)> {
+/// Builds a copy of a record, addressed to `POP_KEPT`. For a retry, the caller replaces the topic and queue. The
+/// properties are returned separately for editing.
+fn build_copy(record: &Bytes, turn: &Turn) -> Option<(NewMessage, String)> {
     let stored = RecordView::parse(record, BodyCrc::Trust).ok()?;
     let mut properties_text = stored.properties_text().into_owned();
     // The copy must not end a transaction or be dispatched to a light message queue (LMQ).
@@ -314,16 +317,16 @@ fn retry_queue(GroupQueue { topic_group, id }: &GroupQueue, cx: &mut Context<'_>
     let name = source.topic(&topic_group.topic, &topic_group.group);
     topic_name::check_group(&topic_group.group).ok()?;
     cx.catalogue.check_not_being_deleted(cx.turn, &name).ok()?;
-    let (_, origin) = cx.catalogue.topics.get(Source::popped_topic(&topic_group.topic, &topic_group.group))?;
-    let queues = if options.separate_retry_queues { origin.write_queue_nums.max(1) } else { 1 };
+    let (_, original_topic) = cx.catalogue.topics.get(Source::popped_topic(&topic_group.topic, &topic_group.group))?;
+    let queue_count = if options.separate_retry_queues { original_topic.write_queue_nums.max(1) } else { 1 };
     let is_new = cx.catalogue.topics.get(&name).is_none() && cx.turn.view.queue_range(&name, QueueId(0)).max.0 == 0;
-    let (name, config) = cx.catalogue.topics.get_or_create(now, &name, queues, false, 0)?;
-    if config.read_queue_nums < queues {
+    let (name, config) = cx.catalogue.topics.get_or_create(now, &name, queue_count, false, 0)?;
+    if config.read_queue_nums < queue_count {
         cx.catalogue
             .topics
-            .put(now, TopicConfig { read_queue_nums: queues, write_queue_nums: queues, ..(*config).clone() });
+            .put(now, TopicConfig { read_queue_nums: queue_count, write_queue_nums: queue_count, ..(*config).clone() });
     }
-    let id = if id.0 < queues { *id } else { QueueId(0) };
+    let id = if id.0 < queue_count { *id } else { QueueId(0) };
     // Commit an initial offset, so that the retry topic's lag is reported even before the group pops again.
     if is_new {
         cx.offsets.commit(now, &name, &topic_group.group, QueueId(0), QueueOffset(0));
@@ -336,16 +339,16 @@ struct ReadMessagesToCopy {
     /// The instance of the POP service that started the scan. The result is discarded if the service has restarted
     /// since, for example after a role change.
     service_id: u64,
-    wanted: Vec<MessageToCopy>,
+    to_read: Vec<MessageToCopy>,
 }
 
 impl Scan for ReadMessagesToCopy {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         let (mut to_copy, mut bytes) = (Vec::new(), 0);
-        for wanted in &self.wanted {
-            let record = read_in_flight_message(view, &wanted.queue, &wanted.lease, read_mode)?;
+        for message in &self.to_read {
+            let record = read_in_flight_message(view, &message.queue, &message.lease, read_mode)?;
             bytes += record.as_ref().map_or(0, Bytes::len);
-            to_copy.push(MessageToCopy { record, ..wanted.clone() });
+            to_copy.push(MessageToCopy { record, ..message.clone() });
             if bytes >= COPIED_BYTES_MAX {
                 break;
             }

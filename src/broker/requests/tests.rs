@@ -88,10 +88,11 @@ fn consume_message_directly_checks_the_topic_and_does_not_forward_the_callers_si
 #[test]
 fn resuming_a_transaction_check_requires_the_right_topic_and_committing_requires_the_right_id() {
     let mut broker = broker_with_topic("");
+    // Send a half message whose body and transaction id are both "hidden-id".
     let half = prepare(&mut broker, "hidden-id", &[]);
     for guess in ["", "guess"] {
         let response = call_bound(&mut broker, end_request(&half, COMMIT, &[("transactionId", guess), ("msgId", "x")]));
-        assert!(response.code != 0 && !response.remark.unwrap().contains("hidden-id"));
+        assert!(response.code != 0 && !response.remark.unwrap().contains("hidden-id"), "a wrong id must be rejected without revealing the right one");
     }
     let id = message_id::encode(broker.machine.core.turn.store_host(), half.physical);
     let resume = |topic| command(RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id), ("topic", topic)], "");

@@ -5,14 +5,15 @@
 //! revision to 8 and completes the watch. The slave fetches the table and watches again with revision 8. Only then does
 //! a SYNC_MASTER acknowledge the creation.
 //!
-//! Java slaves poll once a minute, so promoting one loses the changes since its last poll. Java slaves do not watch,
-//! and no response waits for them. DLedger members get topics and groups from their log and watch only for offsets.
+//! Java slaves do not watch, so no response waits for them. They poll once a minute, and promoting one loses the
+//! changes since its last poll. DLedger members get topics and groups from their commit log and watch only for offsets.
 
 use std::collections::BTreeMap;
 
 use crate::protocol::ids::{BrokerId, Moment};
 
-/// The maximum number of pending watches. Any further watch completes at once.
+/// The maximum number of pending watches. Any further watch completes at once. The same limit applies to the slaves
+/// that `expect_watch` registers.
 const WATCHES_MAX: usize = 64;
 /// The minimum interval between notifications of offset changes to a slave, since offsets change constantly.
 const OFFSET_NOTIFY_INTERVAL_MILLIS: i64 = 100;
@@ -37,7 +38,7 @@ pub struct Revisions {
 
 impl Revisions {
     /// Returns whether the topic and group revisions are at least those of `other`.
-    fn covers(self, other: Revisions) -> bool {
+    fn has_topics_and_groups_of(self, other: Revisions) -> bool {
         self.topics >= other.topics && self.groups >= other.groups
     }
 }
@@ -75,8 +76,8 @@ pub struct SlaveSyncWaiters<K, T> {
     slaves: BTreeMap<BrokerId, SlaveProgress>,
     waiters: Vec<SyncWaiter<T>>,
     /// In Controller mode, the slaves that may be elected master. Responses wait only for these.
-    eligible: Option<Vec<BrokerId>>,
-    next_warning: Moment,
+    eligible_slaves: Option<Vec<BrokerId>>,
+    next_warning_at: Moment,
 }
 
 impl<K, T> Default for SlaveSyncWaiters<K, T> {
@@ -85,8 +86,8 @@ impl<K, T> Default for SlaveSyncWaiters<K, T> {
             watches: Vec::new(),
             slaves: BTreeMap::new(),
             waiters: Vec::new(),
-            eligible: None,
-            next_warning: Moment(i64::MIN),
+            eligible_slaves: None,
+            next_warning_at: Moment(i64::MIN),
         }
     }
 }
@@ -130,8 +131,8 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         due
     }
 
-    /// Returns whether `required_slaves` slaves have these topic and group revisions. If fewer are active, all active
-    /// ones suffice.
+    /// Returns whether `required_slaves` slaves have these topic and group revisions. If fewer slaves are active, it is
+    /// enough that all active ones have the revisions.
     #[must_use]
     pub fn is_synced(&self, now: Moment, required_slaves: usize, revisions: Revisions) -> bool {
         if required_slaves == 0 {
@@ -141,21 +142,22 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         let (mut active, mut synced) = (0, 0);
         for slave in self.active_slaves(now) {
             active += 1;
-            synced += usize::from(slave.revisions.covers(revisions));
+            synced += usize::from(slave.revisions.has_topics_and_groups_of(revisions));
         }
         synced >= required_slaves.min(active)
     }
 
+    /// Returns the eligible slaves that have been in contact within `SLAVE_EXPIRY_MILLIS`.
     fn active_slaves(&self, now: Moment) -> impl Iterator<Item = &SlaveProgress> {
-        let eligible = self.slaves.iter().filter(|(id, _)| self.eligible.as_ref().is_none_or(|ids| ids.contains(id)));
-        eligible.map(|(_, slave)| slave).filter(move |slave| now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS)
+        let eligible_slaves = self.slaves.iter().filter(|(id, _)| self.eligible_slaves.as_ref().is_none_or(|ids| ids.contains(id)));
+        eligible_slaves.map(|(_, slave)| slave).filter(move |slave| now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS)
     }
 
     /// Makes responses wait only for the given slaves.
     pub fn set_eligible_slaves(&mut self, slaves: impl Iterator<Item = BrokerId>) {
-        let eligible = self.eligible.get_or_insert_default();
-        eligible.clear();
-        eligible.extend(slaves);
+        let eligible_slaves = self.eligible_slaves.get_or_insert_default();
+        eligible_slaves.clear();
+        eligible_slaves.extend(slaves);
     }
 
     /// Registers an mqcontainer slave that is expected to send its first watch soon, so that responses already wait for
@@ -177,13 +179,13 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     #[must_use]
     pub fn is_behind(&self, now: Moment, slave: BrokerId, revisions: Revisions) -> bool {
         self.slaves.get(&slave).is_some_and(|slave| {
-            now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS && !slave.revisions.covers(revisions)
+            now.since(slave.last_contact) < SLAVE_EXPIRY_MILLIS && !slave.revisions.has_topics_and_groups_of(revisions)
         })
     }
 
     /// Removes and returns all waiting responses when this broker stops being the master.
     pub fn take_waiters_on_step_down(&mut self) -> Vec<T> {
-        self.eligible = Some(Vec::new());
+        self.eligible_slaves = Some(Vec::new());
         std::mem::take(&mut self.waiters).into_iter().map(|waiter| waiter.response).collect()
     }
 
@@ -209,9 +211,9 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
 
     /// Returns whether a timeout may be logged now. If so, further warnings are suppressed for an interval.
     pub(super) fn allow_timeout_warning(&mut self, now: Moment) -> bool {
-        let is_due = now >= self.next_warning;
+        let is_due = now >= self.next_warning_at;
         if is_due {
-            self.next_warning = now.plus(WARNING_INTERVAL_MILLIS);
+            self.next_warning_at = now.plus(WARNING_INTERVAL_MILLIS);
         }
         is_due
     }
@@ -249,21 +251,21 @@ mod tests {
     fn topic_changes_notify_immediately_and_offset_changes_are_throttled() {
         let mut waiters: SlaveSyncWaiters<u32, ()> = SlaveSyncWaiters::default();
         let mut now = Moment(0);
-        let mut check = |waiters: &mut SlaveSyncWaiters<u32, ()>, at: i64, current: Revisions, expected: &[u32]| {
+        let mut assert_due_watches = |waiters: &mut SlaveSyncWaiters<u32, ()>, at: i64, current: Revisions, expected: &[u32]| {
             now = Moment(at);
             assert_eq!(waiters.take_due_watches(now, current), expected);
         };
         assert!(waiters.add_watch(Moment(0), 1, BrokerId(1), revisions_at(1, 1), Moment(10_000)));
-        check(&mut waiters, 5, revisions_at(1, 1), &[]);
-        check(&mut waiters, 6, revisions_at(1, 2), &[1]);
+        assert_due_watches(&mut waiters, 5, revisions_at(1, 1), &[]);
+        assert_due_watches(&mut waiters, 6, revisions_at(1, 2), &[1]);
         waiters.add_watch(Moment(7), 2, BrokerId(1), revisions_at(1, 2), Moment(10_007));
-        check(&mut waiters, 8, revisions_at(1, 3), &[]);
+        assert_due_watches(&mut waiters, 8, revisions_at(1, 3), &[]);
         assert_eq!(waiters.next_deadline(revisions_at(1, 3)), Some(Moment(106)));
-        check(&mut waiters, 106, revisions_at(1, 3), &[2]);
+        assert_due_watches(&mut waiters, 106, revisions_at(1, 3), &[2]);
         waiters.add_watch(Moment(107), 3, BrokerId(1), revisions_at(1, 3), Moment(10_107));
-        check(&mut waiters, 108, revisions_at(2, 3), &[3]);
+        assert_due_watches(&mut waiters, 108, revisions_at(2, 3), &[3]);
         waiters.add_watch(Moment(109), 4, BrokerId(1), revisions_at(2, 3), Moment(10_109));
-        check(&mut waiters, 10_109, revisions_at(2, 3), &[4]);
+        assert_due_watches(&mut waiters, 10_109, revisions_at(2, 3), &[4]);
     }
 
     #[test]

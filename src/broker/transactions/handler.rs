@@ -55,8 +55,9 @@ pub(crate) fn handle(
     actions: &mut Vec<Action>,
 ) -> Result<Outcome, Error> {
     let invalid = |reason| Error::InvalidParameter { reason };
+    // Access control may restrict the request to records of the topic that it names.
     let mut scope = RecordScope::default();
-    let (physical, end_request) = if command.code == request::RESUME_CHECK_HALF_MESSAGE {
+    let (half_physical_offset, end_request) = if command.code == request::RESUME_CHECK_HALF_MESSAGE {
         let header = ResumeCheck::decode(&command.ext)?;
         scope = RecordScope::new(command, header.topic);
         let decoded_id = message_id::decode(header.msg_id);
@@ -71,7 +72,7 @@ pub(crate) fn handle(
                 return Err(invalid(format!("commitOrRollback is {other}, expected 8 (commit), 12 (rollback) or 0")));
             }
         };
-        let end = EndRequest {
+        let end_request = EndRequest {
             decision,
             offset: header.tran_state_table_offset,
             group: header.producer_group.into(),
@@ -80,9 +81,9 @@ pub(crate) fn handle(
             // If access control has authorized only the named topic, the producer must know the transaction's id.
             requires_matching_id: RecordScope::is_bound_to_named_topic(command),
         };
-        (header.commit_log_offset, Some(end))
+        (header.commit_log_offset, Some(end_request))
     };
-    let request = Request { request_id: to, expects_response: !command.is_oneway(), physical, end_request, scope };
+    let request = Request { request_id: to, expects_response: !command.is_oneway(), physical: half_physical_offset, end_request, scope };
     crate::broker::requests::deferred(transactions.handle_request(
         turn,
         request,
@@ -127,6 +128,7 @@ pub(in crate::broker) fn on_write_done(
     let (to, expects_response) = (write.request_id, write.expects_response);
     transactions.on_write_done(turn, write, result.as_ref().ok());
     let Some(to) = to else { return };
+    // The gate is the condition for sending the response.
     let gate = result.and_then(|Appended { end, .. }| {
         Ok(if expects_response {
             ResponseGate::Stored { durability: core.ha.required_durability(&core.turn, true)?, end }
@@ -140,8 +142,8 @@ pub(in crate::broker) fn on_write_done(
     }
 }
 
-/// Runs the transaction work of a turn (one batch of events in the broker's actor): sends check-backs, starts reads and
-/// saves checkpoint offsets.
+/// Runs the transaction work of a turn: sends check-backs, starts reads and saves the checkpoint. The checkpoint
+/// consists of the consumer offsets of `CHECKPOINT_GROUP` in the half and op topics.
 pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     let role = match (core.ha.performs_master_duties(&core.turn), core.turn.is_slave()) {
         (false, _) => TransactionRole::None,
@@ -161,11 +163,11 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
             });
         }
     }
-    let saved = |topic| consumption.offsets.get(topic, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default();
+    let saved_offset = |topic| consumption.offsets.get(topic, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default();
     transactions.maintain(
         turn,
         role,
-        || CheckpointOffsets { half_offset: saved(TRANSACTION_HALF), op_offset: saved(TRANSACTION_OP_HALF) },
+        || CheckpointOffsets { half_offset: saved_offset(TRANSACTION_HALF), op_offset: saved_offset(TRANSACTION_OP_HALF) },
         actions,
     );
     if !transactions.is_checkpoint_due(turn.time.steady) {
@@ -175,8 +177,8 @@ pub(in crate::broker) fn maintain(core: &mut Core, actions: &mut Vec<Action>) {
     let Core { transactions, consumption, turn, .. } = core;
     if let Some(CheckpointOffsets { half_offset, op_offset }) = transactions.advance_checkpoint(turn, durable_end) {
         for (topic, offset) in [(TRANSACTION_HALF, half_offset), (TRANSACTION_OP_HALF, op_offset)] {
-            // After an operator's offset reset, commits are ignored until the group's next pull. This group never
-            // pulls, so discard the pending reset, or the checkpoint would never advance.
+            // After an operator's offset reset, offset commits are ignored until the group's next pull.
+            // `CHECKPOINT_GROUP` never pulls, so discard the pending reset, or the checkpoint would never advance.
             consumption.offsets.take_reset(topic, CHECKPOINT_GROUP, QueueId(0));
             consumption.offsets.commit(turn.time.wall, topic, CHECKPOINT_GROUP, QueueId(0), offset);
         }

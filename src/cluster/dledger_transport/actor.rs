@@ -1,5 +1,5 @@
-//! The actor of the transport between members of DLedger groups. All envelopes, rosters and stop events pass through
-//! this one task, which keeps them in order.
+//! The actor of the transport between members of DLedger groups. All Raft messages, member lists and notifications of
+//! stopped members pass through this one task, which keeps them in order.
 //!
 //! A member is one broker of a DLedger group. An envelope is a Raft message with its group, sender and recipient. A
 //! stream is the connection between two containers (processes that host brokers). It begins with a greeting, which
@@ -98,8 +98,8 @@ impl TransportActor {
                     Some(event) => self.handle(event),
                     None => return,
                 },
-                taken = self.envelopes.recv_many(&mut batch, BATCH_MAX) => {
-                    if taken == 0 {
+                envelope_count = self.envelopes.recv_many(&mut batch, BATCH_MAX) => {
+                    if envelope_count == 0 {
                         return;
                     }
                     for envelope in batch.drain(..) {
@@ -184,8 +184,8 @@ impl TransportActor {
     fn deliver_incoming(&self, stream: StreamId, Envelope { group, from, to, message }: Envelope) {
         let (sender, recipient) =
             (GroupMember { group: Arc::clone(&group), member: from }, GroupMember { group, member: to });
-        let is_valid = self.plan.is_stream_of(stream, &sender) && self.plan.has_peer(&recipient, from);
-        match self.members.get(&recipient).filter(|_| is_valid) {
+        let is_from_known_peer = self.plan.is_stream_of(stream, &sender) && self.plan.has_peer(&recipient, from);
+        match self.members.get(&recipient).filter(|_| is_from_known_peer) {
             Some(member) => {
                 member.deliver(from, message);
                 Counters::add(&self.counters.delivered, 1);
@@ -235,12 +235,12 @@ impl TransportActor {
         let (queue, envelopes) = mailbox::bounded(QUEUE_MAX);
         self.streams.insert(id, queue);
         let roster = self.roster.subscribe();
-        let connection = StreamTask { id, greeting, envelopes, roster, events: self.events.clone() };
+        let stream_task = StreamTask { id, greeting, envelopes, roster, events: self.events.clone() };
         let tasks = self.env.tasks.clone();
         let task = async move {
             tokio::select! {
                 () = tasks.cancelled() => {}
-                () = connection.run(stream) => {}
+                () = stream_task.run(stream) => {}
             }
         };
         drop(self.env.tasks.spawn(TaskKind::RaftPeers, &self.task_name, task));

@@ -113,14 +113,14 @@ impl Scraper {
                 if is_serving { snapshot.as_ref().map(|snapshot| snapshot.accepts_messages) } else { Some(false) };
             let guard = self.access.broker_guard(&broker.identity);
             sources.push(Box::new(move |out| {
-                add_state(out, &owner, &broker, is_up);
+                add_broker_state_metrics(out, &owner, &broker, is_up);
                 guard.iter().for_each(|guard| guard.add_metrics(out, &owner));
                 if let Some(accepts_messages) = accepts_messages {
                     out.add(&series::BROKER_WRITABLE, Some(&owner), &[], bool_sample(accepts_messages));
                 }
                 if let State::Serving(serving) = &broker.state {
-                    add_serving(out, &owner, serving);
-                    add_admission(out, &owner, &serving.admission, snapshot.as_deref());
+                    add_running_broker_metrics(out, &owner, serving);
+                    add_admission_metrics(out, &owner, &serving.admission, snapshot.as_deref());
                 }
             }));
         }
@@ -160,7 +160,7 @@ impl Scraper {
             ports.push((owner, if is_fast_port { "fast" } else { "main" }, port.counters));
         }
         Box::new(move |out| {
-            ports.iter().for_each(|(owner, name, counters)| add_port(out, owner, name, counters));
+            ports.iter().for_each(|(owner, name, counters)| add_port_metrics(out, owner, name, counters));
             port_guards.iter().for_each(|(owner, guard)| guard.add_metrics(out, owner));
         })
     }
@@ -265,7 +265,7 @@ fn owner_labels(broker: &BrokerStatus) -> OwnerLabels {
     OwnerLabels::new([&identity.cluster, "broker", &identity.name, &identity.id.to_string(), broker.configured_role()])
 }
 
-fn add_state(out: &mut Exposition, owner: &OwnerLabels, broker: &BrokerStatus, is_up: bool) {
+fn add_broker_state_metrics(out: &mut Exposition, owner: &OwnerLabels, broker: &BrokerStatus, is_up: bool) {
     out.add(&series::BROKER_UP, Some(owner), &[], bool_sample(is_up));
     for state_name in State::NAMES {
         out.add(&series::BROKER_STATE, Some(owner), &[state_name], bool_sample(state_name == broker.state.name()));
@@ -294,10 +294,10 @@ fn add_controller_mode_status(out: &mut Exposition, owner: &OwnerLabels, replica
 
 /// Adds the Raft metrics of a member of a DLedger group.
 fn add_raft_status(out: &mut Exposition, owner: &OwnerLabels, member: &str, raft_status: &RaftStatus) {
-    let number = |value: i64| to_sample(u64::try_from(value).unwrap_or(0));
-    out.add(&series::RAFT_TERM, Some(owner), &[member], number(raft_status.term.0.into()));
+    let signed_to_sample = |value: i64| to_sample(u64::try_from(value).unwrap_or(0));
+    out.add(&series::RAFT_TERM, Some(owner), &[member], signed_to_sample(raft_status.term.0.into()));
     out.add(&series::RAFT_LEADER_KNOWN, Some(owner), &[member], bool_sample(raft_status.leader.is_some()));
-    out.add(&series::RAFT_COMMIT_OFFSET, Some(owner), &[member], number(raft_status.committed.0));
+    out.add(&series::RAFT_COMMIT_OFFSET, Some(owner), &[member], signed_to_sample(raft_status.committed.0));
     out.add(&series::RAFT_ELECTIONS_WON, Some(owner), &[member], to_sample(raft_status.elections));
     for role in [Role::Follower, Role::PreCandidate, Role::Candidate, Role::Leader] {
         out.add(
@@ -309,20 +309,20 @@ fn add_raft_status(out: &mut Exposition, owner: &OwnerLabels, member: &str, raft
     }
 }
 
-/// Adds the metrics that only a running broker has. Its mailbox is the queue of requests that wait for its task.
-fn add_serving(out: &mut Exposition, owner: &OwnerLabels, serving: &Serving) {
+/// Adds the metrics that only a running broker has.
+fn add_running_broker_metrics(out: &mut Exposition, owner: &OwnerLabels, serving: &Serving) {
     let startup_duration = serving.took;
     out.add(&series::BROKER_START_SECONDS, Some(owner), &[], startup_duration.as_secs_f64());
     out.add(&series::MAILBOX_DEPTH, Some(owner), &[], to_sample(serving.handle.queued_requests() as u64));
     out.add(&series::MAILBOX_REFUSED, Some(owner), &[], to_sample(serving.handle.rejected_requests()));
-    add_stages(out, owner, serving.handle.stage_metrics());
+    add_stage_metrics(out, owner, serving.handle.stage_metrics());
     for (name, counters) in ["main", "fast"].into_iter().zip(&serving.ports) {
-        add_port(out, owner, name, counters);
+        add_port_metrics(out, owner, name, counters);
     }
 }
 
 /// Adds the durations of the stages through which a request passes, and the sizes of the batches.
-fn add_stages(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMetrics) {
+fn add_stage_metrics(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMetrics) {
     let stage_durations =
         [("queue", &stages.mailbox_wait), ("append", &stages.append), ("flush", &stages.flush), ("turn", &stages.turn)];
     for (stage, durations) in stage_durations {
@@ -339,7 +339,7 @@ fn add_stages(out: &mut Exposition, owner: &OwnerLabels, stages: &StageMetrics) 
     }
 }
 
-fn add_admission(out: &mut Exposition, owner: &OwnerLabels, admission: &Admission, snapshot: Option<&Snapshot>) {
+fn add_admission_metrics(out: &mut Exposition, owner: &OwnerLabels, admission: &Admission, snapshot: Option<&Snapshot>) {
     for lane in Lane::ALL {
         let (requests, bytes) = admission.in_flight(lane);
         let labels = [lane.label()];
@@ -357,7 +357,8 @@ fn add_admission(out: &mut Exposition, owner: &OwnerLabels, admission: &Admissio
     }
     if out.wants(&[&series::SENDS_REFUSED]) {
         for (reason, refused) in admission.latencies().refused_sends() {
-            // Sends rejected because the lane was full have no latency sample, so add them from the lane's counter.
+            // `refused_sends` counts only sends whose latency was measured. Sends rejected because the lane was full
+            // are not measured, so add them from the lane's counter.
             let rejected_by_lane = if reason == "busy" { admission.refused(Lane::Send) as u64 } else { 0 };
             out.add(&series::SENDS_REFUSED, Some(owner), &[reason], to_sample(refused + rejected_by_lane));
         }
@@ -379,7 +380,7 @@ fn add_latencies(out: &mut Exposition, owner: &OwnerLabels, admission: &Admissio
     }
 }
 
-fn add_port(out: &mut Exposition, owner: &OwnerLabels, port: &str, counters: &Counters) {
+fn add_port_metrics(out: &mut Exposition, owner: &OwnerLabels, port: &str, counters: &Counters) {
     let values = [
         (&series::PORT_CONNECTIONS, &counters.active),
         (&series::PORT_ACCEPTED, &counters.accepted),

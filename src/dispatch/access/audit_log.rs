@@ -34,6 +34,7 @@ impl AuditLog {
     pub fn start(file: Option<RotatedFile>, env: &Env) -> io::Result<AuditLog> {
         let start_writer = |mut file: RotatedFile| {
             file.open()?;
+            // The closure formats the notice that replaces the lines dropped while the writer's queue was full.
             Output::start_file("audit", file, |lines| format!("{{\"dropped_lines\":{lines}}}\n"))
         };
         let file = file.map(start_writer).transpose()?;

@@ -1,7 +1,8 @@
 //! Verification of a peer's certificate, for clients and servers.
 //!
-//! rustls verifies ordinary chains. This file adds two forms that Java accepts and rustls does not: a certificate that
-//! is itself in the trust file, and an X.509 version 1 certificate whose issuer is in the trust file.
+//! rustls verifies ordinary chains. This module adds two forms that Java accepts and rustls does not. One is a
+//! certificate that is itself in the trust file (the PEM file of trusted issuers). The other is an X.509 version 1
+//! certificate whose issuer is in the trust file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,15 +22,15 @@ use super::{TlsError, pem};
 
 /// The certificates of a trust file, the PEM file that lists the trusted issuers.
 #[derive(Debug)]
-struct Trust {
+struct TrustStore {
     certificates: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
     client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
-impl Trust {
-    fn load(path: &Path, contents: &Contents, provider: &Arc<CryptoProvider>) -> Result<Trust, TlsError> {
-        let certificates = pem::certificates(path, contents.get(path))?;
+impl TrustStore {
+    fn load(path: &Path, file_contents: &Contents, provider: &Arc<CryptoProvider>) -> Result<TrustStore, TlsError> {
+        let certificates = pem::certificates(path, file_contents.get(path))?;
         let mut roots = RootCertStore::empty();
         for certificate in &certificates {
             roots.add(certificate.clone()).map_err(|error| TlsError::file(path, error))?;
@@ -37,7 +38,7 @@ impl Trust {
         let roots = Arc::new(roots);
         let client_verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider)).build();
-        Ok(Trust {
+        Ok(TrustStore {
             certificates,
             roots,
             client_verifier: client_verifier.map_err(|error| TlsError::file(path, error))?,
@@ -48,8 +49,8 @@ impl Trust {
     /// certificate, which rustls must verify.
     fn verify_java_only_forms(&self, der: &CertificateDer<'_>, now: UnixTime) -> Option<Result<(), Error>> {
         let certificate = pem::parse(der)?;
-        let is_listed = self.certificates.iter().any(|trusted| trusted.as_ref() == der.as_ref());
-        if !is_listed && (certificate.version() != X509Version::V1 || !certificate.extensions().is_empty()) {
+        let is_in_trust_file = self.certificates.iter().any(|trusted| trusted.as_ref() == der.as_ref());
+        if !is_in_trust_file && (certificate.version() != X509Version::V1 || !certificate.extensions().is_empty()) {
             return None;
         }
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
@@ -58,7 +59,7 @@ impl Trust {
             Err(CertificateError::NotValidYet.into())
         } else if now > certificate.validity().not_after.timestamp() {
             Err(CertificateError::Expired.into())
-        } else if is_listed || issuers.any(|issuer| has_issued(&issuer, &certificate)) {
+        } else if is_in_trust_file || issuers.any(|issuer| has_issued(&issuer, &certificate)) {
             Ok(())
         } else {
             Err(CertificateError::UnknownIssuer.into())
@@ -83,7 +84,7 @@ fn has_issued(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -
 /// Verifies a peer. Without a trust file, the peer only has to hold the key of the certificate that it presents.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    trust: Option<Trust>,
+    trust: Option<TrustStore>,
     algorithms: WebPkiSupportedAlgorithms,
     /// For a server: whether a client without a certificate is refused.
     pub(super) requires_certificate: bool,
@@ -93,12 +94,12 @@ pub(super) struct Verifier {
 
 impl Verifier {
     pub(super) fn load(
-        trusted: Option<&Path>,
-        contents: &Contents,
+        trust_file: Option<&Path>,
+        file_contents: &Contents,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Verifier, TlsError> {
         Ok(Verifier {
-            trust: trusted.map(|path| Trust::load(path, contents, provider)).transpose()?,
+            trust: trust_file.map(|path| TrustStore::load(path, file_contents, provider)).transpose()?,
             algorithms: provider.signature_verification_algorithms,
             requires_certificate: false,
             verifies_host_name: false,

@@ -80,13 +80,13 @@ pub struct MessageQueueForC {
 
 impl From<&ResetOffsetBody> for ResetOffsetBodyForC {
     fn from(body: &ResetOffsetBody) -> Self {
-        let queue = |(queue, offset): (&MessageQueue, &i64)| MessageQueueForC {
+        let to_cpp_queue = |(queue, offset): (&MessageQueue, &i64)| MessageQueueForC {
             broker_name: queue.broker_name.clone(),
             offset: *offset,
             queue_id: queue.queue_id,
             topic: queue.topic.clone(),
         };
-        ResetOffsetBodyForC { offset_table: body.offset_table.iter().map(queue).collect() }
+        ResetOffsetBodyForC { offset_table: body.offset_table.iter().map(to_cpp_queue).collect() }
     }
 }
 

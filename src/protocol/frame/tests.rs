@@ -7,7 +7,7 @@ use crate::protocol::codes::{language, request};
 use crate::protocol::command::{ExtFields, FLAG_ONEWAY, FLAG_RESPONSE};
 use crate::protocol::json::REPAIR_BYTES_MAX;
 
-fn command(serialization: Serialization) -> Command {
+fn sample_command(serialization: Serialization) -> Command {
     let mut ext = ExtFields::default();
     ext.set("topic", "a \"quoted\" \\ topic\u{1}\n");
     ext.set("queueId", 3);
@@ -34,16 +34,16 @@ fn check_round_trip(command: &Command) {
     assert_eq!(decode(&mut bytes), Ok(None));
 }
 
-/// Builds a frame with this header and no body. `kind` is the serialize type: 0 for JSON, 1 for binary.
-fn frame(kind: u8, header: &[u8]) -> BytesMut {
+/// Builds a frame with this header and no body. `serialize_type` is 0 for JSON and 1 for binary.
+fn frame(serialize_type: u8, header: &[u8]) -> BytesMut {
     let mut bytes = BytesMut::new();
     bytes.put_u32(4 + header.len() as u32);
-    bytes.put_u32(u32::from(kind) << 24 | header.len() as u32);
+    bytes.put_u32(u32::from(serialize_type) << 24 | header.len() as u32);
     bytes.put_slice(header);
     bytes
 }
 
-fn check_json(header: &str, expected: &Command) {
+fn assert_json_header_decodes_to(header: &str, expected: &Command) {
     let mut bytes = frame(0, header.as_bytes());
     assert_eq!(decode(&mut bytes), Ok(Some(expected.clone())), "{header}");
 }
@@ -51,17 +51,17 @@ fn check_json(header: &str, expected: &Command) {
 #[test]
 fn both_codecs_round_trip() {
     check_round_trip(&Command::default());
-    check_round_trip(&command(Serialization::Json));
-    check_round_trip(&command(Serialization::Binary));
-    check_round_trip(&Command { code: request::POP_MESSAGE, ..command(Serialization::Binary) });
+    check_round_trip(&sample_command(Serialization::Json));
+    check_round_trip(&sample_command(Serialization::Binary));
+    check_round_trip(&Command { code: request::POP_MESSAGE, ..sample_command(Serialization::Binary) });
     // The binary header has 16 bits for the code, which truncates POP_MESSAGE to 3442. The decoder restores the full
     // code only in requests, so a response with code 3442 must stay unchanged.
-    check_round_trip(&Command { code: 3442, flag: FLAG_RESPONSE, ..command(Serialization::Binary) });
+    check_round_trip(&Command { code: 3442, flag: FLAG_RESPONSE, ..sample_command(Serialization::Binary) });
 }
 
 #[test]
 fn json_keys_are_written_in_java_order() {
-    let bytes = encode_to_bytes(&command(Serialization::Json));
+    let bytes = encode_to_bytes(&sample_command(Serialization::Json));
     let expected = concat!(
         r#"{"code":10,"extFields":{"topic":"a \"quoted\" \\ topic\u0001\n","queueId":"3"},"flag":2,"language":"RUST","#,
         r#""opaque":-7,"remark":"ä😀\t","serializeTypeCurrentRPC":"JSON","version":513}"#,
@@ -73,18 +73,18 @@ fn json_keys_are_written_in_java_order() {
 #[test]
 fn json_is_read_as_tolerantly_as_by_java() {
     let plain = Command { code: 34, language: language::GO, ..Command::default() };
-    check_json(r#"{"code":34,"language":"GO"}"#, &plain);
-    check_json(r#" {"code":34,"language":9,"remark":null,"extFields":null,"new":{"a":[1,{}]}} "#, &plain);
+    assert_json_header_decodes_to(r#"{"code":34,"language":"GO"}"#, &plain);
+    assert_json_header_decodes_to(r#" {"code":34,"language":9,"remark":null,"extFields":null,"new":{"a":[1,{}]}} "#, &plain);
     let with_language = |language| Command { language, ..plain.clone() };
-    check_json(r#"{"code":34,"language":"COBOL"}"#, &with_language(language::OTHER));
-    check_json(r#"{"code":34,"language":1000}"#, &with_language(language::OTHER));
-    check_json(r#"{"code":34,"language":null}"#, &with_language(language::JAVA));
+    assert_json_header_decodes_to(r#"{"code":34,"language":"COBOL"}"#, &with_language(language::OTHER));
+    assert_json_header_decodes_to(r#"{"code":34,"language":1000}"#, &with_language(language::OTHER));
+    assert_json_header_decodes_to(r#"{"code":34,"language":null}"#, &with_language(language::JAVA));
     let mut ext = ExtFields::default();
     for (name, value) in [("s", "x"), ("i", "-1"), ("b", "true"), ("f", "1.5"), ("u", "ü/")] {
         ext.set(name, value);
     }
     let fields = Command { ext, ..plain };
-    check_json(
+    assert_json_header_decodes_to(
         r#"{"extFields":{"n":null,"s":"y","i":-1,"b":true,"f":1.5,"o":{"a":1},"l":[[2]],"s":"x","u":"\u00fc\/"},"code":34,"language":"GO"}"#,
         &fields,
     );
@@ -106,14 +106,14 @@ fn invalid_lengths_are_rejected_before_the_rest_of_the_frame_arrives() {
     assert_eq!(decode(&mut longest.clone()), Ok(None));
     // Builds the start of a frame of length 10. The header word has the serialize type in its top byte and the header
     // length in the lower three bytes.
-    let word = |word: u32| {
+    let frame_prefix = |header_word: u32| {
         let mut bytes = BytesMut::from(&10_u32.to_be_bytes()[..]);
-        bytes.put_u32(word);
+        bytes.put_u32(header_word);
         bytes
     };
-    check_error(word(7), &FrameError::HeaderLength { header: 7, frame: 6 });
-    check_error(word(2 << 24 | 6), &FrameError::SerializeType(2));
-    assert_eq!(decode(&mut word(6)), Ok(None));
+    check_error(frame_prefix(7), &FrameError::HeaderLength { header: 7, frame: 6 });
+    check_error(frame_prefix(2 << 24 | 6), &FrameError::SerializeType(2));
+    assert_eq!(decode(&mut frame_prefix(6)), Ok(None));
 }
 
 #[test]
@@ -134,8 +134,8 @@ fn malformed_headers_give_specific_errors() {
     let nested = format!("{{\"x\":{}", "[".repeat(100_000));
     assert!(matches!(decode(&mut frame(0, nested.as_bytes())), Err(FrameError::Json(_))));
 
-    let good = encode_to_bytes(&command(Serialization::Binary));
-    let header = &good[8..good.len() - 4];
+    let valid_frame = encode_to_bytes(&sample_command(Serialization::Binary));
+    let header = &valid_frame[8..valid_frame.len() - 4];
     // In the binary header, the remark's length is at byte 13, its text at 17, and the length of the first field name
     // at 28.
     let corrupted = |at: usize, value: &[u8]| {
@@ -148,7 +148,7 @@ fn malformed_headers_give_specific_errors() {
     check_error(corrupted(13, &[0xFF; 4]), &length_error("remark", -1, header.len() - 17));
     check_error(corrupted(13, &[0x7F, 0, 0, 0]), &length_error("remark", 0x7F00_0000, header.len() - 17));
     // The decoder repairs invalid UTF-8 only up to `REPAIR_BYTES_MAX` bytes. In a longer header, it is an error.
-    let long_remark = Command { remark: Some("x".repeat(REPAIR_BYTES_MAX)), ..command(Serialization::Binary) };
+    let long_remark = Command { remark: Some("x".repeat(REPAIR_BYTES_MAX)), ..sample_command(Serialization::Binary) };
     let mut too_long_to_repair = BytesMut::from(&encode_to_bytes(&long_remark)[..]);
     too_long_to_repair[PREFIX_BYTES + 17] = 0xFF;
     check_error(too_long_to_repair, &FrameError::NotUtf8 { field: "remark" });
@@ -157,25 +157,25 @@ fn malformed_headers_give_specific_errors() {
 
 #[test]
 fn the_number_of_header_fields_is_limited() {
-    let fields = |count: usize| {
+    let command_with_fields = |count: usize| {
         let mut command = Command::default();
         for number in 0..count {
             command.ext.set(&format!("f{number}"), "");
         }
         command
     };
-    check_round_trip(&fields(MAX_EXT_FIELDS));
-    let mut json = BytesMut::from(&encode_to_bytes(&fields(MAX_EXT_FIELDS + 1))[..]);
+    check_round_trip(&command_with_fields(MAX_EXT_FIELDS));
+    let mut json = BytesMut::from(&encode_to_bytes(&command_with_fields(MAX_EXT_FIELDS + 1))[..]);
     let error = decode(&mut json).unwrap_err().to_string();
     assert!(error.contains("more than 1024 header fields"), "{error}");
-    let binary = Command { serialization: Serialization::Binary, ..fields(MAX_EXT_FIELDS + 1) };
+    let binary = Command { serialization: Serialization::Binary, ..command_with_fields(MAX_EXT_FIELDS + 1) };
     let mut binary = BytesMut::from(&encode_to_bytes(&binary)[..]);
     assert_eq!(decode(&mut binary), Err(FrameError::TooManyFields));
 }
 
 #[test]
 fn the_body_is_not_copied() {
-    let mut bytes = BytesMut::from(&encode_to_bytes(&command(Serialization::Json))[..]);
+    let mut bytes = BytesMut::from(&encode_to_bytes(&sample_command(Serialization::Json))[..]);
     let end = bytes.as_ptr_range().end;
     let decoded = decode(&mut bytes).unwrap().unwrap();
     let [body] = decoded.body.pieces() else {
@@ -188,11 +188,11 @@ fn the_body_is_not_copied() {
 fn the_frame_length_covers_all_body_pieces() {
     let pieces = Command {
         body: Body::Many(vec![Bytes::from_static(b"bo"), Bytes::from_static(b"dy")]),
-        ..command(Serialization::Binary)
+        ..sample_command(Serialization::Binary)
     };
     let mut head = BytesMut::from(&b"before"[..]);
     encode_head(&pieces, &mut head);
-    let whole = encode_to_bytes(&command(Serialization::Binary));
+    let whole = encode_to_bytes(&sample_command(Serialization::Binary));
     assert_eq!(head[6..], whole[..whole.len() - 4]);
     check_round_trip(&pieces);
 }

@@ -163,8 +163,8 @@ impl<'a, T: FieldValue<'a>> HeaderField<'a> for Option<T> {
 /// Defines one header: `Name<'a> = "JavaClass" { field: type => "javaName" [| "otherName"] [or default], }`.
 ///
 /// Decoding makes one pass over the received fields instead of searching for each name. If two names are given, both
-/// are accepted and the first is written. A default also replaces an empty value, because Java reads that as null from
-/// a binary header.
+/// are accepted and the first is written. The default also applies to an empty value, because Java reads an empty value
+/// in a binary header as null.
 macro_rules! header {
     (
         $(#[$doc:meta])*
@@ -190,9 +190,9 @@ macro_rules! header {
             /// A required field is missing, or a numeric field is not a number.
             pub fn decode(ext: &$($lifetime)? $crate::protocol::command::ExtFields) -> Result<Self, $crate::protocol::headers::HeaderError> {
                 $(let mut $field: Option<&str> = None;)*
-                for found in ext.fields() {
-                    $(if found.is($wire) $(|| found.is($other))? {
-                        $field = Some(found.value);
+                for received_field in ext.fields() {
+                    $(if received_field.is($wire) $(|| received_field.is($other))? {
+                        $field = Some(received_field.value);
                         continue;
                     })*
                 }
@@ -264,27 +264,27 @@ mod tests {
         ext
     }
 
-    fn check(fields: &[(&str, &str)], expected: Result<Sample<'_>, HeaderError>) {
+    fn assert_decodes_to(fields: &[(&str, &str)], expected: Result<Sample<'_>, HeaderError>) {
         let ext = ext(fields);
         assert_eq!(Sample::decode(&ext), expected);
         if let Ok(sample) = expected {
-            let mut again = ExtFields::default();
-            sample.encode(&mut again);
-            assert_eq!(Sample::decode(&again), Ok(sample));
+            let mut encoded = ExtFields::default();
+            sample.encode(&mut encoded);
+            assert_eq!(Sample::decode(&encoded), Ok(sample));
         }
     }
 
     #[test]
     fn fields_are_required_optional_or_have_a_default() {
         let full = Sample { text: "x", number: 7, flag: false, maybe: Some(-1) };
-        check(&[("text", "x"), ("number", "7"), ("flag", "no"), ("maybe", "-1"), ("unknown", "")], Ok(full.clone()));
-        check(&[("t", "x"), ("number", "7"), ("flag", "FALSE"), ("maybe", "-1")], Ok(full.clone()));
-        let short = Sample { flag: true, maybe: None, ..full };
-        check(&[("text", "x"), ("number", "+7")], Ok(short.clone()));
-        check(&[("text", "x"), ("number", "7"), ("maybe", "")], Ok(short));
-        check(&[("number", "7")], Err(missing("text")));
-        check(&[("text", "x")], Err(missing("number")));
-        check(
+        assert_decodes_to(&[("text", "x"), ("number", "7"), ("flag", "no"), ("maybe", "-1"), ("unknown", "")], Ok(full.clone()));
+        assert_decodes_to(&[("t", "x"), ("number", "7"), ("flag", "FALSE"), ("maybe", "-1")], Ok(full.clone()));
+        let with_defaults = Sample { flag: true, maybe: None, ..full };
+        assert_decodes_to(&[("text", "x"), ("number", "+7")], Ok(with_defaults.clone()));
+        assert_decodes_to(&[("text", "x"), ("number", "7"), ("maybe", "")], Ok(with_defaults));
+        assert_decodes_to(&[("number", "7")], Err(missing("text")));
+        assert_decodes_to(&[("text", "x")], Err(missing("number")));
+        assert_decodes_to(
             &[("text", "x"), ("number", "seven")],
             Err(HeaderError::Malformed {
                 header: "Sample",

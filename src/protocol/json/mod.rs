@@ -105,8 +105,8 @@ fn dedup_members(standard: &[u8]) -> Option<Vec<u8>> {
 pub fn to_java<T: Serialize>(value: &T) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     let mut serializer = Serializer::with_formatter(&mut out, JavaFormatter::default());
-    let written = value.serialize(&mut serializer);
-    debug_assert!(written.is_ok(), "a body has string or number keys and writes to memory: {written:?}");
+    let result = value.serialize(&mut serializer);
+    debug_assert!(result.is_ok(), "serializing string and number keys into memory must not fail: {result:?}");
     out
 }
 
@@ -148,8 +148,8 @@ impl<'b> Rewriter<'b> {
     /// Writes a scalar, or opens an object or array.
     fn rewrite_value(&mut self) -> Result<(), JsonError> {
         match self.peek() {
-            Some(b'{') => self.enter(b'{', b'}'),
-            Some(b'[') => self.enter(b'[', b']'),
+            Some(b'{') => self.open_container(b'{', b'}'),
+            Some(b'[') => self.open_container(b'[', b']'),
             Some(b'"' | b'\'') => self.copy_string(),
             Some(_) => {
                 let scalar = self.take_unquoted_token()?;
@@ -161,7 +161,7 @@ impl<'b> Rewriter<'b> {
     }
 
     /// Consumes and writes the opening bracket of an object or array.
-    fn enter(&mut self, opening_byte: u8, closing_byte: u8) -> Result<(), JsonError> {
+    fn open_container(&mut self, opening_byte: u8, closing_byte: u8) -> Result<(), JsonError> {
         if self.open_containers.len() == DEPTH_MAX {
             return Err(self.syntax_error("less nesting"));
         }
@@ -191,7 +191,7 @@ impl<'b> Rewriter<'b> {
             self.rewrite_key()?;
             self.expect_byte(b':', "a colon")?;
             self.out.push(b':');
-            if self.peek_null() {
+            if self.is_null_next() {
                 self.position += 4;
                 self.out.truncate(rollback_len);
                 return Ok(());
@@ -212,8 +212,8 @@ impl<'b> Rewriter<'b> {
                 Ok(())
             }
             _ => {
-                let bare = self.take_unquoted_token()?;
-                self.write_quoted(bare);
+                let unquoted_key = self.take_unquoted_token()?;
+                self.write_quoted(unquoted_key);
                 Ok(())
             }
         }
@@ -295,7 +295,7 @@ impl<'b> Rewriter<'b> {
         Ok(())
     }
 
-    fn peek_null(&mut self) -> bool {
+    fn is_null_next(&mut self) -> bool {
         self.peek();
         let rest = self.input.get(self.position..).unwrap_or_default();
         rest.strip_prefix(b"null").is_some_and(|after| after.first().is_none_or(|byte| !byte.is_ascii_alphanumeric()))
@@ -320,7 +320,8 @@ impl<'b> Rewriter<'b> {
 /// Prefix that marks a key as an object, to be written without quotes. No RocketMQ name can contain this character.
 const RAW_KEY_MARKER: char = '\u{1}';
 
-/// Writes compact JSON, except that a key starting with [`RAW_KEY_MARKER`] is written without quotes and escapes.
+/// Writes compact JSON, except for raw keys. A raw key starts with [`RAW_KEY_MARKER`], and is written without quotes
+/// and escapes.
 ///
 /// A key's opening quote is deferred until its first character, which shows whether the key is raw. Only `i32` and
 /// `i64` are supported as number keys, because bodies use no other widths.
@@ -344,7 +345,7 @@ enum KeyState {
 
 impl JavaFormatter {
     /// Writes a key's deferred opening quote, if it is still outstanding.
-    fn open_key<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
+    fn write_deferred_quote<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
         if self.key == KeyState::Opening {
             self.key = KeyState::Quoted;
             writer.write_all(b"\"")?;
@@ -367,12 +368,13 @@ impl Formatter for JavaFormatter {
     }
 
     fn write_string_fragment<W: ?Sized + io::Write>(&mut self, writer: &mut W, fragment: &str) -> io::Result<()> {
-        self.open_key(writer)?;
+        self.write_deferred_quote(writer)?;
         writer.write_all(fragment.as_bytes())
     }
 
     fn write_char_escape<W: ?Sized + io::Write>(&mut self, writer: &mut W, escape: CharEscape) -> io::Result<()> {
         match (&self.key, &escape) {
+            // The key starts with `RAW_KEY_MARKER`, which is not written.
             (KeyState::Opening, CharEscape::AsciiControl(1)) => {
                 self.key = KeyState::Raw;
                 Ok(())
@@ -381,25 +383,25 @@ impl Formatter for JavaFormatter {
             (KeyState::Raw, CharEscape::Quote) => writer.write_all(b"\""),
             (KeyState::Raw, CharEscape::ReverseSolidus) => writer.write_all(b"\\"),
             _ => {
-                self.open_key(writer)?;
+                self.write_deferred_quote(writer)?;
                 CompactFormatter.write_char_escape(writer, escape)
             }
         }
     }
 
     fn end_string<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        self.open_key(writer)?;
+        self.write_deferred_quote(writer)?;
         let key = std::mem::take(&mut self.key);
         if key == KeyState::Raw { Ok(()) } else { writer.write_all(b"\"") }
     }
 
     fn write_i32<W: ?Sized + io::Write>(&mut self, writer: &mut W, value: i32) -> io::Result<()> {
-        self.open_key(writer)?;
+        self.write_deferred_quote(writer)?;
         CompactFormatter.write_i32(writer, value)
     }
 
     fn write_i64<W: ?Sized + io::Write>(&mut self, writer: &mut W, value: i64) -> io::Result<()> {
-        self.open_key(writer)?;
+        self.write_deferred_quote(writer)?;
         CompactFormatter.write_i64(writer, value)
     }
 }

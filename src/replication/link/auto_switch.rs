@@ -45,8 +45,9 @@ pub async fn handshake(
     controller_mode: ControllerModeState,
     term: Term,
 ) -> Result<(Welcome, FrameSource, ReportSink), LinkError> {
-    // A native welcome states the master's term and remoting address in its field `reign`, but Java's states neither.
-    // The address given here is only a placeholder, because the broker gets the real one from the Controller.
+    // A native welcome states the master's term and remoting address (`Welcome::reign`), but Java's welcome states
+    // neither. The HA address of this connection serves as a placeholder, because the broker gets the real remoting
+    // address from the Controller.
     let remoting_address = stream.remote();
     let leader_info = Some(LeaderInfo { term, requests: remoting_address });
     let (reader, writer) = stream.into_split();
@@ -61,8 +62,8 @@ pub async fn handshake(
     let MasterFrame::Welcome { end, epochs } = reader.next(MasterFrame::decode).await? else {
         return Err(FrameError::Greeting.into());
     };
-    let (confirmed, forwarded) = Default::default();
-    Ok((Welcome { end, epochs, reign: leader_info }, FrameSource { reader, confirmed, forwarded }, reports))
+    let (confirmed, returned_confirm_offset) = Default::default();
+    Ok((Welcome { end, epochs, reign: leader_info }, FrameSource { reader, confirmed, returned_confirm_offset }, reports))
 }
 
 struct Reader {
@@ -130,8 +131,8 @@ impl FrameSink {
         FrameSink { sink, epochs: Epochs::clone(&log.epochs), confirm_offset: confirmed, next_frame_offset: None }
     }
 
-    /// Queues a frame. A native frame that only updates the confirm offset becomes a heartbeat: a frame without data,
-    /// at the offset where the last frame ended.
+    /// Translates a native frame and queues it. A frame that only updates the confirm offset becomes a heartbeat: a
+    /// frame without data, at the offset where the last frame ended.
     pub(super) fn put(&mut self, Frame { header, body }: Frame) {
         let confirm_update = header.confirms();
         self.confirm_offset = self.confirm_offset.max(confirm_update.unwrap_or_default());
@@ -141,9 +142,11 @@ impl FrameSink {
         let end = end_offset(at, &body);
         self.next_frame_offset = Some(end);
         // Label the frame with the newest epoch that has data before the frame's end, so that a new epoch is announced
-        // only with its first byte. An empty epoch must not be announced, because this log may still replace it with
-        // another that starts at the same offset. A Java slave would miss that replacement: it records the epoch of
-        // every frame, even a heartbeat, and keeps the first epoch that it saw for each start offset.
+        // only with its first byte.
+        //
+        // An empty epoch must not be announced, because this log may still replace it with another that starts at the
+        // same offset. A Java slave would miss that replacement: it records the epoch of every frame, even a heartbeat,
+        // and keeps the first epoch that it saw for each start offset.
         let first = self.epochs.list().first().copied().filter(|first| first.start <= at);
         let epoch = self.epochs.newest_before(end).or(first).unwrap_or(Epoch { number: 0, start: PhysicalOffset(0) });
         self.sink.put_with(|out| {
@@ -158,10 +161,10 @@ impl FrameSink {
 /// log has only an empty epoch, which this log no longer lists because a later epoch with the same start replaced it.
 /// The added epochs give such a slave a match.
 fn epochs_for_java(epochs: &Epochs) -> Vec<Epoch> {
-    let first = epochs.list().first().filter(|first| first.start.0 == 0).map_or(0, |first| first.number);
-    let empty =
-        (first.saturating_sub(EMPTY_EPOCHS_MAX).max(1)..first).map(|number| Epoch { number, start: PhysicalOffset(0) });
-    empty.chain(epochs.list().iter().copied()).collect()
+    let first_number = epochs.list().first().filter(|first| first.start.0 == 0).map_or(0, |first| first.number);
+    let empty_epochs =
+        (first_number.saturating_sub(EMPTY_EPOCHS_MAX).max(1)..first_number).map(|number| Epoch { number, start: PhysicalOffset(0) });
+    empty_epochs.chain(epochs.list().iter().copied()).collect()
 }
 
 /// Receives frames from a Java master.
@@ -170,14 +173,14 @@ pub struct FrameSource {
     /// The master's confirm offset, limited to the bytes received.
     confirmed: PhysicalOffset,
     /// The last confirm offset that `next` has returned to its caller.
-    forwarded: PhysicalOffset,
+    returned_confirm_offset: PhysicalOffset,
 }
 
 impl FrameSource {
     pub(super) async fn next(&mut self) -> Result<Frame, LinkError> {
-        if self.forwarded < self.confirmed {
-            self.forwarded = self.confirmed;
-            return Ok(Frame { header: TransferHeader::confirming(self.forwarded), body: bytes::Bytes::new() });
+        if self.returned_confirm_offset < self.confirmed {
+            self.returned_confirm_offset = self.confirmed;
+            return Ok(Frame { header: TransferHeader::confirming(self.returned_confirm_offset), body: bytes::Bytes::new() });
         }
         let MasterFrame::Transfer { at, epoch, confirmed, bytes } = self.reader.next(MasterFrame::decode).await? else {
             // `Greeting` is the error for any frame of an unexpected kind, even after the handshake.

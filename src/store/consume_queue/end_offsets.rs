@@ -39,8 +39,9 @@ pub(crate) struct QueueEndsFile {
     /// Whether the file has entries or is about to get some.
     is_used: AtomicBool,
     is_dirty: AtomicBool,
-    /// Whether the file lacks the end of a queue whose messages have all expired locally. Locked during the save.
-    has_unsaved_expired: Mutex<bool>,
+    /// Whether the file lacks the end of a queue whose messages have all expired locally. `save_expired` holds this
+    /// lock while it saves the file.
+    has_unsaved_expired_ends: Mutex<bool>,
     /// Whether the file may be missing queues: the log already started above offset 0 before the file existed, and no
     /// broker has reported the ends since.
     is_partial: AtomicBool,
@@ -50,8 +51,8 @@ pub(crate) struct QueueEndsFile {
 
 impl QueueEndsFile {
     pub(crate) fn new(path: PathBuf) -> QueueEndsFile {
-        let (is_used, is_dirty, has_unsaved_expired, is_partial, write_lock) = Default::default();
-        QueueEndsFile { path, is_used, is_dirty, has_unsaved_expired, is_partial, write_lock }
+        let (is_used, is_dirty, has_unsaved_expired_ends, is_partial, write_lock) = Default::default();
+        QueueEndsFile { path, is_used, is_dirty, has_unsaved_expired_ends, is_partial, write_lock }
     }
 
     /// Marks the file for rewriting if it is in use, for example after queues were removed.
@@ -66,7 +67,7 @@ impl QueueEndsFile {
     pub(crate) fn mark_expired_for_save(&self, queues: &[Arc<Queue>]) {
         if queues.iter().any(|queue| queue.has_unreported_end()) {
             self.is_used.store(true, Ordering::Release);
-            *self.has_unsaved_expired.lock().unwrap_or_else(PoisonError::into_inner) = true;
+            *self.has_unsaved_expired_ends.lock().unwrap_or_else(PoisonError::into_inner) = true;
         }
     }
 
@@ -74,7 +75,7 @@ impl QueueEndsFile {
     /// placeholder that holds back disk space. A failure is only logged, because it must not stop retention from
     /// freeing a full disk. The queue files still hold the ends, and every disk usage check retries the save.
     pub(crate) fn save_expired(&self, disk: &dyn Disk, queues: &QueueTable, reserve: Option<&Path>) {
-        let mut has_unsaved = self.has_unsaved_expired.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut has_unsaved = self.has_unsaved_expired_ends.lock().unwrap_or_else(PoisonError::into_inner);
         if !*has_unsaved {
             return;
         }
@@ -148,14 +149,14 @@ impl QueueTable {
 }
 
 impl View {
-    /// Returns the part of [`View::queue_ends`] that follows the topic `after` and takes at most `bytes_max` as JSON,
-    /// except that a topic is never split. If more topics may follow, it also returns the value to pass as `after` for
-    /// the next page.
+    /// Returns one page of [`View::queue_ends`], starting with the topic that follows `after`. The page takes at most
+    /// `bytes_max` as JSON, unless its first topic alone is larger. If more topics may follow, the second value is the
+    /// `after` for the next page.
     #[must_use]
     pub fn queue_ends_page(&self, after: &str, bytes_max: usize) -> (QueueEnds, Option<Arc<str>>) {
         /// Upper bound on the JSON of one queue's id and max offset, or of a topic's punctuation.
         const ENTRY_BYTES: usize = 40;
-        // Read the position first, so that the offsets cover at least all records before it.
+        // Read the dispatched commit log position first, so that the max offsets cover at least all records before it.
         let mut page = QueueEnds { position: self.shared.dispatched().0, ends: BTreeMap::new() };
         let topics_max = bytes_max / ENTRY_BYTES + 2;
         let (mut bytes, mut previous_topic) = (0, None);
@@ -221,8 +222,8 @@ impl Store {
             && (ends_file.is_partial.load(Ordering::Acquire) || !disk.exists(&ends_file.path))
     }
 
-    /// Returns the commit log position at which the other broker took the report that is now on disk, or `None` if no
-    /// report was saved since the store was opened.
+    /// Returns the commit log position that the reporting broker had reached when it reported the ends that are now on
+    /// disk. Returns `None` if no reported ends were saved since the store was opened.
     #[must_use]
     pub fn reported_ends_position(&self) -> Option<PhysicalOffset> {
         self.reported_ends_position

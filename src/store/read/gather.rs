@@ -13,15 +13,15 @@ use crate::store::error::ReadError;
 /// the file read.
 const DIRECT_READ_BYTES: usize = 8 << 10;
 
-/// Collects records into one buffer from the tail cache (the log's latest write), the block cache (64 KiB blocks of the
-/// log that readers share) or the files.
+/// Collects records into one buffer. Each record comes from the tail cache (the log's latest write), from the block
+/// cache (64 KiB blocks of the log that readers share), or from the log's files.
 pub(crate) struct RecordGatherer<'a> {
     log: &'a CommitLog,
-    blocks: &'a BlockCache,
+    block_cache: &'a BlockCache,
     read_mode: ReadMode,
     /// How often the log had been truncated when gathering began. If the count has changed by the time a block is read,
     /// the block may be stale and is not cached.
-    truncations: u64,
+    initial_truncations: u64,
     /// The block in which the previous record ended.
     block: Option<Arc<Block>>,
     pub(crate) bytes: Vec<u8>,
@@ -31,23 +31,23 @@ impl<'a> RecordGatherer<'a> {
     /// Creates a gatherer with capacity for `len` bytes.
     pub(crate) fn new(
         log: &'a CommitLog,
-        blocks: &'a BlockCache,
+        block_cache: &'a BlockCache,
         read_mode: ReadMode,
         len: usize,
     ) -> RecordGatherer<'a> {
         RecordGatherer {
             log,
-            blocks,
+            block_cache,
             read_mode,
-            truncations: log.truncations(),
+            initial_truncations: log.truncations(),
             block: None,
             bytes: Vec::with_capacity(len),
         }
     }
 
     /// Appends the `len` bytes at `start`. `units` holds the consume queue entry for `start`, followed by the entries
-    /// that will be read next; those decide whether a block is worth caching. Returns `false` and adds nothing if the
-    /// bytes are not, or no longer, all in the log.
+    /// that will be read next. The more of those records share a block, the more it is worth caching. Returns `false`
+    /// and adds nothing if any part of the range is outside the log.
     pub(crate) fn add(&mut self, start: PhysicalOffset, len: usize, units: &[Unit]) -> Result<bool, ReadError> {
         if !self.log.contains(start, len) {
             return Ok(false);
@@ -55,17 +55,17 @@ impl<'a> RecordGatherer<'a> {
         if self.log.tail_cache.copy_to(start, len, &mut self.bytes) {
             return Ok(true);
         }
-        let before = self.bytes.len();
+        let previous_len = self.bytes.len();
         if len < DIRECT_READ_BYTES && self.copy_from_blocks(start, len, units) {
             return Ok(true);
         }
-        self.bytes.truncate(before);
-        self.bytes.resize(before + len, 0);
-        let read = self.log.read_into(start, &mut self.bytes[before..], self.read_mode);
-        if !matches!(read, Ok(true)) {
-            self.bytes.truncate(before);
+        self.bytes.truncate(previous_len);
+        self.bytes.resize(previous_len + len, 0);
+        let read_result = self.log.read_into(start, &mut self.bytes[previous_len..], self.read_mode);
+        if !matches!(read_result, Ok(true)) {
+            self.bytes.truncate(previous_len);
         }
-        read
+        read_result
     }
 
     /// Copies the range from cached blocks. Returns `false` if a block is unavailable, possibly after a partial copy.
@@ -101,16 +101,16 @@ impl<'a> RecordGatherer<'a> {
             return None;
         }
         let upcoming_records = units.iter().skip(1).take_while(|unit| unit.physical < end).count();
-        match self.blocks.lookup(start, self.truncations, upcoming_records) {
+        match self.block_cache.lookup(start, self.initial_truncations, upcoming_records) {
             BlockLookup::Hit(block) => Some(block),
             BlockLookup::Bypass => None,
-            BlockLookup::Load(spare) => {
-                let mut block = Block::new(start, len, spare)?;
+            BlockLookup::Load(reusable_block) => {
+                let mut block = Block::new(start, len, reusable_block)?;
                 // Ignore a read error: it may affect only a part of the block that is not needed, and the caller falls
                 // back to a direct read.
-                let read = self.log.read_into(start, block.bytes_mut(), self.read_mode);
-                let is_valid = matches!(read, Ok(true)) && self.log.truncations() == self.truncations;
-                is_valid.then(|| self.blocks.insert(block, self.truncations))
+                let read_result = self.log.read_into(start, block.bytes_mut(), self.read_mode);
+                let is_valid = matches!(read_result, Ok(true)) && self.log.truncations() == self.initial_truncations;
+                is_valid.then(|| self.block_cache.insert(block, self.initial_truncations))
             }
         }
     }
@@ -146,9 +146,9 @@ mod tests {
 
     /// Gathers the records one by one, checks their bytes and returns which of them were found. Each location is a
     /// position and a size.
-    fn gather(log: &CommitLog, blocks: &BlockCache, locations: &[(i64, i32)]) -> Vec<bool> {
+    fn gather(log: &CommitLog, block_cache: &BlockCache, locations: &[(i64, i32)]) -> Vec<bool> {
         let units = units(locations);
-        let mut gatherer = RecordGatherer::new(log, blocks, ReadMode::Blocking, 0);
+        let mut gatherer = RecordGatherer::new(log, block_cache, ReadMode::Blocking, 0);
         let (mut found, mut expected) = (Vec::new(), Vec::new());
         for (index, unit) in units.iter().enumerate() {
             let len = usize::try_from(unit.size).unwrap();
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn gathered_records_match_the_log_at_any_position() {
         let dir = tempfile::tempdir().unwrap();
-        let (log, blocks) = (log(&dir), BlockCache::default());
+        let (log, block_cache) = (log(&dir), BlockCache::default());
         let size = 1_000;
         let scattered: Vec<(i64, i32)> =
             (0..).map(|index| (index * 3_777, size)).take_while(|(at, _)| at + 1_000 <= LOG_END).collect();
@@ -173,15 +173,15 @@ mod tests {
         let expected: Vec<bool> = scattered.iter().map(is_in_one_file).collect();
         // The second pass reads from the blocks cached by the first.
         for _ in 0..2 {
-            assert_eq!(gather(&log, &blocks, &scattered), expected);
+            assert_eq!(gather(&log, &block_cache, &scattered), expected);
         }
-        assert!(matches!(blocks.lookup(PhysicalOffset(0), 0, 0), BlockLookup::Hit(_)));
+        assert!(matches!(block_cache.lookup(PhysicalOffset(0), 0, 0), BlockLookup::Hit(_)));
         assert!(
-            matches!(blocks.lookup(PhysicalOffset(3 * BLOCK_BYTES), 0, 0), BlockLookup::Bypass),
+            matches!(block_cache.lookup(PhysicalOffset(3 * BLOCK_BYTES), 0, 0), BlockLookup::Bypass),
             "the block in which the log ends is not cached"
         );
         assert_eq!(
-            gather(&log, &blocks, &[(10, 60_000), (LOG_END - 5, 5), (LOG_END - 5, 6), (100, 0)]),
+            gather(&log, &block_cache, &[(10, 60_000), (LOG_END - 5, 5), (LOG_END - 5, 6), (100, 0)]),
             [true, true, false, true]
         );
     }
@@ -189,33 +189,33 @@ mod tests {
     #[test]
     fn cached_blocks_are_not_used_after_truncation_or_retention() {
         let dir = tempfile::tempdir().unwrap();
-        let (log, blocks) = (log(&dir), BlockCache::default());
+        let (log, block_cache) = (log(&dir), BlockCache::default());
         let records = [(100, 50), (1_000, 50), (2_000, 50), (3_000, 50)];
-        assert_eq!(gather(&log, &blocks, &records), [true; 4]);
+        assert_eq!(gather(&log, &block_cache, &records), [true; 4]);
         // Truncate the log and write different bytes at the same offsets.
         log.truncate(PhysicalOffset(500));
         log.open(0).unwrap().write_all_at(500, &[9; 5_000]).unwrap();
         log.set_written(PhysicalOffset(LOG_END));
-        let mut gatherer = RecordGatherer::new(&log, &blocks, ReadMode::Blocking, 0);
+        let mut gatherer = RecordGatherer::new(&log, &block_cache, ReadMode::Blocking, 0);
         let units = units(&records);
         assert!(gatherer.add(units[1].physical, 50, &units[1..]).unwrap());
         assert_eq!(gatherer.bytes, [9; 50]);
         // Retention deletes the first file while one of its blocks is cached.
-        assert_eq!(gather(&log, &blocks, &[(100, 50)]), [true]);
+        assert_eq!(gather(&log, &block_cache, &[(100, 50)]), [true]);
         log.set_start(PhysicalOffset(FILE_BYTES));
-        assert_eq!(gather(&log, &blocks, &[(100, 50)]), [false]);
+        assert_eq!(gather(&log, &block_cache, &[(100, 50)]), [false]);
     }
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the store has no way to shorten a file")]
     fn an_unreadable_part_of_a_block_fails_only_reads_of_that_part() {
         let dir = tempfile::tempdir().unwrap();
-        let (log, blocks) = (log(&dir), BlockCache::default());
+        let (log, block_cache) = (log(&dir), BlockCache::default());
         // The file ends early, as after a failure of the device.
         let file = std::fs::File::options().write(true).open(log.path_of(0)).unwrap();
         file.set_len(10_000).unwrap();
-        assert_eq!(gather(&log, &blocks, &[(0, 50), (1_000, 50), (2_000, 50), (3_000, 50), (9_950, 50)]), [true; 5]);
-        let mut gatherer = RecordGatherer::new(&log, &blocks, ReadMode::Blocking, 0);
+        assert_eq!(gather(&log, &block_cache, &[(0, 50), (1_000, 50), (2_000, 50), (3_000, 50), (9_950, 50)]), [true; 5]);
+        let mut gatherer = RecordGatherer::new(&log, &block_cache, ReadMode::Blocking, 0);
         assert!(gatherer.add(PhysicalOffset(9_990), 50, &[]).is_err());
         assert!(gatherer.bytes.is_empty());
     }

@@ -56,21 +56,21 @@ impl View {
         read_mode: ReadMode,
     ) -> Result<QueueScan, ReadError> {
         let truncations_before = self.shared.log.truncations();
-        let empty = |next| Ok(QueueScan { entries: Vec::new(), next });
-        let Some(queue) = self.shared.queues.get(topic, queue) else { return empty(from) };
+        let empty_scan = |next| Ok(QueueScan { entries: Vec::new(), next });
+        let Some(queue) = self.shared.queues.get(topic, queue) else { return empty_scan(from) };
         let range = queue.range();
-        let first = from.max(range.min);
-        let count = usize::try_from(range.max - first).unwrap_or(0).min(limit.messages);
+        let first_offset = from.max(range.min);
+        let count = usize::try_from(range.max - first_offset).unwrap_or(0).min(limit.messages);
         if count == 0 {
-            return empty(first);
+            return empty_scan(first_offset);
         }
-        let units = self.shared.queues.read(&queue, first.0, count, read_mode)?;
+        let units = self.shared.queues.read(&queue, first_offset.0, count, read_mode)?;
         let (mut records, lengths) = self.gather_records(&units, limit.bytes, read_mode)?;
         if self.shared.log.truncations() != truncations_before {
             // The log was truncated, so the entries may now point to different records.
-            return empty(first);
+            return empty_scan(first_offset);
         }
-        let mut scan = QueueScan { entries: Vec::with_capacity(lengths.len()), next: first };
+        let mut scan = QueueScan { entries: Vec::with_capacity(lengths.len()), next: first_offset };
         let check_body_crc = true;
         for (unit, len) in units.iter().zip(lengths) {
             let record = Some(records.split_to(len))

@@ -23,8 +23,8 @@ use crate::broker::engine::request::{Client, RequestId, ok};
 use crate::broker::requests::Outcome;
 
 impl Core {
-    /// Handles UPDATE_BROKER_CONFIG, which succeeds or fails as a whole. Changes are written to the broker's own
-    /// properties file before the response to request `to` is sent.
+    /// Handles UPDATE_BROKER_CONFIG. If the request is invalid, none of its keys is applied. Changes are written to the
+    /// broker's own properties file before the response to request `to` is sent.
     pub(crate) fn update_config(
         &mut self,
         now: Millis,
@@ -41,8 +41,9 @@ impl Core {
         let is_partial = update.is_partial();
         let (config, mut changes) = (update.config, update.applied);
         // Change the Raft voters only if the request sets `dLegerPeers` or `raft.learners`. The configured list may be
-        // outdated, so an unrelated update must not apply it. Do so even if the value is unchanged: this broker may
-        // have stored it earlier as a follower, when it could not change the voters.
+        // outdated, so an unrelated update must not apply it. If the request does set one of these keys, apply the list
+        // even if it is unchanged: this broker may have stored it earlier as a follower, when it could not change the
+        // voters.
         if update.has_membership_key {
             self.change_voters(now, config.dledger.as_ref(), actions)?;
         }

@@ -57,9 +57,9 @@ pub(crate) fn build_query(
     if let Some(group) = header.consumer_group {
         let subscription = clients.consumers.get(group).and_then(|group| group.subscriptions.get(topic));
         body.subscription_data = subscription.cloned();
-        let offline = || format!("{group}@{topic} is not online!");
+        let offline_text = || format!("{group}@{topic} is not online!");
         // This broker has no filter data to report. It sends the text `null` for an online group.
-        body.filter_data = Some(if subscription.is_some() { "null".to_owned() } else { offline() });
+        body.filter_data = Some(if subscription.is_some() { "null".to_owned() } else { offline_text() });
     }
     let first = if header.index < 0 { range.max.0.saturating_add(header.index) } else { header.index };
     let first = QueueOffset(first).max(range.min);

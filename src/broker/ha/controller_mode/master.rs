@@ -26,10 +26,10 @@ use crate::protocol::raft::Term;
 /// `mqadmin electMaster` gives up.
 const HANDOVER_TIMEOUT_MILLIS: i64 = 1_500;
 
-/// The most slave addresses that are kept. They come from the network, so their number must be bounded.
+/// The maximum number of slave addresses that are kept. They come from the network, so their number must be bounded.
 const SLAVE_ADDRESSES_MAX: usize = 64;
 
-/// The progress of an elected replica toward leading.
+/// The steps that an elected replica goes through before it accepts messages as master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// The store is being switched from replicating to accepting appends. That is complete once the queue offsets of
@@ -95,8 +95,8 @@ impl Master {
         self.resigns_at.is_some()
     }
 
-    /// Returns whether a handover can end: it has timed out, the slaves have everything, or there is no slave to take
-    /// over and no producer is waiting.
+    /// Returns whether a handover can end. It always ends at its timeout. If no producer is waiting, it can also end
+    /// once the slaves have the whole log and the metadata, or if there is no slave to take over.
     pub fn is_ready_to_resign(&self, now: Moment, broker_state: &BrokerState<'_>) -> bool {
         let is_replicated = || {
             broker_state.metadata_replicated
@@ -114,8 +114,8 @@ impl Master {
             && self.lease.is_valid(now, self.sync_state.electable_slaves())
     }
 
-    /// Returns whether slaves may drop their earlier promises not to become master. That is safe once previous masters
-    /// no longer write and this master relies on no promise.
+    /// Returns whether slaves may drop their earlier promises not to become master. That is safe if this master may
+    /// write, which means that previous masters no longer do, and if it relies on no promise itself.
     pub fn may_release_promises(&self, now: Moment) -> bool {
         self.may_write(now) && self.lease.has_no_promises(now)
     }
@@ -145,6 +145,7 @@ impl Master {
             effects.push(Effect::FinalMetadataSync);
         }
         self.sync_state.update(now, broker_state.log_ends, broker_state.slave_links);
+        // A slave may be removed from the SyncStateSet only after the master has flushed the confirmed data.
         if self.sync_state.is_shrinking() && broker_state.log_ends.flushed < broker_state.log_ends.written {
             effects.push(Effect::FlushLog);
         }
@@ -190,7 +191,7 @@ impl Master {
                 effects.push(Effect::Call(address.clone(), command, ReplicaCall::Promise(self.term, slave, now)));
             } else if self.sync_state.is_keeping_up(now, slave) {
                 // A Java slave gives no promises. As long as it replicates from this master, it has not become master
-                // itself, so that counts as its promise.
+                // itself, so its replication counts as a promise.
                 self.lease.record_promise(slave, now);
             }
         }

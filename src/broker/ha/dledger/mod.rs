@@ -2,7 +2,7 @@
 //! `DLedgerCommitLog`). Only `state_file.rs` does I/O.
 //!
 //! The broker passes Raft messages, replication progress, disk results and the time to [`crate::quorum`]. That module
-//! tells it when to write the `raftState` file, send a Raft message, or change its role.
+//! tells the broker when to write the `raftState` file, send a Raft message, or change its role.
 //!
 //! 1. When this member is elected, the store determines each queue's next offset. It also counts the records that are
 //!    not in the consume queues yet, so it need not wait for dispatch.
@@ -14,10 +14,11 @@
 //! Every member other than the leader is a SLAVE whose id is its member number plus one.
 //!
 //! Changes of topics and subscription groups are commit log records (`handler/metadata.rs`). A change is acknowledged
-//! when it is committed, and every later leader knows the change, even before it has dispatched the record. Followers
-//! fetch consumer offsets from the leader as a slave does, up to ten times a second. They learn the leader's address in
-//! the replication handshake. Consumer offsets are also written to the commit log (`handler/offsets.rs`), where they
-//! survive the failure of all members.
+//! when it is committed, and every later leader knows the change, even before that leader has dispatched the record.
+//!
+//! Followers fetch consumer offsets from the leader as a slave does, up to ten times a second. They learn the leader's
+//! address in the replication handshake. Consumer offsets are also written to the commit log (`handler/offsets.rs`),
+//! where they survive the failure of all members.
 //!
 //! Invariants:
 //! - An epoch (the part of the log that one leader writes) has the number of that leader's term.
@@ -42,10 +43,10 @@ pub use crate::quorum::{Member, RaftStatus};
 pub use state_file::{BootMarker, discard_log_if_pending, is_log_discard_pending, open_state};
 
 /// The topic of epoch markers. A marker is the first record of each epoch, so that no epoch is empty. The topic is not
-/// in the topic table, and Java opens a store that contains it like any other.
+/// in the topic table, and its records do not keep a Java broker from opening the store.
 pub const MARKER_TOPIC: &str = topic_name::DLEDGER_EPOCH;
 
-/// The most messages that may wait to be committed. Beyond it, sends are rejected as busy (Java:
+/// The maximum number of messages that may wait to be committed. Beyond it, sends are rejected as busy (Java:
 /// `LEADER_PENDING_FULL`).
 pub(crate) const PENDING_MAX: usize = 10_000;
 

@@ -39,7 +39,8 @@ pub struct Lease {
     /// the record gets that offset.
     pub physical_offset: PhysicalOffset,
     /// The position from which recovery must replay the revive topic to restore this lease. The record of the lease's
-    /// checkpoint is at or after this position. It is `None` if the checkpoint is not written.
+    /// checkpoint is at or after this position. The position is `None` if the checkpoint has no record in the revive
+    /// topic.
     pub revive_position: Option<RevivePosition>,
     /// The offset of the message's copy in the internal topic `POP_KEPT`. The copy is made when retention is about to
     /// delete the original's commit log file.
@@ -98,11 +99,11 @@ pub struct Checkpoint {
     pub leases: SmallVec<[Lease; 1]>,
     /// The state of the messages.
     pub phase: Phase,
-    /// Whether the next redelivery is exempt from being counted as an attempt.
+    /// If set, the next redelivery does not count as a delivery attempt (Java: `suspend`).
     pub skips_attempt_count: bool,
     /// Whether the checkpoint's ordered message was acknowledged while an earlier one was still unacknowledged.
     pub is_ack_deferred: bool,
-    /// `attemptId` of the pop.
+    /// The `attemptId` of the pop request, by which the broker recognizes a retry of that request.
     pub attempt_id: Option<Arc<str>>,
     /// For a checkpoint replayed from the revive topic, the time by which all acks for it are due. A Java broker sends
     /// acks as timer messages, so they may arrive until then.
@@ -145,10 +146,11 @@ impl Checkpoint {
     pub(super) fn revive_positions(&self) -> impl Iterator<Item = RevivePosition> {
         self.leases
             .chunk_by(|one, next| one.revive_position == next.revive_position)
-            .filter_map(|same| same[0].revive_position)
+            .filter_map(|leases| leases[0].revive_position)
     }
 
-    /// Notes that the checkpoint's record is about to be written to its revive queue, at offset `at` or later.
+    /// Notes in each lease that the checkpoint's record is about to be written to its revive queue, at offset `at` or
+    /// later.
     pub fn set_revive_position(&mut self, at: QueueOffset) {
         self.leases.iter_mut().for_each(|lease| lease.revive_position = Some((self.key.revive_queue, at)));
     }

@@ -17,6 +17,7 @@ use crate::protocol::pop::BATCH_MAX;
 
 #[derive(Default, Serialize, Deserialize)]
 struct OrderFile {
+    /// Keyed by `topic@group`, then by queue id.
     table: BTreeMap<String, BTreeMap<String, OrderInfo>>,
 }
 
@@ -33,7 +34,7 @@ struct OrderInfo {
     invisible_time: i64,
     #[serde(rename = "l")]
     last_consume_timestamp: i64,
-    /// The first offset, then the distance of each other one from it.
+    /// The queue offset of the first message, followed by each further message's distance from that offset.
     #[serde(rename = "o")]
     offsets: Vec<i64>,
     #[serde(rename = "oc")]
@@ -54,20 +55,21 @@ pub fn read(content: &[u8], now: Now) -> Result<Vec<Vec<Checkpoint>>, json::Json
         .table
         .iter()
         .flat_map(|(topic_group, queues)| queues.iter().map(move |(id, info)| (topic_group, id, info)));
-    let read = queues.filter_map(|(topic_group, id, info)| {
+    let checkpoints_by_queue = queues.filter_map(|(topic_group, id, info)| {
         let queue = GroupQueue { topic_group: TopicGroup::parse_key(topic_group)?, id: QueueId(id.parse().ok()?) };
         let (first, distances) = info.offsets.split_first()?;
         let offsets = [0].iter().chain(distances).map(|distance| QueueOffset(first.saturating_add(*distance)));
         let batch = offsets.take(BATCH_MAX).enumerate().map(|(index, offset)| {
-            let checkpoint = checkpoint(&queue, info, offset, now);
+            let checkpoint = build_checkpoint(&queue, info, offset, now);
             if info.acked_bits >> index & 1 == 1 { checkpoint.with_deferred_ack() } else { checkpoint }
         });
+        // The acknowledged messages before the first unacknowledged one are no longer in flight.
         Some(batch.skip_while(|checkpoint| checkpoint.is_ack_deferred).collect())
     });
-    Ok(read.collect())
+    Ok(checkpoints_by_queue.collect())
 }
 
-fn checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: Now) -> Checkpoint {
+fn build_checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, now: Now) -> Checkpoint {
     let (pop_time, offset_text) = (Millis(info.pop_time), offset.to_string());
     let invisible_time =
         info.visible_at.get(&offset_text).map_or(info.invisible_time, |at| Millis(*at).since(pop_time));

@@ -5,7 +5,7 @@ use super::brokers::DeploymentKind;
 use super::results::{BenchMetric, Report, Scenario};
 use crate::tools::bench::chart::{BLUE, Chart, LIGHT_BLUE, LegendEntry, LinePanel, ORANGE};
 
-/// Renders the chart, with loads in the first row and broker counts in the second.
+/// Renders the chart, whose first row of panels varies the load and whose second row varies the number of brokers.
 pub(super) fn svg(report: &Report) -> String {
     let kinds = report.deployment_kinds();
     let is_load_scenario = |scenario| matches!(scenario, Scenario::Rate(_) | Scenario::Saturated);
@@ -59,10 +59,10 @@ pub(super) fn svg(report: &Report) -> String {
 fn line_panel(
     report: &Report,
     kinds: &[DeploymentKind],
-    is_wanted: fn(Scenario) -> bool,
+    includes_scenario: fn(Scenario) -> bool,
     (metric, title, unit): (BenchMetric, &str, &'static str),
 ) -> LinePanel {
-    let scenarios = report.scenarios(is_wanted);
+    let scenarios = report.scenarios(includes_scenario);
     let point =
         |kind, scenario| report.spread(kind, scenario, metric).map(|spread| (spread.median, spread.min, spread.max));
     let x_label = |scenario: &Scenario| match scenario {
@@ -94,7 +94,7 @@ mod tests {
         let svg = svg(&report(
             samples_of(DeploymentKind::OneProcess).chain(samples_of(DeploymentKind::ProcessPerBroker)).collect(),
         ));
-        assert_eq!(svg.matches("<circle ").count(), 4, "{svg}");
+        assert_eq!(svg.matches("<circle ").count(), 4, "two deployments must have two points each: {svg}");
         assert_eq!(svg.matches(">500</text>").count(), 2, "the label appears in both load panels");
         assert!(svg.contains("one process") && svg.ends_with("</svg>\n"));
     }
