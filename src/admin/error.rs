@@ -92,7 +92,8 @@ impl Error {
     }
 }
 
-/// Light message queues have no route and their groups have no configuration, so a lookup fails even if they exist.
+/// Returns the end of the `NotFound` message. Light message queues get a special text: they have no route and their
+/// groups have no configuration, so a lookup fails even if they exist.
 fn not_found_reason(kind: &str, name: &str) -> &'static str {
     match kind {
         "topic" if topic_name::is_lmq(name) => {

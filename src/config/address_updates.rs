@@ -24,8 +24,9 @@ const ADDRESS_KEYS: [&str; 9] = [
     "dLegerPeers",
 ];
 
-/// Returns whether the properties in `text` name a key that holds an address. A key counts even if it repeats the
-/// current value, because another request may change that value before this request is applied.
+/// Returns whether `text`, the properties of a configuration update request, sets one of the `ADDRESS_KEYS`. A key
+/// counts even if it repeats the current value, because another request may change that value before this request is
+/// applied.
 pub(crate) fn contains_address_key(text: &str) -> bool {
     let request = read_properties(&Path::new("request").into(), text).entries;
     request.iter().any(|entry| ADDRESS_KEYS.contains(&&*entry.key))
@@ -36,7 +37,7 @@ pub(crate) fn contains_address_key(text: &str) -> bool {
 pub(super) struct UpdateConstraints {
     /// The ports of the components that are not brokers.
     ports: Vec<u16>,
-    /// Whether a Proxy has its own list of NameServers, and so would not follow the broker's.
+    /// Whether a Proxy has its own list of NameServers, and so would ignore a change of the broker's `namesrvAddr`.
     proxy_has_own_name_servers: bool,
     /// Whether another broker includes the same `.conf` file.
     pub shares_file: bool,
@@ -64,24 +65,24 @@ impl Broker {
         if !self.is_standalone {
             return;
         }
-        let mut next_start = self.values.clone();
-        next_start.entries.extend(self.values.saved_for_restart.clone());
-        let main: i64 = next_start.number("listenPort");
+        let mut next_start_values = self.values.clone();
+        next_start_values.entries.extend(self.values.saved_for_restart.clone());
+        let listen_port: i64 = next_start_values.number("listenPort");
         let is_ha_port_set =
             self.values.is_set("haListenPort") || self.values.saved_for_restart.contains_key("haListenPort");
-        let replication = match &self.dledger {
+        let ha_port = match &self.dledger {
             Some(_) => ("the port in dLegerPeers", i64::from(self.ports.ha)),
-            None => ("haListenPort", if is_ha_port_set { next_start.number("haListenPort") } else { main + 1 }),
+            None => ("haListenPort", if is_ha_port_set { next_start_values.number("haListenPort") } else { listen_port + 1 }),
         };
-        let others =
+        let other_ports =
             self.update_constraints.ports.iter().map(|port| ("another port of this process", i64::from(*port)));
-        let mut taken: Vec<_> = others.collect();
-        for (owner, port) in [("listenPort", main), ("the VIP port (listenPort - 2)", main - 2), replication] {
-            if let Some((other, _)) = taken.iter().find(|(_, taken_port)| *taken_port == port) {
+        let mut taken_ports: Vec<_> = other_ports.collect();
+        for (owner, port) in [("listenPort", listen_port), ("the VIP port (listenPort - 2)", listen_port - 2), ha_port] {
+            if let Some((other, _)) = taken_ports.iter().find(|(_, taken_port)| *taken_port == port) {
                 let what = format!("the broker could not start again: port {port} would be both {owner} and {other}");
                 errors.push(Error::Contradiction { place: self.values.location("listenPort"), what });
             }
-            taken.push((owner, port));
+            taken_ports.push((owner, port));
         }
     }
 

@@ -35,7 +35,7 @@ use crate::cluster::registration::Registrar;
 const CHANGES_MAX: usize = 64;
 
 /// Maximum number of configuration files that are read concurrently.
-const READS_MAX: usize = 4;
+const CONFIG_READS_MAX: usize = 4;
 
 /// The kind of change that an admin request makes.
 #[derive(Clone, Copy)]
@@ -45,16 +45,18 @@ enum Change {
     Update,
 }
 
-/// Handles requests on the container's ports. Clones are cheap and share their state. The supervisor is the table of
-/// the container's brokers, and the registrar registers them with the NameServers.
+/// Handles requests on the container's ports. Clones are cheap and share their state.
 #[derive(Clone)]
 pub(super) struct AdminService {
     shared: Arc<AdminState>,
 }
 
 struct AdminState {
+    /// Starts, stops and lists the container's brokers.
     supervisor: Supervisor,
+    /// Registers the brokers with the NameServers.
     registrar: Registrar,
+    /// The configuration with which the process started.
     config: Arc<Config>,
     host_env: Arc<HostEnv>,
     env: Env,
@@ -90,7 +92,7 @@ impl AdminService {
                 host_env,
                 env: env.clone(),
                 owner: super::OWNER.into(),
-                config_read_pool: env.pool.share(1, READS_MAX),
+                config_read_pool: env.pool.share(1, CONFIG_READS_MAX),
                 changes_in_progress: AtomicUsize::new(0),
                 current_config: Mutex::new(CurrentConfig { container, version }),
             }),
@@ -145,10 +147,10 @@ impl AdminState {
         let header = AddBrokerRequest::decode(&command.ext).map_err(|error| Error::Header(error.to_string()))?;
         let path = header.config_path.map(str::trim).filter(|path| !path.is_empty()).ok_or(Error::NoConfigPath)?;
         let broker = self.read_broker_config(PathBuf::from(path)).await?;
-        let (name, store) = (display_name::display_name(&broker), broker.store.root.clone());
+        let (name, store_root) = (display_name::display_name(&broker), broker.store.root.clone());
         let identity = self.supervisor.add(broker).await?;
         let restart_note =
-            self.config_at_next_start().await.describe_add_persistence(&identity, Path::new(path), &store);
+            self.config_at_next_start().await.describe_add_persistence(&identity, Path::new(path), &store_root);
         tracing::warn!(broker = name, config_path = path, "broker added: {restart_note}");
         Ok(success_with_remark(format!("{name} added: {restart_note}")))
     }
@@ -245,9 +247,9 @@ struct ChangePermit(Arc<AdminState>);
 
 impl ChangePermit {
     fn try_acquire(shared: &Arc<AdminState>) -> Option<ChangePermit> {
-        let admit = |in_flight| (in_flight < CHANGES_MAX).then_some(in_flight + 1);
-        let taken = shared.changes_in_progress.fetch_update(Ordering::AcqRel, Ordering::Acquire, admit);
-        taken.is_ok().then(|| ChangePermit(Arc::clone(shared)))
+        let increment_below_limit = |in_flight| (in_flight < CHANGES_MAX).then_some(in_flight + 1);
+        let update_result = shared.changes_in_progress.fetch_update(Ordering::AcqRel, Ordering::Acquire, increment_below_limit);
+        update_result.is_ok().then(|| ChangePermit(Arc::clone(shared)))
     }
 }
 

@@ -91,8 +91,8 @@ impl Container {
     /// case an append blocks. An embedded container has none, so a hung disk may block all tasks of the runtime.
     ///
     /// # Errors
-    /// Returns [`StartError`] if the container itself cannot run; everything already started is then stopped. The
-    /// failure of a broker is not an error.
+    /// Returns [`StartError`] if the container itself cannot run; everything already started is then stopped. A broker
+    /// that fails to start is not an error here; `ready` reports it.
     pub async fn launch(configuration: Configuration) -> Result<Container, StartError> {
         let config = configuration.config;
         fd_budget::raise_limit(config.brokers.len(), config.container.limits.connections);

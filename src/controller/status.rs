@@ -12,7 +12,7 @@ pub struct Status {
     /// The Controller's Raft role, term and leader.
     pub raft: RaftStatus,
     /// Whether the Controller started without a state file and has not yet copied the leader's state. It may have lost
-    /// entries that it had acknowledged, so until then its vote counts only in a unanimous election.
+    /// entries that it had acknowledged, so its vote counts only in a unanimous election until it has caught up.
     pub is_catching_up: bool,
     /// The last write error, while the state file cannot be written.
     pub disk_error: Option<String>,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::config::{HostEnv, Override};
 
-/// Properties that take precedence over an environment variable with the same meaning.
+/// Pairs of a property and the environment variable that it overrides.
 const VARIABLES: [(&str, &str); 3] =
     [("user.home", "HOME"), ("rocketmq.home.dir", "ROCKETMQ_HOME"), ("rocketmq.namesrv.addr", "NAMESRV_ADDR")];
 
@@ -46,17 +46,17 @@ impl SystemProperties {
 
     /// Returns the broker configuration values that the properties override.
     pub(super) fn broker_overrides(&self) -> Vec<Override> {
-        let overrides = DISK_RATIOS.into_iter().filter_map(|(source, key)| {
-            let text = self.get(source)?;
+        let overrides = DISK_RATIOS.into_iter().filter_map(|(property, key)| {
+            let text = self.get(property)?;
             // A non-numeric value is passed on unchanged, so that the validation of the key reports it.
             let percent = text.parse::<f64>().map_or_else(|_| text.to_owned(), |ratio| format!("{:.0}", ratio * 100.0));
-            Some(Override { key, value: percent, source })
+            Some(Override { key, value: percent, source: property })
         });
         overrides.collect()
     }
 
-    /// Returns a warning for each property of RocketMQ that has no effect here. It omits the value, which may be
-    /// secret.
+    /// Returns a warning for each property of RocketMQ that has no effect here. The warning omits the value, which may
+    /// be secret.
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
         let is_supported = |name: &str| {
             name == PROXY_CONFIG_PATH || VARIABLES.iter().chain(&DISK_RATIOS).any(|(property, _)| *property == name)
@@ -71,7 +71,7 @@ impl SystemProperties {
 
 /// Returns `host_env` with the environment variable `name` set to `value`.
 pub(super) fn with_variable(host_env: HostEnv, name: &'static str, value: String) -> HostEnv {
-    let original = host_env.var;
-    let var = move |requested: &str| if requested == name { Some(value.clone()) } else { original(requested) };
+    let read_original = host_env.var;
+    let var = move |requested: &str| if requested == name { Some(value.clone()) } else { read_original(requested) };
     HostEnv { var: Box::new(var), ..host_env }
 }

@@ -10,7 +10,8 @@
 //! value in `asked`, the field that otherwise repeats the requested term. The value is 0 for a conditional pre-vote,
 //! and the message's own term for a conditional vote.
 //!
-//! `hard_state` is the member's current term, vote and membership, and may not be on disk yet.
+//! `hard_state` is the member's current term, vote and membership, and may not be on disk yet. `saved_hard_state` is
+//! the version on disk.
 
 use std::collections::BTreeSet;
 
@@ -44,8 +45,8 @@ pub(super) struct VoteTally {
 
 impl VoteTally {
     fn record_vote(&mut self, member: MemberId, is_trusted: bool) {
-        let list = if is_trusted { &mut self.trusted } else { &mut self.conditional };
-        list.insert(member);
+        let votes = if is_trusted { &mut self.trusted } else { &mut self.conditional };
+        votes.insert(member);
     }
 
     fn has_vote_from(&self, member: MemberId) -> bool {
@@ -77,8 +78,9 @@ impl Raft {
         }
     }
 
-    /// Returns whether the election has timed out. A candidate whose own process stalled after requesting votes also
-    /// counts as timed out, because the extended timeout is only meant for slow voters.
+    /// Returns whether the election has timed out. A candidate also times out if its own process stalled after
+    /// requesting votes, which a long overdue resend reveals. The extended timeout does not cover this case, because it
+    /// is only meant for slow voters.
     fn is_election_timed_out(&self, now: Moment) -> bool {
         let has_stalled = |tally: &VoteTally| {
             tally.has_vote_from(self.me) && now.since(tally.resend_at) > 3 * self.options.heartbeat_millis
@@ -126,15 +128,16 @@ impl Raft {
         }
     }
 
+    /// Returns whether an election was started.
     fn start_election_if_pre_vote_won(&mut self, now: Moment, log: LogEnd) -> bool {
         // Votes are counted against the saved membership, so no election starts while a newer one is being saved. A
         // later pre-vote starts it instead.
         let is_membership_saved = self.hard_state.membership == self.saved_hard_state.membership;
-        let wins = matches!(&self.state, State::PreCandidate(tally) if self.has_won_pre_vote(now, tally, log));
-        if wins && is_membership_saved {
+        let has_won = matches!(&self.state, State::PreCandidate(tally) if self.has_won_pre_vote(now, tally, log));
+        if has_won && is_membership_saved {
             self.start_election(now, false, log);
         }
-        wins && is_membership_saved
+        has_won && is_membership_saved
     }
 
     /// Returns whether the pre-vote succeeded. Until `bootstrap_until`, shortly after its start, a member with an empty
@@ -192,8 +195,8 @@ impl Raft {
             State::Follower | State::Leader(_) => return,
         };
         let voters = self.saved_hard_state.membership.voters.iter().copied();
-        let pending: Vec<MemberId> = voters.filter(|voter| *voter != self.me && !tally.has_vote_from(*voter)).collect();
-        for voter in pending {
+        let remaining_voters: Vec<MemberId> = voters.filter(|voter| *voter != self.me && !tally.has_vote_from(*voter)).collect();
+        for voter in remaining_voters {
             self.send_after_save(voter, message.clone());
         }
     }
@@ -208,8 +211,8 @@ impl Raft {
         membership: &Membership,
     ) -> bool {
         let own_membership = &self.hard_state.membership;
-        // Equal ids with different content mean that the members were configured with different `dLegerPeers`, so no
-        // majority is meaningful.
+        // If two memberships have the same id but differ, the members were configured with different `dLegerPeers`.
+        // They then disagree on what a majority is, so the candidate is refused.
         let is_membership_current = membership.id > own_membership.id || membership == own_membership;
         let both_are_voters = membership.voters.contains(&self.me) && membership.voters.contains(&from);
         candidate_log >= own_log && is_membership_current && both_are_voters
@@ -300,6 +303,7 @@ impl Raft {
         }
         self.send_after_save(
             from,
+            // A conditional vote is sent as a `PreVoteAnswer` (see the module comment).
             match granted && !is_trusted {
                 false => Message::VoteAnswer { term, granted },
                 true => Message::PreVoteAnswer {

@@ -1,7 +1,8 @@
 //! Leader behaviour: heartbeats, follower progress and commits.
 //!
-//! `hard_state` is the member's current term, vote and membership, and may not be on disk yet. A replication link is
-//! the connection that carries log bytes to a follower. A transfer hands leadership over to another member.
+//! `hard_state` is the member's current term, vote and membership, and may not be on disk yet. `saved_hard_state` is
+//! the version on disk. A replication link is the connection that carries log bytes to a follower. A transfer hands
+//! leadership over to another member.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,8 +38,8 @@ pub(super) struct TermStart {
 pub(super) struct LeaderState {
     /// When the leader was elected.
     pub(super) elected_at: Moment,
-    /// When the current set of voters took effect. Voters that have never responded have one election timeout from this
-    /// time to do so, before the leader steps down for lack of a majority.
+    /// When the current set of voters took effect. A voter that has never responded counts as having responded at this
+    /// time. New voters thus get one election timeout before the leader steps down for lack of a majority.
     pub(super) voters_since: Moment,
     pub(super) term_start: Option<TermStart>,
     /// Durable offset of the leader's own log, as reported in this term.
@@ -129,7 +130,7 @@ impl Raft {
         &mut self,
         now: Moment,
         from: MemberId,
-        (term, sent): (Term, Moment),
+        (term, sent_at): (Term, Moment),
         (membership, has_disk_space): (MembershipId, bool),
     ) {
         if term > self.hard_state.term {
@@ -137,7 +138,7 @@ impl Raft {
         }
         let State::Leader(leader_state) = &mut self.state else { return };
         // A heartbeat with a send time before the election or in the future did not come from this leader.
-        if term < self.hard_state.term || sent < leader_state.elected_at || sent > now {
+        if term < self.hard_state.term || sent_at < leader_state.elected_at || sent_at > now {
             return;
         }
         if leader_state.leaving.contains(&from) {
@@ -145,8 +146,8 @@ impl Raft {
                 leader_state.leaving.remove(&from);
             }
         } else if let Some(progress) = progress_entry(leader_state, from) {
-            if progress.acked_heartbeat_sent_at <= Some(sent) {
-                (progress.acked_heartbeat_sent_at, progress.has_disk_space) = (Some(sent), has_disk_space);
+            if progress.acked_heartbeat_sent_at <= Some(sent_at) {
+                (progress.acked_heartbeat_sent_at, progress.has_disk_space) = (Some(sent_at), has_disk_space);
             }
             progress.membership = progress.membership.max(membership);
         }

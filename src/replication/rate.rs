@@ -8,7 +8,7 @@ use crate::protocol::ids::Moment;
 pub struct Rate {
     window_start: Moment,
     /// The bytes transferred since `window_start`.
-    current: u64,
+    current_second_bytes: u64,
     previous_second_bytes: u64,
 }
 
@@ -16,13 +16,13 @@ impl Rate {
     /// Records transferred bytes.
     pub fn add(&mut self, now: Moment, bytes: usize) {
         self.roll_window(now);
-        self.current += bytes as u64;
+        self.current_second_bytes += bytes as u64;
     }
 
     /// Returns the bytes transferred so far in the current second.
     pub fn current(&mut self, now: Moment) -> u64 {
         self.roll_window(now);
-        self.current
+        self.current_second_bytes
     }
 
     /// Returns the bytes transferred in the last complete second.
@@ -41,9 +41,9 @@ impl Rate {
         match now.since(self.window_start) {
             0..1_000 => {}
             1_000..2_000 => {
-                *self = Rate { window_start: self.window_end(), current: 0, previous_second_bytes: self.current }
+                *self = Rate { window_start: self.window_end(), current_second_bytes: 0, previous_second_bytes: self.current_second_bytes }
             }
-            _ => *self = Rate { window_start: now, current: 0, previous_second_bytes: 0 },
+            _ => *self = Rate { window_start: now, current_second_bytes: 0, previous_second_bytes: 0 },
         }
     }
 }
@@ -55,9 +55,9 @@ mod tests {
     #[test]
     fn reports_the_last_complete_second() {
         let mut rate = Rate::default();
-        let mut check = |now, bytes, previous| {
+        let mut check = |now, bytes, expected_rate| {
             rate.add(Moment(now), bytes);
-            assert_eq!(rate.per_second(Moment(now)), previous, "at {now}");
+            assert_eq!(rate.per_second(Moment(now)), expected_rate, "at {now}");
         };
         // The arguments are the time in milliseconds, the bytes to add, and the expected bytes of the last complete
         // second.
@@ -67,6 +67,7 @@ mod tests {
         check(7_500, 0, 5);
         check(7_999, 0, 5);
         check(8_000, 0, 0);
+        // A time before the current window resets the counter.
         check(100, 7, 0);
     }
 }

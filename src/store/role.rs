@@ -18,7 +18,7 @@ use super::store::{Event, Store};
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::BodyCrc;
 
-/// The source of the log's records.
+/// Whether the store writes its own records or replicates those of a master.
 pub(super) enum Role {
     /// This store assigns physical and queue offsets. It became leader when the log ended at `from`, so earlier records
     /// may have offsets assigned by a former master.
@@ -61,8 +61,8 @@ impl Store {
     /// discards an incomplete record. It also requests an immediate fsync, even with `ASYNC_FLUSH`.
     ///
     /// Appends are accepted once the queue offsets of all records in the log are known. That is immediate if all
-    /// records are dispatched, which a preceding [`Store::reput`] makes likely. Otherwise a job scans them, and
-    /// [`Event::Leading`] reports the promotion.
+    /// records are dispatched, which is likely if the caller has just run [`Store::reput`]. Otherwise a job scans the
+    /// undispatched records, and [`Event::Leading`] reports the promotion.
     pub fn try_promote(&mut self) -> bool {
         if let Role::Following { promotion: promotion @ Promotion::NotRequested, .. } = &mut self.role {
             *promotion = Promotion::Requested;
@@ -100,7 +100,8 @@ impl Store {
         }
     }
 
-    /// Starts the scan of the undispatched records if a promotion is waiting for it, and returns the work for its job.
+    /// If a requested promotion needs the undispatched records scanned, marks the scan as started and returns the job
+    /// that performs it.
     pub(super) fn start_offset_scan(&mut self) -> Option<Work> {
         if self.is_truncating() || self.maintenance.is_scanning_offsets {
             return None;

@@ -1,7 +1,7 @@
 //! A reader's position in one queue, and the pull that advances it.
 //!
-//! A gap is a range of messages that can no longer be read, because retention deleted it or the queue has shrunk. It is
-//! described by an `Error`.
+//! A gap is a range of messages that can no longer be read, because retention deleted it or the queue has shrunk. Each
+//! gap is reported as an `Error` value, but does not stop the reading.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ pub(in crate::admin) struct Cursor {
     pub queue: i32,
     /// The queue offset for the next pull.
     pub next: i64,
-    /// The max offset when the cursor was opened.
+    /// The offset at which `fill` stops: the queue's max offset when the cursor was opened.
     pub end: i64,
     /// Messages that were pulled and match the filter.
     pub buffer: VecDeque<Message>,
@@ -158,12 +158,12 @@ impl Cursor {
 /// an offset beyond the end of the queue, a broker may suggest the queue's start, which would repeat every message.
 fn advance(broker: &Broker, queue: i32, from: i64, code: i32, offsets: &PullResponse) -> (i64, Step) {
     let (next, min, max) = (offsets.next_begin_offset.0, offsets.min_offset.0, offsets.max_offset.0);
-    let moved =
-        |what: String| Step::OffsetOutOfRange(Error::Invalid(format!("queue {queue} of {}: {what}", broker.name)));
+    let out_of_range =
+        |description: String| Step::OffsetOutOfRange(Error::Invalid(format!("queue {queue} of {}: {description}", broker.name)));
     if from < min && code != response::SUCCESS {
-        (min, moved(format!("{} messages were deleted before they could be read", min - from)))
+        (min, out_of_range(format!("{} messages were deleted before they could be read", min - from)))
     } else if code == response::PULL_OFFSET_MOVED && from > max {
-        (max, moved(format!("the queue has shrunk from {from} to {max} messages; reading continues at its end")))
+        (max, out_of_range(format!("the queue has shrunk from {from} to {max} messages; reading continues at its end")))
     } else if next > from && code != response::PULL_OFFSET_MOVED {
         (next, Step::Advanced)
     } else {

@@ -1,5 +1,5 @@
 //! Tests of the rights that requests need. Unless a test says otherwise, a request names the topic `t` and the group
-//! `g`, and goes to a broker of the cluster `c`.
+//! `g`, and goes to a broker of the cluster `c`. The module `own` has the request codes that only mqcontainer defines.
 
 use proptest::prelude::*;
 
@@ -28,7 +28,7 @@ fn request_with_fields(code: i32, fields: &[(&str, &str)]) -> Command {
 }
 
 #[test]
-fn a_batch_needs_the_right_to_the_light_queues_of_each_message() {
+fn a_batch_needs_pub_on_the_lmqs_of_each_message() {
     let mut body = bytes::BytesMut::new();
     for properties in [&b""[..], b"INNER_MULTI_DISPATCH\x01%LMQ%a\xff"] {
         batch::encode(&BatchMessage { flag: 0, body: b"m", properties }, &mut body).unwrap();
@@ -55,8 +55,8 @@ fn every_served_code_needs_a_right_and_no_other_code_has_a_rule() {
     }
 }
 
-/// Java 5.5.0 has no rule for these codes, so the interop test cannot compare them. Each row has the expected rights
-/// and the request codes (see `protocol::codes::request`) that need them.
+/// Java 5.5.0 has no rule for these codes, so the interop test cannot compare their rights with Java's. Each row has
+/// the expected rights and the request codes (see `protocol::codes::request`) that need them.
 #[test]
 fn codes_unchecked_in_java_5_5_0_need_the_same_rights_as_in_5_5_1() {
     let expected: [(&str, &[i32]); 11] = [
@@ -96,11 +96,13 @@ fn special_topic_names_map_to_the_rights_of_their_group_or_topic() {
     check(SEND_MESSAGE, &[("topic", "%RETRY%h")], "Sub on Group:h");
     check(SEND_MESSAGE, &[("topic", "%DLQ%g")], "Pub on Topic:%DLQ%g");
     check(SEND_MESSAGE, &[("topic", "rmq_sys_wheel_timer")], "Pub on Topic:rmq_sys_wheel_timer, Update on Cluster:c");
-    let listed = ("properties", "INNER_MULTI_DISPATCH\u{1}%LMQ%b,%LMQ%a,%LMQ%b,%LMQ%$t$room");
-    check(SEND_MESSAGE, &[listed], "Pub on Topic:%LMQ%a, Pub on Topic:%LMQ%b, Pub on Topic:t");
-    check(SEND_MESSAGE, &[listed, ("topic", "%RETRY%g")], "Sub on Group:g");
+    // `%LMQ%$t$room` is the lite topic `room`, which needs the rights of its parent topic `t`.
+    let lmq_property = ("properties", "INNER_MULTI_DISPATCH\u{1}%LMQ%b,%LMQ%a,%LMQ%b,%LMQ%$t$room");
+    check(SEND_MESSAGE, &[lmq_property], "Pub on Topic:%LMQ%a, Pub on Topic:%LMQ%b, Pub on Topic:t");
+    check(SEND_MESSAGE, &[lmq_property, ("topic", "%RETRY%g")], "Sub on Group:g");
     check(PULL_MESSAGE, &[("topic", "%RETRY%g")], "Sub on Group:g");
     check(PULL_MESSAGE, &[("topic", "%RETRY%h")], "Sub on Group:g, Sub on Group:h");
+    // `%RETRY%g_t` is ambiguous: it is the retry topic of group `g_t`, and the POP retry topic of `g` for topic `t`.
     check(PULL_MESSAGE, &[("topic", "%RETRY%g_t")], "Sub on Group:g, Sub on Group:g_t");
     check(PULL_MESSAGE, &[("consumerGroup", "%RETRY%g")], "Sub on Group:%RETRY%g, Sub on Topic:t");
     check(ACK_MESSAGE, &[("topic", "%RETRY%g_t")], group_and_topic);
@@ -119,8 +121,8 @@ fn special_topic_names_map_to_the_rights_of_their_group_or_topic() {
 
 #[test]
 fn authorization_parses_bodies_as_leniently_as_the_handlers() {
-    let duplicate = r#"{"consumerGroup":"x","consumerGroup":"g","mqSet":[{"topic":7},{"topic":"7","queueId":1}]}"#;
-    assert_eq!(rights(&command(LOCK_BATCH_MQ, "", duplicate)), "Sub on Group:g, Sub on Topic:7");
+    let body_with_duplicates = r#"{"consumerGroup":"x","consumerGroup":"g","mqSet":[{"topic":7},{"topic":"7","queueId":1}]}"#;
+    assert_eq!(rights(&command(LOCK_BATCH_MQ, "", body_with_duplicates)), "Sub on Group:g, Sub on Topic:7");
     // `c` and `t` are the short names of the group and the topic in a batch ack.
     let acks = r#"{"acks":[{"c":"g","t":"t","r":"1"},{"consumerGroup":"h","topic":"u"}]}"#;
     let needed = "Sub on Group:g, Sub on Group:h, Sub on Topic:t, Sub on Topic:u";

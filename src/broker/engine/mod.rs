@@ -7,7 +7,7 @@
 //! task.
 //!
 //! The state modules of a feature may use `context`, `effects`, `event`, `request`, `scan`, `change_counter` and
-//! `internal_messages`. The other modules are only for request handlers and the runtime.
+//! `internal_messages`. The engine's other modules are only for request handlers and the runtime.
 //!
 //! Invariant: actions are carried out in the order in which they were produced.
 

@@ -17,7 +17,7 @@ use crate::store::{Backlog, Priority};
 
 /// Returns the queue offsets of the oldest open transaction and of each delay level's oldest undelivered message.
 /// Retention keeps these messages on both masters and slaves. The offsets advance past messages in expiring files
-/// ([`crate::store::View::expiring_before`]) once those have been copied forward and the copies are durable.
+/// ([`crate::store::View::expiring_before`]) once those messages have been copied forward and the copies are durable.
 pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> Backlog {
     Backlog {
         oldest_half_offset: Some(
@@ -31,14 +31,16 @@ pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, 
 
 impl HaState {
     /// Returns the offset up to which the commit log is flushed, committed by the group, and replicated to every
-    /// connected slave. When a new record, such as a copy, replaces a message, a consumer or delivery offset moves past
-    /// that message. Such progress may be saved only once the new record lies below the returned offset. Slaves count
-    /// because they sync saved progress separately from the log, and could otherwise get the progress without the
-    /// record. A disconnected slave is ignored, or it would block retention.
+    /// connected slave. A disconnected slave is ignored, or it would block retention.
+    ///
+    /// When a new record, such as a copy, replaces a message, a consumer or delivery offset moves past that message.
+    /// The moved offset may be saved only once the new record lies below the returned offset. Slaves matter because
+    /// they sync saved offsets separately from the log, and could otherwise get the moved offset without the new
+    /// record.
     pub(crate) fn safe_end_offset(&self, turn: &Turn) -> PhysicalOffset {
-        let local = turn.view.flushed().min(turn.view.dispatched());
-        let slowest = self.log.progress.replica_offsets().pop().filter(|_| self.dledger_member().is_none());
-        slowest.map_or(local, |replicated| replicated.min(local))
+        let local_end = turn.view.flushed().min(turn.view.dispatched());
+        let slowest_slave_end = self.log.progress.replica_offsets().pop().filter(|_| self.dledger_member().is_none());
+        slowest_slave_end.map_or(local_end, |replicated| replicated.min(local_end))
     }
 }
 

@@ -3,8 +3,8 @@
 //!
 //! - `replication/` replicates the commit log, in every mode.
 //! - `slave_sync/` copies topics, groups and offsets to a slave.
-//! - `acting_master/` applies when the role comes from the configuration. It has the pre-online phase, in which a
-//!   starting broker catches up with its group, and the slave that acts for its master.
+//! - `acting_master/` applies when the role comes from the configuration. It implements the pre-online phase, in which
+//!   a starting broker catches up with its group, and the role of a slave that stands in for its master.
 //! - `dledger/` applies when the role comes from a Raft election.
 //! - `controller_mode/` applies when the role comes from a Controller.
 //!
@@ -48,7 +48,7 @@ pub struct HaState {
     pub(super) links: ReplicationLinks,
     /// Tracks whether this replica has caught up with its master.
     pub(super) catch_up: CatchUp,
-    /// Detects other brokers of this name that may have messages that this master lacks.
+    /// Detects whether this master may lack messages that another broker of the group has.
     pub(super) divergence: DivergenceDetector,
     /// Fetches the max offsets ("ends") of queues whose messages expired before this replica could receive them.
     pub(super) queue_ends: QueueEndsFetcher,
@@ -61,12 +61,12 @@ pub struct HaState {
 }
 
 impl HaState {
-    /// Returns the commit log offset up to which at least `followers` slaves or DLedger followers have the log. In
+    /// Returns the commit log offset up to which at least `follower_count` slaves or DLedger followers have the log. In
     /// Controller mode, only slaves in the SyncStateSet count.
-    pub(super) fn replicated_offset(&self, followers: usize) -> PhysicalOffset {
+    pub(super) fn replicated_offset(&self, follower_count: usize) -> PhysicalOffset {
         let offset = match &self.controller_replica {
-            Some(replica) => replica.offset_replicated_to(followers),
-            None => self.log.progress.offset_held_by(followers),
+            Some(replica) => replica.offset_replicated_to(follower_count),
+            None => self.log.progress.offset_held_by(follower_count),
         };
         offset.unwrap_or_default()
     }

@@ -26,10 +26,10 @@ const FROM_END: i64 = 2;
 pub(super) const RESET_TO_FIRST: OffsetOption = OffsetOption { kind: OffsetKind::Policy, value: FROM_FIRST };
 
 /// An offset that was looked up by timestamp. It is invalid if the queue has been recreated since, which changes the
-/// queue's `serial` number.
+/// queue's incarnation number.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ResolvedOffset {
-    serial: u64,
+    queue_incarnation: u64,
     offset: QueueOffset,
 }
 
@@ -45,17 +45,17 @@ pub(super) fn resolve_offsets(
 ) -> Result<ResolvedOffsets, ReadError> {
     let mut resolved = ResolvedOffsets::new();
     for queue in queues {
-        let Some(serial) = view.lite_queue_incarnation(&queue) else { continue };
+        let Some(queue_incarnation) = view.lite_queue_incarnation(&queue) else { continue };
         let offset = match time {
             Some(time) => view.offset_by_time(&queue, LMQ_QUEUE_ID, time, Boundary::Lower, ReadMode::Blocking)?,
             None => view.queue_range(&queue, LMQ_QUEUE_ID).max,
         };
-        resolved.insert(queue, ResolvedOffset { serial, offset });
+        resolved.insert(queue, ResolvedOffset { queue_incarnation, offset });
     }
     Ok(resolved)
 }
 
-/// The offset lookup for an administrator's reset of a group in all lite topics of a parent.
+/// The offset lookup for an administrator's reset of a group's offsets in all lite topics of a parent topic.
 #[derive(Debug)]
 pub(super) struct ResetScan(pub(super) ResetLookup);
 
@@ -100,19 +100,19 @@ impl Lite {
         }
     }
 
-    /// Resets one group's offsets in the lite topics, then starts the reset of the parent's own queues, whose handler
-    /// responds to the request once the offsets are on disk. Other groups are not affected.
+    /// Resets one group's offsets in the lite topics, then starts the reset of the parent topic's own queues. That
+    /// second reset responds to the request once the offsets are on disk. Other groups are not affected.
     pub(super) fn reset(
         &mut self,
         context: &mut LiteContext<'_>,
-        search: ResetLookup,
+        lookup: ResetLookup,
         resolved: ResolvedOffsets,
     ) -> Result<(), Error> {
-        context.catalogue.group(&search.group)?;
-        context.recent_changes.check_not_superseded(&search)?;
-        let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&search.group) };
-        let new_pairs = resolved.keys().filter(|queue| !context.offsets.contains(&pair(queue))).count();
-        if new_pairs > 0 && context.offsets.pair_count() + new_pairs > PAIRS_MAX {
+        context.catalogue.group(&lookup.group)?;
+        context.recent_changes.check_not_superseded(&lookup)?;
+        let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&lookup.group) };
+        let new_pair_count = resolved.keys().filter(|queue| !context.offsets.contains(&pair(queue))).count();
+        if new_pair_count > 0 && context.offsets.pair_count() + new_pair_count > PAIRS_MAX {
             return Err(Error::TableFull { what: "consumer offsets", limit: PAIRS_MAX });
         }
         for (queue, target) in &resolved {
@@ -120,7 +120,7 @@ impl Lite {
                 self.move_offset_to(context, &pair(queue), offset);
             }
         }
-        context.effects.push(LiteEffect::ResetParentOffsets(Box::new(search)));
+        context.effects.push(LiteEffect::ResetParentOffsets(Box::new(lookup)));
         Ok(())
     }
 
@@ -129,17 +129,17 @@ impl Lite {
         &mut self,
         context: &mut LiteContext<'_>,
         parent: Option<&str>,
-        from: &str,
-        to: &Arc<str>,
+        source_group: &str,
+        target_group: &Arc<str>,
     ) {
         let is_selected = |queue: &str| {
             lite::split(queue).is_some_and(|(queue_parent, _)| parent.is_none_or(|parent| parent == queue_parent))
         };
         let queues: Vec<Arc<str>> =
-            context.offsets.topics_of(from).filter(|queue| is_selected(queue)).cloned().collect();
+            context.offsets.topics_of(source_group).filter(|queue| is_selected(queue)).cloned().collect();
         for topic in queues {
-            if let Some(offset) = context.offsets.get(&topic, from, LMQ_QUEUE_ID) {
-                self.move_offset_to(context, &TopicGroup { topic, group: Arc::clone(to) }, offset);
+            if let Some(offset) = context.offsets.get(&topic, source_group, LMQ_QUEUE_ID) {
+                self.move_offset_to(context, &TopicGroup { topic, group: Arc::clone(target_group) }, offset);
             }
         }
     }
@@ -163,7 +163,8 @@ impl Lite {
 }
 
 impl ResolvedOffset {
+    /// Returns the offset, unless `queue` was deleted or recreated after the lookup.
     fn offset_if_current(self, context: &LiteContext<'_>, queue: &str) -> Option<QueueOffset> {
-        (context.turn.view.lite_queue_incarnation(queue) == Some(self.serial)).then_some(self.offset)
+        (context.turn.view.lite_queue_incarnation(queue) == Some(self.queue_incarnation)).then_some(self.offset)
     }
 }

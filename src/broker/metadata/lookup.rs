@@ -81,7 +81,7 @@ impl Catalogue {
     ) -> Result<(Arc<str>, Arc<SubscriptionGroupConfig>), Error> {
         // During a memory shortage, fail if this call would add a group to the table.
         turn.check_memory(|| {
-            // A slave never adds a group, and a `%LMQ%` group is never added. System groups are created despite the
+            // A slave adds no groups, and no broker adds `%LMQ%` groups. System groups are created despite the
             // shortage, because other servers depend on them.
             let is_exempt =
                 turn.is_slave() || turn.serves_lmq_group(name) || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
@@ -142,7 +142,7 @@ impl Catalogue {
     #[must_use]
     pub fn is_being_deleted(&self, turn: &Turn, topic: &str) -> bool {
         let being_deleted = &self.uncommitted.being_deleted;
-        !being_deleted.is_empty() && being_deleted.get(topic).is_some_and(|until| turn.view.dispatched() < *until)
+        !being_deleted.is_empty() && being_deleted.get(topic).is_some_and(|record_end| turn.view.dispatched() < *record_end)
     }
 
     /// Returns whether the topic is a system topic of the broker or its cluster (`TopicValidator.isSystemTopic`).

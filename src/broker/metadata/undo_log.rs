@@ -1,9 +1,9 @@
 //! Undo log of the table changes that the DLedger group has not committed yet. It is used to revert them and to
 //! reconstruct the committed table.
 //!
-//! The leader's table equals the committed table plus the changes in the undo log, oldest first. A change is first
-//! recorded here as "unwritten", and then taken to be appended to the commit log. It leaves the undo log when it is
-//! committed and dispatched, or when it is undone.
+//! The leader's table equals the committed table plus the changes in the undo log, oldest first. A change is
+//! "unwritten" from the time it is recorded here until the caller takes it with `take_unwritten` and appends it to the
+//! commit log. The change leaves the undo log when it is committed and dispatched, or when it is undone.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl<V: Clone> UndoLog<V> {
         }
     }
 
-    /// Records a change whose record is already in the commit log.
+    /// Records a change that has already been appended to the commit log.
     pub fn record_written(&mut self, change: EntryChange<V>) {
         assert!(self.unwritten_count == 0, "changes must be recorded in commit log order");
         self.changes.push_back(change);

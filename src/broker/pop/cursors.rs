@@ -24,7 +24,7 @@ impl PopService {
     /// new group gets no cursor yet if its initial offset has to be read from disk; see [`initial_offset_by_age`].
     pub fn ensure_cursor(&mut self, queue: &GroupQueue, range: Range, from_oldest: bool, cx: &mut Context<'_>) {
         let (GroupQueue { topic_group, id }, now) = (queue, cx.turn.time.wall);
-        // Clear any pending offset reset, which would block further commits to the queue.
+        // An offset reset blocks further commits to the queue until a consumer takes it, so take any pending one.
         cx.offsets.take_reset(&topic_group.topic, &topic_group.group, *id);
         let committed = cx.offsets.committed(topic_group, *id);
         match self.leases.cursor(queue) {
@@ -33,7 +33,7 @@ impl PopService {
             _ => {}
         }
         if self.leases.cursor(queue).is_none() {
-            let start = committed.filter(|at| at.0 >= 0).or_else(|| initial_offset(queue, range, from_oldest, cx.turn));
+            let start = committed.filter(|offset| offset.0 >= 0).or_else(|| initial_offset(queue, range, from_oldest, cx.turn));
             let Some(start) = start else { return };
             self.create_cursor(queue, start, cx);
         }
@@ -49,14 +49,14 @@ impl PopService {
     /// that read, the group got a cursor or an offset, or the group or the queue was deleted.
     pub fn start_new_group_at(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
         let is_new = self.leases.cursor(queue).is_none()
-            && cx.offsets.committed(&queue.topic_group, queue.id).is_none_or(|at| at.0 < 0);
-        // A slave, or a DLedger leader with too many uncommitted metadata changes, cannot create groups. It serves them
-        // without an entry in its group table.
+            && cx.offsets.committed(&queue.topic_group, queue.id).is_none_or(|offset| offset.0 < 0);
+        // A slave, or a DLedger leader with too many uncommitted metadata changes, cannot create groups. Such a broker
+        // serves a group that is missing from its table, so a missing entry does not mean that the group was deleted.
         let cannot_create_groups = cx.turn.is_slave() || cx.catalogue.uncommitted.is_full();
-        let exists = (cannot_create_groups
+        let group_and_queue_exist = (cannot_create_groups
             || cx.catalogue.group_or_light_group(cx.turn, &queue.topic_group.group).is_ok())
             && start < cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max;
-        if is_new && exists {
+        if is_new && group_and_queue_exist {
             self.create_cursor(queue, start, cx);
         }
     }
@@ -121,9 +121,9 @@ impl PopService {
             AdminChange::GroupDeleted { group, keeps_offsets: true } => self.invalidate_handles(group, cx),
             AdminChange::OffsetsReplaced => {
                 let offsets = &*cx.offsets;
-                let moved = self
+                let changed_queues = self
                     .queues_where(&|queue, cursor| offsets.committed(&queue.topic_group, queue.id) != cursor.committed);
-                moved.iter().for_each(|queue| self.reset_to_committed(queue, cx));
+                changed_queues.iter().for_each(|queue| self.reset_to_committed(queue, cx));
             }
         }
     }
@@ -139,20 +139,20 @@ impl PopService {
     /// identifies a delivery by its pop time, so this also raises `earliest_pop_time` to keep old handles from matching
     /// a new delivery.
     fn end_deliveries(&mut self, queue: &GroupQueue, from: QueueOffset, cx: &Context<'_>) {
-        let mut latest = cx.turn.time.wall;
+        let mut latest_pop_time = cx.turn.time.wall;
         for offset in self.leases.cursor_mut(queue).leased().filter(|offset| *offset >= from).collect::<Vec<_>>() {
-            latest = self
+            latest_pop_time = self
                 .leases
                 .find(queue, offset)
-                .map_or(latest, |(_, checkpoint, _)| latest.max(checkpoint.key.pop_time));
+                .map_or(latest_pop_time, |(_, checkpoint, _)| latest_pop_time.max(checkpoint.key.pop_time));
             self.release(queue, offset);
         }
-        self.earliest_pop_time = self.earliest_pop_time.max(latest.plus(1));
+        self.earliest_pop_time = self.earliest_pop_time.max(latest_pop_time.plus(1));
     }
 
-    /// Invalidates the receipt handles of a deleted group. Like its offsets, its in-flight messages are kept for a new
-    /// group of the same name. Each checkpoint is replaced with one that has already expired, so that its messages are
-    /// redelivered, and that has a later pop time, so that no existing handle matches it.
+    /// Invalidates the receipt handles of a deleted group. The group's offsets and in-flight messages are kept for a
+    /// new group of the same name. Each of its checkpoints is replaced with one that has already expired, so that the
+    /// messages are redelivered. The replacement also has a later pop time, so that no existing handle matches it.
     fn invalidate_handles(&mut self, group: &Arc<str>, cx: &Context<'_>) {
         let group_checkpoints =
             self.leases.checkpoints().values().filter(|checkpoint| checkpoint.key.queue.topic_group.group == *group);
@@ -173,17 +173,17 @@ impl PopService {
     pub fn reconcile_cursors(&mut self, cx: &mut Context<'_>) {
         for queue in self.queues_where(&|_, _| true) {
             let committed = cx.offsets.committed(&queue.topic_group, queue.id);
-            let end = cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max;
+            let max_offset = cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max;
             let cursor = self.leases.cursor_mut(&queue);
-            if cursor.next > end {
+            if cursor.next > max_offset {
                 // A cursor beyond the queue's max offset is left over from a deleted topic.
                 self.drop_cursor(&queue);
             } else if cursor.next.0 == 0 && cursor.in_flight() == 0 {
                 self.leases.remove_cursor(&queue);
             } else {
                 (cursor.next, cursor.committed) = (cursor.next.max(committed.unwrap_or_default()), committed);
-                let finished: Vec<_> = cursor.pinned().take_while(|offset| Some(*offset) < committed).collect();
-                finished.into_iter().for_each(|offset| self.release(&queue, offset));
+                let finished_offsets: Vec<_> = cursor.pinned().take_while(|offset| Some(*offset) < committed).collect();
+                finished_offsets.into_iter().for_each(|offset| self.release(&queue, offset));
                 // Messages of this queue may have been copied to a retry topic, and the copies may not be durable yet.
                 // The offset is therefore not committed before the next commit round.
                 self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), cx.turn.view.log_range().0);
@@ -238,12 +238,13 @@ fn initial_offset(queue: &GroupQueue, range: Range, from_oldest: bool, turn: &Tu
         // `begins_with_recent` is the setting `initPopOffsetByCheckMsgInMem`.
         initial_offset_by_age(&turn.view, queue, range, ReadMode::CacheOnly).ok()
     } else {
-        Some(last_offset(range))
+        Some(last_message_offset(range))
     }
 }
 
-/// Returns the initial offset of a new group in a queue from which no message has expired. The group skips to the last
-/// message only if the first one is known to be too far behind the end of the commit log to count as recent.
+/// Returns the initial offset of a new group in a queue from which no message has expired. The group starts at the
+/// queue's first message, unless that message is known to be old, meaning far behind the end of the commit log. In that
+/// case the group starts at the last message.
 pub(super) fn initial_offset_by_age(
     view: &View,
     queue: &GroupQueue,
@@ -251,9 +252,9 @@ pub(super) fn initial_offset_by_age(
     read_mode: ReadMode,
 ) -> Result<QueueOffset, ReadError> {
     let is_old = view.is_recent(&queue.topic_group.topic, queue.id, range.min, read_mode)? == Some(false);
-    Ok(if is_old { last_offset(range) } else { range.min })
+    Ok(if is_old { last_message_offset(range) } else { range.min })
 }
 
-fn last_offset(range: Range) -> QueueOffset {
+fn last_message_offset(range: Range) -> QueueOffset {
     range.min.max(range.max + -1)
 }

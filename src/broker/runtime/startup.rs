@@ -157,20 +157,20 @@ pub async fn start(
     peers: PeerChannels,
 ) -> Result<StartedBroker, StartError> {
     let weight = usize::try_from(config.limits.io_weight).unwrap_or(1);
-    let share = env.pool.share(weight, POOL_JOBS_PER_IO_WEIGHT * weight);
-    let (store, mut core, device) = open_on_pool(&config, env, &share, progress).await?;
-    share.set_device(&device);
+    let io_share = env.pool.share(weight, POOL_JOBS_PER_IO_WEIGHT * weight);
+    let (store, mut core, device) = open_on_pool(&config, env, &io_share, progress).await?;
+    io_share.set_device(&device);
     let stored_users = access::load(&config, (env, &device), &peers.access).await??;
 
     let (_, id) = initial_role(&config);
     let label: Arc<str> = BrokerIdentity { id, ..config.identity.clone() }.to_string().into();
     let (requests, request_receiver) = mailbox::bounded(mailbox_limit(&config));
     let (control, control_receiver) = mailbox::bounded(CONTROL_LIMIT);
-    let (sender, inbound) = mailbox::bounded(RESULTS_LIMIT);
+    let (inbound_sender, inbound) = mailbox::bounded(RESULTS_LIMIT);
     let (raft_events, raft_event_receiver) = mailbox::bounded(RAFT_EVENTS_LIMIT);
     let (link_events, link_event_receiver) = mailbox::bounded(LINK_EVENTS_LIMIT);
     let resources = ActorResources {
-        readers: Readers::new(store.view(), env.tasks.clone(), (share.clone(), weight), sender.clone(), label.clone()),
+        readers: Readers::new(store.view(), env.tasks.clone(), (io_share.clone(), weight), inbound_sender.clone(), label.clone()),
         env: env.clone(),
         broker_label: label,
         config_dir: config.store.root.join("config"),
@@ -181,7 +181,7 @@ pub async fn start(
         link_events: link_event_receiver,
         epoch_file: config.epoch_file(),
         slaves_file: config.store.slaves_file(),
-        inbound_sender: sender,
+        inbound_sender,
         registration: watch::Sender::new(core.registration_info()),
         log_state: watch::Sender::new(core.ha.log_state(&core.turn, &store, 0)),
         is_following: watch::Sender::new(false),
@@ -201,13 +201,13 @@ pub async fn start(
         controller_mode_status: watch::Sender::new(core.ha.controller_replica().map(Replica::status)),
         replication_status: watch::Sender::new(core.ha.catch_up_status(&core.turn)),
         raft_state_file: raft_state_file(&config),
-        io_share: share,
+        io_share,
         device,
         stage_metrics: Arc::new(StageMetrics::default()),
     };
     resources.stage_metrics.on_turn_started(env.clock.monotonic());
     let replication_env = Env { tasks: env.tasks.child(), ..env.clone() };
-    let users = start_users((&config, peers.access), (&resources, &replication_env), stored_users, &control);
+    let users = start_user_service((&config, peers.access), (&resources, &replication_env), stored_users, &control);
     let links = (peers.listener, peers.link_security);
     let local_link = spawn_replication(&config, (&resources, &replication_env), (&store, &users), link_events, links);
     Ok(StartedBroker {
@@ -250,7 +250,7 @@ fn mailbox_limit(config: &Broker) -> usize {
 }
 
 /// Starts the tasks that manage and replicate ACL users, in the task group of `env`.
-fn start_users(
+fn start_user_service(
     (config, context): (&Arc<Broker>, AccessContext),
     (resources, env): (&ActorResources, &Env),
     storage: Storage,
@@ -339,8 +339,8 @@ pub fn open(
     let is_slave = initial_role(config).0 == Role::Slave;
     let membership_file =
         config.controller_mode.as_ref().map_or_else(|| raft_state_file(config), |mode| mode.identity_file.clone());
-    // With elections, the store tracks a commit offset. The store's checkpoint has that offset only if the broker has
-    // run in this mode before.
+    // With elections, the store tracks the offset up to which the group has committed the log. The store's checkpoint
+    // has that offset only if the broker has run in this mode before, in which case `membership_file` exists.
     let commit_offset_source = config.uses_elections().then(|| match disk.exists(&membership_file) {
         true => CommitOffsetSource::InCheckpoint,
         false => CommitOffsetSource::Unknown,
@@ -369,14 +369,14 @@ pub fn open(
     if !starts_as_master {
         store.follow_master();
     }
-    let dir = config.store.config_dir();
-    disk.create_dir(&dir).map_err(|error| unreadable_error(&dir, ConfigFile::Topics, &error))?;
+    let config_dir = config.store.config_dir();
+    disk.create_dir(&config_dir).map_err(|error| unreadable_error(&config_dir, ConfigFile::Topics, &error))?;
     let (tables, lost_tables) = load::load(&**disk, &config.store)?;
     let (epochs, is_epoch_unsaved) =
         load_epochs(config, &**disk, &store, starts_as_master.then(|| EpochSeed::new(now.wall, seed)))?;
     let loaded = LoadedMetadata { epochs, slaves, awaited_slaves, ..tables };
     let mut core = Core::new(Arc::clone(config), store.view(), &loaded, now, seed)
-        .map_err(|(file, error)| unreadable_error(&dir, file, &error))?;
+        .map_err(|(file, error)| unreadable_error(&config_dir, file, &error))?;
     if is_epoch_unsaved {
         core.ha.log.epoch_log.begin_next_epoch(store.written());
         store.reject_appends_until_epoch_saved();
@@ -384,12 +384,13 @@ pub fn open(
     warn_if_stored_timers_are_disabled(config, &store);
     restore_lost_tables(&mut core.metadata, &mut core.consumption, &core.turn, now.wall, &lost_tables);
     if store.has_lost_power() && !is_slave && !config.uses_elections() {
-        save_lowered_offsets(&mut core, &**disk, &dir);
+        save_lowered_offsets(&mut core, &**disk, &config_dir);
     }
     for warning in unsupported_data_warnings(&**disk, &core.metadata.topics, &core.turn) {
         tracing::warn!(broker = %config.identity, "{warning}");
     }
-    // A slave whose log starts after offset 0 must fetch the max offsets of the queues that have no message in it.
+    // If a slave's log starts after offset 0, some queues may have no message in that log. The slave must fetch their
+    // max offsets (the "queue ends") from its master.
     if is_slave && store.needs_queue_ends(&**disk) {
         core.ha.queue_ends.mark_missing();
     }
@@ -407,16 +408,16 @@ pub fn open(
     } else if let Some(mode) = &config.controller_mode {
         let may_have_lost_log =
             boot_marker.may_have_lost_power || store.has_lost_committed_data() || store.written().0 == 0;
-        let restored = controller_mode::load_identity(&**disk, (config, mode), may_have_lost_log)?;
+        let restored_identity = controller_mode::load_identity(&**disk, (config, mode), may_have_lost_log)?;
         boot_marker.save(&**disk)?;
-        core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), restored, now.steady, seed)));
+        core.ha.controller_replica = Some(Box::new(Replica::new((config, mode), restored_identity, now.steady, seed)));
     }
     Ok((store, core))
 }
 
 fn warn_if_stored_timers_are_disabled(config: &Broker, store: &Store) {
-    let timers = store.view().queue_range(WHEEL_TIMER, QueueId(0));
-    if !config.timers.enabled && timers.min < timers.max {
+    let timer_range = store.view().queue_range(WHEEL_TIMER, QueueId(0));
+    if !config.timers.enabled && timer_range.min < timer_range.max {
         tracing::warn!(
             broker = %config.identity,
             "the commit log has timer messages, but timerWheelEnable is false: pending ones are not delivered and \
@@ -448,8 +449,8 @@ pub fn store_owner(config: &Broker) -> StoreOwner {
 #[must_use]
 pub fn needs_resync(disk: &dyn Disk, config: &Broker) -> bool {
     let store = &config.store;
-    let slaves = disk.read(&store.slaves_file()).unwrap_or_default();
-    let resync_requested = disk.exists(&store.resync_marker()) || SlavesFile::from_file(&slaves).needs_resync;
+    let slaves_content = disk.read(&store.slaves_file()).unwrap_or_default();
+    let resync_requested = disk.exists(&store.resync_marker()) || SlavesFile::from_file(&slaves_content).needs_resync;
     resync_requested || config.dledger.is_some() && is_log_discard_pending(disk, &raft_state_file(config))
 }
 
@@ -474,9 +475,9 @@ fn new_dledger_member(
 /// Returns a master's known slaves, and those it must wait for before accepting writes.
 ///
 /// The master waits for all known slaves after an unclean shutdown, or if one of them may have been acting master,
-/// because they may be ahead of it. A master that must resync waits even if it knows no slaves, because it needs one
-/// from which to copy the log. The list comes from a file because the NameServers may have just restarted too and may
-/// not know the slaves yet.
+/// because the slaves may then have newer data. A master that must resync waits even if it knows no slaves, because it
+/// needs one from which to copy the log. The list comes from a file because the NameServers may have just restarted too
+/// and may not know the slaves yet.
 fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<SlavesFile>), StartError> {
     if initial_role(config).0 == Role::Slave {
         return Ok((SlavesFile::default(), None));
@@ -488,8 +489,8 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
     };
     let content = if disk.exists(&path) { disk.read(&path).map_err(to_error)? } else { Vec::new() };
     let mut slaves = SlavesFile::from_file(&content);
-    // The marker file requests a new resync. Record the request, and forget the slave that an earlier resync copied
-    // from.
+    // The marker file requests a new resync. Record the request in the `slaves` file, and forget the slave that an
+    // earlier resync copied from.
     if disk.exists(&store.resync_marker()) && !(slaves.needs_resync && slaves.source.is_none()) {
         (slaves.needs_resync, slaves.source) = (true, None);
         // Save this before the store is emptied, or a crash could leave a master that leads with an empty log.
@@ -529,16 +530,16 @@ fn load_epochs(
         // mqcontainer replaces this file atomically, but Java does not and may leave it incomplete.
         Err(error) => read(&backup)?.ok_or(error)?,
     };
-    let (first, end) = store.view().log_range();
+    let (log_start, log_end) = store.view().log_range();
     // Drop epochs that start beyond the end of the log, because their data was lost.
-    epochs.truncate(end + 1);
+    epochs.truncate(log_end + 1);
     if let Some(epoch_seed) = epoch_seed {
-        if epochs.newest().is_none() && end > first {
-            epochs.begin(Epoch { number: 1, start: first });
+        if epochs.newest().is_none() && log_end > log_start {
+            epochs.begin(Epoch { number: 1, start: log_start });
         }
-        epochs.trim_before(first);
+        epochs.trim_before(log_start);
         let mut with_new_epoch = epochs.clone();
-        with_new_epoch.begin(Epoch { number: epochs.next_number(epoch_seed), start: end });
+        with_new_epoch.begin(Epoch { number: epochs.next_number(epoch_seed), start: log_end });
         match disk.replace(&path, with_new_epoch.to_file().as_bytes(), Some(&backup)) {
             Ok(()) => epochs = with_new_epoch,
             Err(error) if is_disk_full(&error) => {

@@ -1,5 +1,5 @@
-//! The response to a successful send. The broker's actor (its single task) only records where the messages were stored.
-//! For ordinary sends (the fast path), the connection's task then builds the response, which saves the actor time.
+//! The response to a successful send. For an ordinary send (the fast path), the broker's actor only records where the
+//! messages were stored. The connection's task then builds the response, which takes work off the actor.
 
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -64,11 +64,11 @@ impl AppendResponseFields {
 
 impl Default for AppendResponseFields {
     fn default() -> AppendResponseFields {
-        let (queue_offset, physical, region, trace_on) = Default::default();
+        let (queue_offset, physical_offsets, region, trace_on) = Default::default();
         AppendResponseFields {
             store_host: (Ipv4Addr::UNSPECIFIED, 0).into(),
             queue_offset,
-            physical_offsets: physical,
+            physical_offsets,
             region,
             trace_on,
         }

@@ -104,23 +104,23 @@ impl StreamTask {
         let remote = stream.remote();
         let (reader, writer) = stream.into_split();
         let StreamTask { id, greeting, envelopes, roster, events } = self;
-        let ended = tokio::select! {
-            ended = read(reader, id, &events) => ended,
-            ended = write(writer, greeting, envelopes, roster) => ended,
+        let result = tokio::select! {
+            result = read_frames(reader, id, &events) => result,
+            result = write_frames(writer, greeting, envelopes, roster) => result,
         };
-        let Err(reason) = ended;
+        let Err(reason) = result;
         match reason {
             CloseCause::Frame(_) | CloseCause::NoRoster => {
                 tracing::warn!(%remote, %reason, "closed the stream to another container")
             }
             _ => tracing::debug!(%remote, %reason, "closed the stream to another container"),
         }
-        // An error means that the process is ending.
+        // The send fails only if the transport actor has stopped, which means that the process is ending.
         let _send_result = events.send(Event::Closed { stream: id }).await;
     }
 }
 
-async fn read(
+async fn read_frames(
     mut reader: ReadHalf,
     stream: StreamId,
     events: &Sender<Event>,
@@ -152,7 +152,7 @@ async fn read(
     }
 }
 
-async fn write(
+async fn write_frames(
     mut writer: WriteHalf,
     greeting: Option<Greeting>,
     mut envelopes: Receiver<Envelope>,
@@ -179,10 +179,10 @@ async fn write(
                     return Err(CloseCause::Unwanted);
                 }
                 while !batch.is_empty() {
-                    let encoded = encode_frame(&batch, &mut bytes);
+                    let consumed_count = encode_frame(&batch, &mut bytes);
                     // Envelopes are normally far smaller than a frame. If one does not fit by itself, `max(1)` drops
                     // it.
-                    batch.drain(..encoded.max(1));
+                    batch.drain(..consumed_count.max(1));
                 }
             }
             () = tokio::time::sleep(KEEPALIVE_INTERVAL) => drop(encode_frame(&[], &mut bytes)),

@@ -17,24 +17,24 @@ pub(crate) struct Candidate {
     pub write_queue_count: Option<i32>,
 }
 
-/// Returns the writable masters in a route that are in the cluster of `identity` (the forwarding broker) but have
-/// another broker name. An acting master has no writable queue and is left out. `is_message_topic` is false if the
-/// route is that of the auto-create topic, whose queue counts do not apply to the message's topic.
-pub(crate) fn from_route(route: TopicRouteData, identity: &BrokerIdentity, is_message_topic: bool) -> Vec<Candidate> {
+/// Returns the writable masters in a route that are in the same cluster as `forwarder` but have another broker name. An
+/// acting master has no writable queue and is left out. `is_route_of_message_topic` is false if the route is that of
+/// the auto-create topic, whose queue counts do not apply to the message's topic.
+pub(crate) fn from_route(route: TopicRouteData, forwarder: &BrokerIdentity, is_route_of_message_topic: bool) -> Vec<Candidate> {
     let TopicRouteData { broker_datas, queue_datas, .. } = route;
     let write_queue_count_of = |name: &str| {
         let is_writable =
             |data: &&QueueData| data.broker_name == name && perm::is_writable(data.perm) && data.write_queue_nums > 0;
         queue_datas.iter().find(is_writable).map(|data| data.write_queue_nums)
     };
-    let others =
-        broker_datas.into_iter().filter(|data| data.cluster == identity.cluster && data.broker_name != identity.name);
-    let candidate = |mut data: crate::protocol::body::route::BrokerData| {
-        let queues = write_queue_count_of(&data.broker_name)?;
+    let other_brokers =
+        broker_datas.into_iter().filter(|data| data.cluster == forwarder.cluster && data.broker_name != forwarder.name);
+    let to_candidate = |mut data: crate::protocol::body::route::BrokerData| {
+        let queue_count = write_queue_count_of(&data.broker_name)?;
         let address = data.broker_addrs.remove(&BrokerId::MASTER.0)?;
-        Some(Candidate { name: data.broker_name, address, write_queue_count: is_message_topic.then_some(queues) })
+        Some(Candidate { name: data.broker_name, address, write_queue_count: is_route_of_message_topic.then_some(queue_count) })
     };
-    others.filter_map(candidate).collect()
+    other_brokers.filter_map(to_candidate).collect()
 }
 
 /// Rotates the candidates so that successive messages start with different masters.

@@ -8,10 +8,10 @@
 //!                                       stored by one: Ok      all failed: Err with the cause or remedy
 //! ```
 //!
-//! Local and remote masters both get an ordinary producer send over a socket. The topic therefore exists there or is
-//! created by that master's own rules, and a pre-online master (one that is still catching up) accepts nothing. In
-//! contrast, Java writes directly into the store of another broker in the container, regardless of that broker's
-//! topics, cluster and state, so consumers may never find the message.
+//! Local and remote masters both get an ordinary producer send over a socket. A master therefore stores the message
+//! only if it has the topic or may create it automatically, and a pre-online master (one that is still catching up)
+//! accepts nothing. In contrast, Java writes directly into the store of another broker in the container, regardless of
+//! that broker's topics, cluster and state, so consumers may never find the message.
 //!
 //! Invariants: per broker, at most 256 messages are queued and 16 are in flight. Each master is tried once per message.
 //! A message may be duplicated if a master stored it and the response was lost, but it is never reported as stored when

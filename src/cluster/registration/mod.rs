@@ -8,8 +8,8 @@
 //!
 //! Invariants: per NameServer and broker, at most one registration, one heartbeat and one member query are in flight,
 //! and none waits for another. No NameServer delays another. When a connection closes, the NameServer drops the brokers
-//! that registered over it, so they register again immediately. A pre-online broker (one that is still catching up) is
-//! not registered anywhere.
+//! that registered over it, so the registrar registers them again immediately. A pre-online broker (one that is still
+//! catching up) is not registered anywhere.
 //!
 //! Every registration lists all topics, because a Java NameServer refuses an incremental registration of one topic from
 //! a broker that it does not know. The body is JSON, or in Java's compressed form if the JSON would exceed a frame.
@@ -63,8 +63,9 @@ pub struct Registration {
     pub body: RegisterBrokerBody,
 }
 
-/// A new or changed registration. Its topics may be a snapshot of the broker's topic table. They are copied out of the
-/// snapshot only for sending, so an update that is superseded first costs no copy.
+/// A new or changed registration. It may hold its topics as a snapshot of the broker's topic table. The topics are
+/// copied out of the snapshot only when the registration is sent, so an update that a newer one replaces before then
+/// costs no copy.
 #[derive(Clone, Debug)]
 pub struct RegistrationUpdate {
     pub(crate) registration: Registration,
@@ -116,7 +117,7 @@ pub struct NameServerStatus {
     pub last_success: Option<Millis>,
     /// The time and reason of the last failure.
     pub last_error: Option<(Millis, String)>,
-    /// The brokers registered there.
+    /// This container's brokers that are registered with the NameServer.
     pub registered: Vec<BrokerIdentity>,
 }
 

@@ -68,7 +68,7 @@ pub struct Broker {
     /// Path of the broker's `.conf` file (from `include`, `brokerConfigPaths` or ADD_BROKER), or `None` if the broker
     /// is configured entirely in the TOML file.
     pub origin: Option<PathBuf>,
-    /// A `listenPort` that was set at run time. It is advertised, while the broker keeps listening on `ports`.
+    /// A `listenPort` that was set at run time. The broker advertises this port but keeps listening on `ports`.
     pub(in crate::config) advertised_port: Option<u16>,
     /// Whether the process was started with this broker's own `.conf` file, and so hosts no other broker.
     pub(in crate::config) is_standalone: bool,
@@ -87,8 +87,8 @@ impl Broker {
         self.values.effective()
     }
 
-    /// Returns whether the broker runs in DLedger or Controller mode, where an election decides its role. It is true
-    /// for slaves and followers too.
+    /// Returns whether the broker runs in DLedger or Controller mode, where an election decides its role. The result
+    /// does not depend on the broker's current role.
     #[must_use]
     pub fn uses_elections(&self) -> bool {
         self.dledger.is_some() || self.controller_mode.is_some()
@@ -271,8 +271,8 @@ pub struct Ports {
     pub ha: u16,
 }
 
-/// Returns the IP address in `key`, or the unspecified address for a host name, which is resolved when the broker
-/// starts.
+/// Returns the IP address that the setting `key` holds, or 0.0.0.0 if it holds a host name. Host names are resolved
+/// when the broker starts.
 fn ip_or_unspecified(values: &Values, key: &str) -> IpAddr {
     values.host(key).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED))
 }
@@ -437,7 +437,7 @@ pub struct BrokerLimits {
     pub cpu_weight: u32,
     /// The broker's relative share of the shared I/O pool.
     pub io_weight: u32,
-    /// Maximum number of open store files. This is not a configuration key: it is the broker's share of the process
-    /// limit.
+    /// Maximum number of open store files. This is not a configuration key: it is the broker's share of the process's
+    /// open file limit.
     pub open_files: usize,
 }

@@ -41,11 +41,11 @@ impl ClientNetworks {
         ports: &[String],
         clients: &[String],
     ) -> Result<ClientNetworks, (&'static str, String)> {
-        let port = |text: &str| text.parse().ok().filter(|port| *port > 0);
-        let range = |text: &str| AddressList::parse([text]).ok();
+        let parse_port = |text: &str| text.parse().ok().filter(|port| *port > 0);
+        let parse_range = |text: &str| AddressList::parse([text]).ok();
         Ok(ClientNetworks {
-            ports: parse_list(ports, "networks.ports", "a port, such as outside=19876", port)?,
-            clients: parse_list(clients, "networks.clients", "an address range, such as office=10.1.0.0/16", range)?,
+            ports: parse_list(ports, "networks.ports", "a port, such as outside=19876", parse_port)?,
+            clients: parse_list(clients, "networks.clients", "an address range, such as office=10.1.0.0/16", parse_range)?,
         })
     }
 }

@@ -12,8 +12,8 @@ const PROPERTIES: &str = "tls.server.certPath=file.crt \ntls.server.keyPath=file
 /// Loads `text` as the file `name` on a host that also has TLS settings in JAVA_OPT_EXT and `tls.properties`. Returns
 /// the configuration and its warnings.
 fn load(name: &str, text: &str) -> (Config, String) {
-    let options = "-Xmx1g -Dtls.server.mode=enforcing -Dtls.server.certPath=option.crt -Dtls.protocols=TLSv1.2";
-    let host = fake_host(&[("/etc/rocketmq/tls.properties", PROPERTIES)], &[("JAVA_OPT_EXT", options)]);
+    let jvm_options = "-Xmx1g -Dtls.server.mode=enforcing -Dtls.server.certPath=option.crt -Dtls.protocols=TLSv1.2";
+    let host = fake_host(&[("/etc/rocketmq/tls.properties", PROPERTIES)], &[("JAVA_OPT_EXT", jvm_options)]);
     let (config, warnings) = Config::load(Path::new(name), text.as_bytes(), &host).unwrap();
     (config, warnings.0.iter().map(|warning| format!("{warning}\n")).collect())
 }
@@ -50,23 +50,23 @@ fn enforcing_tls_on_the_ha_port_warns_if_ha_enable_is_unset() {
 
 #[test]
 fn the_proxy_inherits_the_tls_section_unless_it_has_its_own_settings() {
-    let shared =
+    let base_toml =
         "[namesrv]\n[tls]\nserver.mode = \"enforcing\"\nserver.certPath = \"c\"\nserver.keyPath = \"k\"\n[proxy]\n";
-    let proxy = |own: &str| load("container.toml", &format!("{shared}{own}")).0.proxy.unwrap();
+    let proxy = |proxy_toml: &str| load("container.toml", &format!("{base_toml}{proxy_toml}")).0.proxy.unwrap();
     let inheriting = proxy("");
     // `certificate_interval` is how often the certificate files are checked for changes.
     assert_eq!((inheriting.tls_mode, inheriting.certificate_interval.as_secs()), (TlsMode::Enforcing, 1));
     assert_eq!(inheriting.grpc_tls.identity.unwrap().certificate, Path::new("c"));
-    let own = proxy("tls.mode = \"permissive\"\ntlsCertPath = \"own.crt\"\ntlsKeyPath = \"own.key\"");
-    assert_eq!((own.tls_mode, own.certificate_interval.as_secs()), (TlsMode::Permissive, 3_600));
-    assert_eq!(own.remoting_tls.identity.unwrap().key, Path::new("own.key"));
+    let overriding = proxy("tls.mode = \"permissive\"\ntlsCertPath = \"own.crt\"\ntlsKeyPath = \"own.key\"");
+    assert_eq!((overriding.tls_mode, overriding.certificate_interval.as_secs()), (TlsMode::Permissive, 3_600));
+    assert_eq!(overriding.remoting_tls.identity.unwrap().key, Path::new("own.key"));
     assert_eq!(proxy("tlsTestModeEnable = true").grpc_tls.identity, None);
 }
 
 #[test]
 fn a_proxy_that_requires_certificates_but_accepts_plaintext_is_reported() {
-    let shared = "[namesrv]\n[tls]\nserver.mode = \"enforcing\"\ngrpc.need.client.auth = \"require\"\n[proxy]\n";
-    let warns = |own: &str| load("container.toml", &format!("{shared}{own}")).1.contains("plaintext clients need no");
+    let base_toml = "[namesrv]\n[tls]\nserver.mode = \"enforcing\"\ngrpc.need.client.auth = \"require\"\n[proxy]\n";
+    let warns = |proxy_toml: &str| load("container.toml", &format!("{base_toml}{proxy_toml}")).1.contains("plaintext clients need no");
     assert!(warns("tls.mode = \"permissive\""));
     assert!(!warns(""));
 }

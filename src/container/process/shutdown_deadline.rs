@@ -46,17 +46,18 @@ impl ShutdownDeadline {
         ShutdownDeadline { started_at: now, last_progress_at: now, progress, has_warned: false }
     }
 
-    /// Decides the next step from the `progress` counter. `is_saving` is true if any remaining broker has data to save.
-    pub(crate) fn check(&mut self, now: Duration, progress: u64, is_saving: bool) -> Action {
+    /// Decides the next step from the `progress` counter. `has_data_to_save` is false if only recovering brokers
+    /// remain.
+    pub(crate) fn check(&mut self, now: Duration, progress: u64, has_data_to_save: bool) -> Action {
         if progress != self.progress {
             (self.progress, self.last_progress_at) = (progress, now);
         }
-        let since = |then: Duration| now.saturating_sub(then);
-        let limit = if is_saving { TOTAL_TIMEOUT } else { RECOVERY_TIMEOUT };
-        if since(self.started_at) >= limit || since(self.last_progress_at) >= STALL_TIMEOUT {
+        let elapsed_since = |then: Duration| now.saturating_sub(then);
+        let limit = if has_data_to_save { TOTAL_TIMEOUT } else { RECOVERY_TIMEOUT };
+        if elapsed_since(self.started_at) >= limit || elapsed_since(self.last_progress_at) >= STALL_TIMEOUT {
             return Action::GiveUp;
         }
-        if is_saving && since(self.started_at) >= WARN_AFTER && !std::mem::replace(&mut self.has_warned, true) {
+        if has_data_to_save && elapsed_since(self.started_at) >= WARN_AFTER && !std::mem::replace(&mut self.has_warned, true) {
             return Action::Warn;
         }
         Action::Wait
@@ -69,9 +70,9 @@ mod tests {
 
     /// Checks once a second, with the counter given by `progress`, and returns the second at which the shutdown gives
     /// up.
-    fn give_up_second(progress: impl Fn(u64) -> u64, is_saving: bool) -> u64 {
+    fn give_up_second(progress: impl Fn(u64) -> u64, has_data_to_save: bool) -> u64 {
         let mut deadline = ShutdownDeadline::new(Duration::from_secs(100), progress(0));
-        let mut check = |second: u64| deadline.check(Duration::from_secs(100 + second), progress(second), is_saving);
+        let mut check = |second: u64| deadline.check(Duration::from_secs(100 + second), progress(second), has_data_to_save);
         (1..1_000).find(|second| check(*second) == Action::GiveUp).unwrap()
     }
 
@@ -79,7 +80,7 @@ mod tests {
     fn shutdown_continues_while_it_progresses_up_to_the_total_timeout() {
         assert_eq!(give_up_second(|_| 0, true), 20, "no progress");
         assert_eq!(give_up_second(|second| second.min(30), true), 50, "a disk hangs after a while");
-        assert_eq!(give_up_second(|second| second / 19, true), 75, "a disk that is slow");
+        assert_eq!(give_up_second(|second| second / 19, true), 75, "a slow disk makes progress every 19 s");
         assert_eq!(give_up_second(|second| second, false), 10, "only recovering brokers remain");
     }
 

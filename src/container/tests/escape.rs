@@ -1,4 +1,6 @@
 //! Tests of message escape: an acting master forwards messages that it may not store to a real master.
+//!
+//! The helper `message` addresses its message to queue 2.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,9 +25,6 @@ use crate::store::NewMessage;
 
 /// A minimal container for starting brokers. `brokers[0]` is the slave whose messages escape. It is not started, so
 /// `lifecycles[0]` belongs to `brokers[1]`, the first master.
-///
-/// `start` takes extra TOML lines for the slave, and a name and extra TOML lines for each master. The imported helper
-/// `message` addresses its message to queue 2.
 pub(super) struct Fixture {
     pub(super) shared: Arc<Shared>,
     pub(super) brokers: Vec<Arc<config::Broker>>,
@@ -52,11 +51,13 @@ fn load(text: &str) -> Config {
 }
 
 impl Fixture {
-    pub(super) async fn start(dir: &Path, slave: &str, masters: &[(&str, &str)], name_servers: &[String]) -> Fixture {
-        let slave = format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nenableSlaveActingMaster = true\n{slave}");
+    /// Starts the masters. `slave_toml` holds extra TOML lines for the slave, and `masters` holds a name and extra TOML
+    /// lines for each master.
+    pub(super) async fn start(dir: &Path, slave_toml: &str, masters: &[(&str, &str)], name_servers: &[String]) -> Fixture {
+        let slave_toml = format!("brokerRole = \"SLAVE\"\nbrokerId = 1\nenableSlaveActingMaster = true\n{slave_toml}");
         let masters: String = masters.iter().map(|(name, extra)| broker_toml(dir, name, free_port(), extra)).collect();
-        let slave = broker_toml(dir, "a", free_port(), &slave);
-        let config = load(&format!("[container]\nlistenPort = {}\n{slave}{masters}", free_port()));
+        let slave_toml = broker_toml(dir, "a", free_port(), &slave_toml);
+        let config = load(&format!("[container]\nlistenPort = {}\n{slave_toml}{masters}", free_port()));
         let env = crate::container::environment(&config.container).unwrap();
         let transport = Transport::new(Limits::default());
         let registrar = Registrar::start(name_servers, &env, &transport);
@@ -92,7 +93,7 @@ impl Fixture {
         escapes
             .send(EscapeRequest { message, write_queues: 8, done })
             .await
-            .unwrap_or_else(|_| panic!("the mailbox is open"));
+            .unwrap_or_else(|_| panic!("the escape bridge closed its mailbox"));
         let outcome = outcome.await.unwrap();
         tasks.cancel();
         tasks.ended().await;
@@ -121,32 +122,32 @@ impl Fixture {
 #[tokio::test]
 async fn local_master_of_the_same_cluster_stores_the_message_and_creates_its_topic() {
     let dir = tempfile::tempdir().unwrap();
-    let foreign = ("x", "brokerClusterName = \"other\"");
-    let fixture = Fixture::start(dir.path(), "", &[foreign, ("b", "autoCreateTopicEnable = true")], &[]).await;
-    let (foreign_port, same_cluster_port) = (fixture.brokers[1].ports.main, fixture.brokers[2].ports.main);
+    let other_cluster_master = ("x", "brokerClusterName = \"other\"");
+    let fixture = Fixture::start(dir.path(), "", &[other_cluster_master, ("b", "autoCreateTopicEnable = true")], &[]).await;
+    let (other_cluster_port, same_cluster_port) = (fixture.brokers[1].ports.main, fixture.brokers[2].ports.main);
     assert_eq!(fixture.escape(message("T", &[("DELAY", "3")])).await, Ok(()));
     assert_eq!(
-        (fixture.max_offset(foreign_port, "T", 2).await, fixture.max_offset(same_cluster_port, "T", 2).await),
+        (fixture.max_offset(other_cluster_port, "T", 2).await, fixture.max_offset(same_cluster_port, "T", 2).await),
         (0, 1)
     );
     // The message's queue id exceeds the topic's number of queues on the target broker.
-    let second = NewMessage { queue: QueueId(99), ..message("T", &[]) };
-    assert_eq!(fixture.escape(second).await, Ok(()));
-    let mut stored = 0;
+    let invalid_queue_message = NewMessage { queue: QueueId(99), ..message("T", &[]) };
+    assert_eq!(fixture.escape(invalid_queue_message).await, Ok(()));
+    let mut stored_count = 0;
     for queue in 0..8 {
-        stored += fixture.max_offset(same_cluster_port, "T", queue).await;
+        stored_count += fixture.max_offset(same_cluster_port, "T", queue).await;
     }
-    assert_eq!(stored, 2);
+    assert_eq!(stored_count, 2);
     fixture.stop().await;
 }
 
 #[tokio::test]
 async fn escape_without_an_accepting_master_fails_with_advice() {
-    let check = async |slave: &str, masters: &[(&str, &str)], expected: &str| {
+    let check = async |slave_toml: &str, masters: &[(&str, &str)], expected: &str| {
         let dir = tempfile::tempdir().unwrap();
-        let fixture = Fixture::start(dir.path(), slave, masters, &[]).await;
-        let refused = fixture.escape(message("T", &[])).await.unwrap_err();
-        assert!(refused.starts_with(expected), "{refused}");
+        let fixture = Fixture::start(dir.path(), slave_toml, masters, &[]).await;
+        let error = fixture.escape(message("T", &[])).await.unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
         fixture.stop().await;
     };
     check("", &[], "no other master of DefaultCluster serves in this container: add one, or set enableRemoteEscape")
@@ -167,9 +168,9 @@ async fn escape_without_an_accepting_master_fails_with_advice() {
 #[tokio::test]
 async fn remote_master_stores_the_message_when_remote_escape_is_enabled() {
     let dir = tempfile::tempdir().unwrap();
-    let (container_port, namesrv, remote_master_port) = (free_port(), free_port(), free_port());
+    let (admin_port, namesrv_port, remote_master_port) = (free_port(), free_port(), free_port());
     let config = load(&format!(
-        "[container]\nlistenPort = {container_port}\n[namesrv]\nlistenPort = {namesrv}\nkvConfigPath = \"{}\"\n{}{}",
+        "[container]\nlistenPort = {admin_port}\n[namesrv]\nlistenPort = {namesrv_port}\nkvConfigPath = \"{}\"\n{}{}",
         dir.path().join("kvConfig.json").display(),
         broker_toml(dir.path(), "b", remote_master_port, "autoCreateTopicEnable = true"),
         broker_toml(dir.path(), "x", free_port(), "brokerClusterName = \"other\"\nautoCreateTopicEnable = true"),
@@ -178,10 +179,10 @@ async fn remote_master_stores_the_message_when_remote_escape_is_enabled() {
     let container = Container::start(config, crate::container::host_env(), &env).await.unwrap();
     container.settled().await;
 
-    let name_servers = [format!("127.0.0.1:{namesrv}")];
-    let check = async |slave: &str, expected: Result<(), &str>, expected_max_offset: i64| {
+    let name_servers = [format!("127.0.0.1:{namesrv_port}")];
+    let check = async |slave_toml: &str, expected: Result<(), &str>, expected_max_offset: i64| {
         let dir = tempfile::tempdir().unwrap();
-        let fixture = Fixture::start(dir.path(), slave, &[], &name_servers).await;
+        let fixture = Fixture::start(dir.path(), slave_toml, &[], &name_servers).await;
         let outcome = fixture.escape(message("T", &[])).await;
         assert_eq!(
             outcome.map_err(|reason| reason.split(':').next().map(str::to_owned)),

@@ -10,7 +10,7 @@ use super::*;
 /// Loads a configuration with `lines` in `[container.limits]`. `expected` is either the error text or the resulting
 /// transport limits: connections, request bytes, partial frame bytes, outbound bytes and frames per outbox (a
 /// connection's queue of unsent responses).
-fn check(lines: &str, expected: Result<(u64, usize, usize, usize, usize), &str>) {
+fn check_transport_limits(lines: &str, expected: Result<(u64, usize, usize, usize, usize), &str>) {
     let text = format!("[container]\n[container.limits]\n{lines}\n[[broker]]\nbrokerName = \"b\"\n");
     let loaded = Config::load(Path::new("container.toml"), text.as_bytes(), &host_env());
     let actual = loaded.map(|(config, _warnings)| {
@@ -24,10 +24,10 @@ fn check(lines: &str, expected: Result<(u64, usize, usize, usize, usize), &str>)
 #[test]
 fn transport_limits_come_from_the_configuration() {
     let mib = 1 << 20;
-    check("", Ok((20_000, 512 * mib, 128 * mib, 256 * mib, 1_024)));
-    let bytes = "inbound_bytes = \"17MiB\"\npartial_bytes = \"32MiB\"\noutbound_bytes = \"18MiB\"\n";
-    let lines = format!("connections = 7\noutbox_frames = 9\n{bytes}");
-    check(&lines, Ok((7, 17 * mib, 32 * mib, 18 * mib, 9)));
+    check_transport_limits("", Ok((20_000, 512 * mib, 128 * mib, 256 * mib, 1_024)));
+    let byte_limit_lines = "inbound_bytes = \"17MiB\"\npartial_bytes = \"32MiB\"\noutbound_bytes = \"18MiB\"\n";
+    let lines = format!("connections = 7\noutbox_frames = 9\n{byte_limit_lines}");
+    check_transport_limits(&lines, Ok((7, 17 * mib, 32 * mib, 18 * mib, 9)));
     let too_small_error = "container.toml:3: limits.partial_bytes = \"31MiB\": expected bytes, 32MiB to 1TiB";
-    check("partial_bytes = \"31MiB\"", Err(too_small_error));
+    check_transport_limits("partial_bytes = \"31MiB\"", Err(too_small_error));
 }

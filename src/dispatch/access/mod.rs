@@ -14,8 +14,8 @@
 //! Invariants:
 //! - An in-process connection is checked like a socket connection.
 //! - Behind a guard that authenticates, a request has an `AccessKey` field only if its signature was verified.
-//! - Once new rules are published, nothing that they forbid reaches a client, not even through an earlier long poll or
-//!   a request that the broker sends to the client.
+//! - Once new rules are published, a client receives no data that the rules forbid. This includes responses to long
+//!   polls that began earlier, and requests that the broker sends to the client.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -75,7 +75,7 @@ impl Registry {
     }
 }
 
-/// Keeps a guard in the registry, and its tasks running, until it is dropped.
+/// A guard's entry in the registry. Dropping this value unregisters the guard and cancels the guard's tasks.
 #[must_use = "dropping it unregisters the guard"]
 pub struct RegisteredGuard {
     guard: Arc<Guard>,
@@ -192,10 +192,10 @@ impl Access {
                 None => std::future::pending().await,
             }
         };
-        let mut changes = policy.subscribe();
+        let mut rule_changes = policy.subscribe();
         let close_revoked_connections = async move {
             loop {
-                changes.next().await;
+                rule_changes.next().await;
                 guard.sessions().close_revoked().await;
             }
         };

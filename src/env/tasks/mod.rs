@@ -54,8 +54,8 @@ pub enum TaskKind {
     Escape,
     /// Reads messages for one pull. Cancel: ignored, it is short. Error: that pull gets an error response.
     Read,
-    /// Waits for a computation on a large table. Cancel: ignored, it ends by itself. Panic: its request gets an error
-    /// response, or the broker fails if it was saving a file.
+    /// Waits for a computation on a large table. Cancel: ignored, it ends by itself. Panic: the request that needed the
+    /// computation gets an error response. If the computation was for saving a file, the broker fails.
     Compute,
     /// Replicates a commit log between two brokers. Cancel: closes the link. Error: the receiving replica reconnects.
     Replication,
@@ -133,9 +133,9 @@ impl Tasks {
         Tasks { tracker: TaskTracker::new(), cancellation: self.cancellation.child_token(), ..self.clone() }
     }
 
-    /// Returns a handle to the same group with a new CPU share, which is a weighted part of the runtime's threads. When
-    /// threads are contended, the tasks spawned through it or its children together get time in proportion to `weight`,
-    /// regardless of their number.
+    /// Returns a handle to the same group with a new CPU share. The share covers the tasks that are spawned through
+    /// this handle or its children. When the runtime's threads are contended, these tasks together get CPU time in
+    /// proportion to `weight`, regardless of their number.
     #[must_use]
     pub fn with_cpu_share(&self, weight: usize) -> Tasks {
         Tasks { share: Some(self.shares.add_share(weight)), ..self.clone() }
@@ -163,8 +163,8 @@ impl Tasks {
         self.tracker.wait().await;
     }
 
-    /// Returns whether other tasks of this CPU share were woken and wait for a thread. Without a share that is unknown,
-    /// and the result is true.
+    /// Returns whether other tasks of this CPU share were woken and wait for a thread. A group without a CPU share does
+    /// not track this, and always returns true.
     #[must_use]
     pub fn has_waiting_tasks(&self) -> bool {
         self.share.as_ref().is_none_or(|share| share.has_waiting())

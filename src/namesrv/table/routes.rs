@@ -65,8 +65,8 @@ impl Table {
     }
 }
 
-/// Returns whether the topic is read-only on the broker name `name`. Only then may its route show an acting master,
-/// because producers would otherwise send to it, and it accepts no sends.
+/// Returns whether the topic is read-only on the broker name `name`. Only then may the route list an acting master as
+/// the master. On a writable topic, producers would send to the acting master, which accepts no sends.
 fn is_read_only_on(topic: &Topic, name: &str) -> bool {
     topic.queues.get(name).is_some_and(|queues| queues.perm & perm::WRITE == 0)
 }

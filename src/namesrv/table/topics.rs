@@ -71,9 +71,9 @@ impl Table {
         self.topics_where(|topic| topic.queues.keys().any(|name| in_cluster(name)))
     }
 
-    /// Returns the names of all clusters and brokers, each of which is a system topic, and the address of a broker to
-    /// query for further system topics (GET_SYSTEM_TOPIC_LIST_FROM_NS). `network` names the client's network, for which
-    /// the broker may advertise a separate address.
+    /// Returns the system topics that the NameServer knows, which are the names of all clusters and brokers
+    /// (GET_SYSTEM_TOPIC_LIST_FROM_NS). Also returns the address of a broker to query for further system topics.
+    /// `network` names the client's network, for which the broker may advertise a separate address.
     #[must_use]
     pub fn system_topics(&self, network: Option<&str>) -> (BTreeSet<String>, Option<String>) {
         let names: BTreeSet<String> =
@@ -88,11 +88,11 @@ impl Table {
     pub fn unit_topics(&self, filter: UnitTopics) -> BTreeSet<String> {
         self.topics_where(|topic| {
             let flag = topic.queues.values().next().map_or(0, |queues| queues.sys_flag);
-            let (unit, subscribed) = (flag & FLAG_UNIT != 0, flag & FLAG_UNIT_SUB != 0);
+            let (belongs_to_unit, has_unit_subscription) = (flag & FLAG_UNIT != 0, flag & FLAG_UNIT_SUB != 0);
             match filter {
-                UnitTopics::Unit => unit,
-                UnitTopics::Subscribed => subscribed,
-                UnitTopics::SubscribedNonUnit => subscribed && !unit,
+                UnitTopics::Unit => belongs_to_unit,
+                UnitTopics::Subscribed => has_unit_subscription,
+                UnitTopics::SubscribedNonUnit => has_unit_subscription && !belongs_to_unit,
             }
         })
     }
@@ -117,20 +117,20 @@ impl Table {
     /// a broker registers it again.
     pub fn delete_topic(&mut self, topic: &str, cluster: Option<&str>) {
         let Some(entry) = self.topics.get_mut(topic) else { return };
-        let before = entry.queues.len();
+        let count_before = entry.queues.len();
         entry.queues.retain(|name, _| {
             let in_cluster = self.groups.get(name).is_some_and(|group| Some(group.cluster.as_str()) == cluster);
             cluster.is_some() && !in_cluster
         });
         let queues = &entry.queues;
         entry.mappings.retain(|name, _| queues.contains_key(name));
-        let remaining = entry.queues.len();
-        if remaining == before {
+        let count_after = entry.queues.len();
+        if count_after == count_before {
             return;
         }
-        self.queue_count -= before - remaining;
+        self.queue_count -= count_before - count_after;
         self.revision += 1;
-        if remaining == 0 {
+        if count_after == 0 {
             self.topics.remove(topic);
         }
     }

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::route::BrokerMemberGroup;
 
-/// The replicas that may be elected (1001 CONTROLLER_ALTER_SYNC_STATE_SET, 1003 CONTROLLER_REGISTER_BROKER, 1004
-/// CONTROLLER_GET_REPLICA_INFO, 1008 NOTIFY_BROKER_ROLE_CHANGED). Java: `SyncStateSet`.
+/// The replicas that may be elected master (the body of 1001 CONTROLLER_ALTER_SYNC_STATE_SET, 1003
+/// CONTROLLER_REGISTER_BROKER, 1004 CONTROLLER_GET_REPLICA_INFO, 1008 NOTIFY_BROKER_ROLE_CHANGED). Java:
+/// `SyncStateSet`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SyncStateSet {
@@ -17,7 +18,7 @@ pub struct SyncStateSet {
     pub sync_state_set_epoch: i32,
 }
 
-/// Java: `ElectMasterResponseBody` (1002 CONTROLLER_ELECT_MASTER).
+/// Response to 1002 CONTROLLER_ELECT_MASTER. Java: `ElectMasterResponseBody`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ElectMasterBody {

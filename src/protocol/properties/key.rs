@@ -57,11 +57,11 @@ pub const UNIQ_KEY: &str = "UNIQ_KEY";
 pub const TRANS_OFFSET: &str = "TRANS_OFFSET";
 /// Java: `PROPERTY_EXTEND_UNIQ_INFO`.
 pub const EXTEND_UNIQ_INFO: &str = "EXTEND_UNIQ_INFO";
-/// Java: `PROPERTY_MAX_RECONSUME_TIMES`.
+/// The number of retries after which the message goes to the dead letter queue. Java: `PROPERTY_MAX_RECONSUME_TIMES`.
 pub const MAX_RECONSUME_TIMES: &str = "MAX_RECONSUME_TIMES";
 /// Java: `PROPERTY_CONSUME_START_TIMESTAMP`.
 pub const CONSUME_START_TIMESTAMP: &str = "CONSUME_START_TIME";
-/// Java: `PROPERTY_PRIORITY`.
+/// The message's priority in a priority topic. Java: `PROPERTY_PRIORITY`.
 pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
 /// The number of messages in a batch that is stored as one record. Java: `PROPERTY_INNER_NUM`.
 pub const INNER_NUM: &str = "INNER_NUM";
@@ -71,25 +71,26 @@ pub const INNER_BASE: &str = "INNER_BASE";
 pub const DUP_INFO: &str = "DUP_INFO";
 /// The minimum time before the first check-back of a transaction. Java: `PROPERTY_CHECK_IMMUNITY_TIME_IN_SECONDS`.
 pub const CHECK_IMMUNITY_TIME_IN_SECONDS: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
-/// Java: `PROPERTY_TRANSACTION_PREPARED_QUEUE_OFFSET`.
+/// On a copy of a half message, the queue offset of the half message that was copied. Java:
+/// `PROPERTY_TRANSACTION_PREPARED_QUEUE_OFFSET`.
 pub const TRANSACTION_PREPARED_QUEUE_OFFSET: &str = "TRAN_PREPARED_QUEUE_OFFSET";
 /// Java: `PROPERTY_TRANSACTION_ID`.
 pub const TRANSACTION_ID: &str = "__transactionId__";
-/// Java: `PROPERTY_TRANSACTION_CHECK_TIMES`.
+/// The number of transaction check-backs so far. Java: `PROPERTY_TRANSACTION_CHECK_TIMES`.
 pub const TRANSACTION_CHECK_TIMES: &str = "TRANSACTION_CHECK_TIMES";
 /// Java: `PROPERTY_INSTANCE_ID`.
 pub const INSTANCE_ID: &str = "INSTANCE_ID";
 /// The id that links a reply message to its request. Java: `PROPERTY_CORRELATION_ID`.
 pub const CORRELATION_ID: &str = "CORRELATION_ID";
-/// Java: `PROPERTY_MESSAGE_REPLY_TO_CLIENT`.
+/// The id of the client that waits for the reply to a request message. Java: `PROPERTY_MESSAGE_REPLY_TO_CLIENT`.
 pub const MESSAGE_REPLY_TO_CLIENT: &str = "REPLY_TO_CLIENT";
 /// How long the sender of a request message waits for the reply, in milliseconds. Java: `PROPERTY_MESSAGE_TTL`.
 pub const MESSAGE_TTL: &str = "TTL";
 /// Java: `PROPERTY_REPLY_MESSAGE_ARRIVE_TIME`.
 pub const REPLY_MESSAGE_ARRIVE_TIME: &str = "ARRIVE_TIME";
-/// Java: `PROPERTY_PUSH_REPLY_TIME`.
+/// When the broker pushed a reply message to the requesting client. Java: `PROPERTY_PUSH_REPLY_TIME`.
 pub const PUSH_REPLY_TIME: &str = "PUSH_REPLY_TIME";
-/// Java: `PROPERTY_CLUSTER`.
+/// The cluster of the broker that stored the message. Java: `PROPERTY_CLUSTER`.
 pub const CLUSTER: &str = "CLUSTER";
 /// Java: `PROPERTY_MESSAGE_TYPE`.
 pub const MESSAGE_TYPE: &str = "MSG_TYPE";
@@ -97,7 +98,7 @@ pub const MESSAGE_TYPE: &str = "MSG_TYPE";
 pub const POP_CK: &str = "POP_CK";
 /// Java: `PROPERTY_POP_CK_OFFSET`.
 pub const POP_CK_OFFSET: &str = "POP_CK_OFFSET";
-/// Java: `PROPERTY_FIRST_POP_TIME`.
+/// On a POP retry, when the original message was first popped. Java: `PROPERTY_FIRST_POP_TIME`.
 pub const FIRST_POP_TIME: &str = "1ST_POP_TIME";
 /// The message group of an ordered message. Java: `PROPERTY_SHARDING_KEY`.
 pub const SHARDING_KEY: &str = "__SHARDINGKEY";
@@ -114,9 +115,9 @@ pub const INNER_MULTI_DISPATCH: &str = "INNER_MULTI_DISPATCH";
 pub const INNER_MULTI_QUEUE_OFFSET: &str = "INNER_MULTI_QUEUE_OFFSET";
 /// Java: `PROPERTY_TRACE_CONTEXT`.
 pub const TRACE_CONTEXT: &str = "TRACE_CONTEXT";
-/// Java: `PROPERTY_TIMER_DELAY_SEC`.
+/// A timer message's delay in seconds. Java: `PROPERTY_TIMER_DELAY_SEC`.
 pub const TIMER_DELAY_SEC: &str = "TIMER_DELAY_SEC";
-/// Java: `PROPERTY_TIMER_DELIVER_MS`.
+/// A timer message's delivery time, in milliseconds since the Unix epoch. Java: `PROPERTY_TIMER_DELIVER_MS`.
 pub const TIMER_DELIVER_MS: &str = "TIMER_DELIVER_MS";
 /// Java: `PROPERTY_BORN_HOST`.
 pub const BORN_HOST: &str = "__BORNHOST";
@@ -128,9 +129,9 @@ pub const TRANSIENT_PREFIX: &str = "__RMQ.TRANSIENT.";
 pub const TRANSIENT_TOPIC_CONFIG: &str = "__RMQ.TRANSIENT.TOPIC_SYS_FLAG";
 /// Java: `PROPERTY_TRANSIENT_GROUP_CONFIG`.
 pub const TRANSIENT_GROUP_CONFIG: &str = "__RMQ.TRANSIENT.GROUP_SYS_FLAG";
-/// Java: `PROPERTY_TIMER_ENQUEUE_MS`.
+/// When a timer message was stored in the timer topic. Java: `PROPERTY_TIMER_ENQUEUE_MS`.
 pub const TIMER_ENQUEUE_MS: &str = "TIMER_ENQUEUE_MS";
-/// Java: `PROPERTY_TIMER_DEQUEUE_MS`.
+/// When a timer message was taken from the timer wheel. Java: `PROPERTY_TIMER_DEQUEUE_MS`.
 pub const TIMER_DEQUEUE_MS: &str = "TIMER_DEQUEUE_MS";
 /// How often a timer message was stored again ("rolled") because its delivery time was beyond the range of the timer
 /// wheel. Java: `PROPERTY_TIMER_ROLL_TIMES`.
@@ -143,7 +144,7 @@ pub const TIMER_DEL_UNIQKEY: &str = "TIMER_DEL_UNIQKEY";
 pub const TIMER_ROLL_LABEL: &str = "TIMER_ROLL_LABEL";
 /// Java: `PROPERTY_TIMER_DELAY_LEVEL`.
 pub const TIMER_DELAY_LEVEL: &str = "TIMER_DELAY_LEVEL";
-/// Java: `PROPERTY_TIMER_DELAY_MS`.
+/// A timer message's delay in milliseconds. Java: `PROPERTY_TIMER_DELAY_MS`.
 pub const TIMER_DELAY_MS: &str = "TIMER_DELAY_MS";
 /// The CRC-32 of the record, written as decimal digits with the least significant first.
 pub const CRC32: &str = "__CRC32#";

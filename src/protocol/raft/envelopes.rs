@@ -8,8 +8,8 @@ use super::codec::Reader;
 use super::{MemberId, Message, MessageError};
 
 /// The magic number that starts a stream of Raft messages. The stream shares the HA port with replication, so the
-/// number must differ from the first bytes that a slave sends. It is negative, unlike the offset that a Java slave
-/// sends, and differs from an mqcontainer slave's [`crate::protocol::ha::GREETING`].
+/// number must differ from the first bytes that a slave sends. A Java slave first sends an offset, so this number is
+/// negative. An mqcontainer slave first sends another magic number, [`crate::protocol::ha::GREETING`].
 pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'M', b'B']);
 
 /// The protocol version, which covers the handshake, the frames and the messages.
@@ -106,23 +106,23 @@ impl Greeting {
 ///
 /// An envelope with an invalid group name is dropped and counts as consumed.
 pub fn encode_frame(envelopes: &[Envelope], out: &mut Vec<u8>) -> usize {
-    let start = out.len();
+    let frame_start = out.len();
     out.extend_from_slice(&[0; FRAME_HEAD_BYTES]);
-    let (mut consumed, mut count) = (0, 0_u16);
+    let (mut consumed, mut encoded_count) = (0, 0_u16);
     for envelope in envelopes.iter().take(ENVELOPES_MAX) {
-        let before = out.len();
+        let envelope_start = out.len();
         let is_valid = put_envelope(envelope, out);
-        if out.len() - start > FRAME_BYTES_MAX {
-            out.truncate(before);
+        if out.len() - frame_start > FRAME_BYTES_MAX {
+            out.truncate(envelope_start);
             break;
         }
         consumed += 1;
-        count += u16::from(is_valid);
+        encoded_count += u16::from(is_valid);
     }
     // The length is at most `FRAME_BYTES_MAX`, so it fits.
-    let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
-    out[start..start + 4].copy_from_slice(&length.to_be_bytes());
-    out[start + 4..start + 6].copy_from_slice(&count.to_be_bytes());
+    let length = u32::try_from(out.len() - frame_start - 4).unwrap_or(u32::MAX);
+    out[frame_start..frame_start + 4].copy_from_slice(&length.to_be_bytes());
+    out[frame_start + 4..frame_start + 6].copy_from_slice(&encoded_count.to_be_bytes());
     consumed
 }
 
@@ -135,12 +135,12 @@ fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) -> bool {
     }
     out.extend_from_slice(&from.0.to_be_bytes());
     out.extend_from_slice(&to.0.to_be_bytes());
-    let at = out.len();
+    let length_position = out.len();
     out.extend_from_slice(&[0; 2]);
     message.encode(out);
     // A group has at most `MEMBERS_MAX` members, which limits a message to about 200 bytes. The length therefore fits.
-    let length = u16::try_from(out.len() - at - 2).unwrap_or(u16::MAX);
-    out[at..at + 2].copy_from_slice(&length.to_be_bytes());
+    let length = u16::try_from(out.len() - length_position - 2).unwrap_or(u16::MAX);
+    out[length_position..length_position + 2].copy_from_slice(&length.to_be_bytes());
     true
 }
 
@@ -150,8 +150,8 @@ fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) -> bool {
 /// # Errors
 /// [`EnvelopeError::Length`].
 pub fn frame_length(bytes: &[u8]) -> Result<Option<usize>, EnvelopeError> {
-    let Some(first) = bytes.first_chunk() else { return Ok(None) };
-    let declared_length = u32::from_be_bytes(*first);
+    let Some(length_field) = bytes.first_chunk() else { return Ok(None) };
+    let declared_length = u32::from_be_bytes(*length_field);
     match usize::try_from(declared_length) {
         Ok(length) if (FRAME_HEAD_BYTES - 4..=FRAME_BYTES_MAX - 4).contains(&length) => Ok(Some(length + 4)),
         _ => Err(EnvelopeError::Length(declared_length)),

@@ -40,11 +40,12 @@ pub(super) struct BufferedSocket(Arc<Mutex<SocketState>>);
 struct SocketState {
     stream: Stream,
     /// Filters the received headers, and overwrites the `:authority` value, which `h2` might reject.
-    mask: AuthorityMask,
-    /// The header values that the filter has extracted for streams that `h2` has not yielded yet.
+    authority_mask: AuthorityMask,
+    /// The header values that the filter has extracted for HTTP/2 streams that `h2` has not yet passed to the Proxy.
     pending_metadata: PendingMetadata,
     /// Received bytes that did not fit into the read buffer of `h2`.
     unread: Bytes,
+    /// Output of `h2` that the socket has not accepted yet.
     unwritten: BytesMut,
     /// Whether flushes are deferred until the task's current poll ends, in the manner of `TCP_CORK`.
     is_corked: bool,
@@ -54,10 +55,10 @@ struct SocketState {
 
 impl BufferedSocket {
     pub(super) fn new(stream: Stream) -> BufferedSocket {
-        let (mask, pending_metadata, unread, unwritten, is_corked, is_stalled) = Default::default();
+        let (authority_mask, pending_metadata, unread, unwritten, is_corked, is_stalled) = Default::default();
         BufferedSocket(Arc::new(Mutex::new(SocketState {
             stream,
-            mask,
+            authority_mask,
             pending_metadata,
             unread,
             unwritten,
@@ -66,7 +67,7 @@ impl BufferedSocket {
         })))
     }
 
-    /// Removes and returns the headers of a new stream that were extracted before `h2` saw them.
+    /// Removes and returns the header values that the filter has extracted for a new HTTP/2 stream.
     pub(super) fn take_metadata(&self, stream: h2::StreamId) -> CallMetadata {
         locked(&self.0).pending_metadata.take(stream.as_u32())
     }
@@ -118,8 +119,8 @@ impl AsyncRead for BufferedSocket {
         READ_BUFFER.with_borrow_mut(|read_buffer| {
             let mut read = ReadBuf::new(read_buffer);
             ready!(Pin::new(&mut state.stream).poll_read(context, &mut read))?;
-            let kept = state.mask.filter_headers(read.filled_mut(), &mut state.pending_metadata);
-            let (delivered, remainder) = read_buffer[..kept].split_at(kept.min(buffer.remaining()));
+            let filtered_len = state.authority_mask.filter_headers(read.filled_mut(), &mut state.pending_metadata);
+            let (delivered, remainder) = read_buffer[..filtered_len].split_at(filtered_len.min(buffer.remaining()));
             buffer.put_slice(delivered);
             state.unread = Bytes::copy_from_slice(remainder);
             Poll::Ready(Ok(()))
@@ -133,12 +134,12 @@ impl AsyncWrite for BufferedSocket {
         if state.is_stalled || state.unwritten.len() >= BUFFER_BYTES {
             ready!(state.poll_send(context))?;
         }
-        let taken = bytes.len().min(BUFFER_BYTES);
+        let accepted_len = bytes.len().min(BUFFER_BYTES);
         if state.unwritten.capacity() == 0 {
             state.unwritten = SPARE_WRITE_BUFFER.take();
         }
-        state.unwritten.extend_from_slice(&bytes[..taken]);
-        Poll::Ready(Ok(taken))
+        state.unwritten.extend_from_slice(&bytes[..accepted_len]);
+        Poll::Ready(Ok(accepted_len))
     }
 
     /// Returning `true` makes `h2` copy only the shortest messages into its own buffer. That keeps the buffer small,

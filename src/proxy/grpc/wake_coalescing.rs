@@ -1,6 +1,6 @@
-//! Coalescing of wake-ups within a connection's task. A connection and its calls share one task and wake each other
-//! constantly. When a task wakes itself, the runtime wakes a second thread, which costs more than serving a call. This
-//! module handles such wake-ups without involving the runtime.
+//! Coalescing of wake-ups within a connection's task. An HTTP/2 connection and its gRPC calls share one task and wake
+//! each other constantly. When a task wakes itself, the runtime wakes a second thread, which costs more than serving a
+//! call. This module handles such wake-ups without involving the runtime.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -14,20 +14,20 @@ use futures_util::task::AtomicWaker;
 const POLLS_MAX: usize = 8;
 
 // The states of the wrapped future: idle, being polled, or woken since its latest poll began.
-const WAITING: u8 = 0;
-const RUNNING: u8 = 1;
+const IDLE: u8 = 0;
+const POLLING: u8 = 1;
 const WOKEN: u8 = 2;
 
 #[derive(Default)]
 struct CoalescingWaker {
     state: AtomicU8,
-    task: AtomicWaker,
+    task_waker: AtomicWaker,
 }
 
 impl Wake for CoalescingWaker {
     fn wake(self: Arc<Self>) {
-        if self.state.swap(WOKEN, SeqCst) == WAITING {
-            self.task.wake();
+        if self.state.swap(WOKEN, SeqCst) == IDLE {
+            self.task_waker.wake();
         }
     }
 }
@@ -37,15 +37,15 @@ pub(super) fn coalesce_wakes<F: Future>(mut future: Pin<&mut F>) -> impl Future<
     let coalescer = Arc::new(CoalescingWaker::default());
     let waker = Waker::from(Arc::clone(&coalescer));
     poll_fn(move |context| {
-        coalescer.task.register(context.waker());
+        coalescer.task_waker.register(context.waker());
         for _ in 0..POLLS_MAX {
-            coalescer.state.swap(RUNNING, SeqCst);
+            coalescer.state.swap(POLLING, SeqCst);
             let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
-            if polled.is_ready() || coalescer.state.compare_exchange(RUNNING, WAITING, SeqCst, SeqCst).is_ok() {
+            if polled.is_ready() || coalescer.state.compare_exchange(POLLING, IDLE, SeqCst, SeqCst).is_ok() {
                 return polled;
             }
         }
-        coalescer.task.wake();
+        coalescer.task_waker.wake();
         Poll::Pending
     })
 }

@@ -1,7 +1,7 @@
-//! The Proxy's state for one remoting client: its latest heartbeat, and its links, the broker connections that are
-//! dedicated to it (`link.rs`). The state is dropped when the client disconnects.
+//! The Proxy's state for one remoting client: the client's latest heartbeat and its links. A link is a broker
+//! connection that is dedicated to one client (`link.rs`). The state is dropped when the client disconnects.
 //!
-//! A `ReplySlot` takes the response to one request.
+//! A `ReplySlot` is the handle through which the response to one request is sent.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::convert::identity;
@@ -39,8 +39,8 @@ const QUEUED_MAX: usize = 100_000;
 /// gone to every broker.
 const QUERIES_MAX: usize = 256;
 
-/// The longest wait for responses to a request sent to all brokers, so that one unresponsive broker does not make it
-/// fail.
+/// The longest wait for responses to a request sent to all brokers, so that one unresponsive broker does not make the
+/// client's request time out.
 const BROADCAST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the brokers of a consumer group are cached. Finding them takes a route lookup for each subscribed topic,
@@ -58,8 +58,8 @@ pub(super) struct Relay {
     backlog: Mutex<Option<Backlog>>,
 }
 
-/// The requests and the disconnection that are deferred, to preserve their order, while an earlier request of the same
-/// client is still being prepared.
+/// A client's requests, and possibly its disconnection, that wait while `Relay::prepare` works on an earlier request of
+/// that client. Deferring them preserves their order.
 #[derive(Default)]
 struct Backlog {
     /// The connection's limit on requests in flight bounds this queue.
@@ -69,6 +69,7 @@ struct Backlog {
 
 #[derive(Default)]
 struct State {
+    /// The request queue of each link, by broker name.
     links: HashMap<String, Sender<Box<ForwardRequest>>>,
     /// The brokers in the routes that the client has received since its last heartbeat.
     routed_brokers: HashSet<String>,
@@ -100,7 +101,7 @@ impl Relay {
             || matches!(command.code, request::HEART_BEAT | request::UNREGISTER_CLIENT);
         match &mut *locked(&self.backlog) {
             Some(backlog) => return backlog.requests.push_back((command, reply)),
-            idle => *idle = may_wait.then(Backlog::default),
+            no_backlog => *no_backlog = may_wait.then(Backlog::default),
         }
         match may_wait {
             true => self.spawn_in_order(Arc::clone(&self).prepare_in_order(command, reply)),
@@ -126,9 +127,9 @@ impl Relay {
     fn next_from_backlog(&self) -> Option<(Command, ReplySlot)> {
         let mut backlog = locked(&self.backlog);
         let next = backlog.as_mut()?.requests.pop_front();
-        let ended = backlog.take_if(|_| next.is_none());
+        let drained_backlog = backlog.take_if(|_| next.is_none());
         drop(backlog);
-        if ended.is_some_and(|backlog| backlog.has_disconnected) {
+        if drained_backlog.is_some_and(|backlog| backlog.has_disconnected) {
             self.close();
         }
         next
@@ -145,19 +146,19 @@ impl Relay {
             false => Requester::Unchecked,
         };
         if command.code == request::HEART_BEAT {
-            let last = self.heartbeat();
-            let heartbeat = Heartbeat::decode(shared, command, frame_bytes, &requester, last.as_deref()).await?;
-            if !last.is_some_and(|last| heartbeat.is_duplicate_of(&last)) {
+            let last_heartbeat = self.heartbeat();
+            let heartbeat = Heartbeat::decode(shared, command, frame_bytes, &requester, last_heartbeat.as_deref()).await?;
+            if !last_heartbeat.is_some_and(|last| heartbeat.is_duplicate_of(&last)) {
                 let mut state = self.state();
                 state.heartbeat = Some(Arc::new(heartbeat));
                 state.is_heartbeat_new = true;
             }
         } else if command.code == request::UNREGISTER_CLIENT
-            && let Some(last) = self.heartbeat()
+            && let Some(last_heartbeat) = self.heartbeat()
         {
             // Remove the unregistered groups from the stored heartbeat, because each new link replays it and would
             // register them again. If the memory budget has no room for the edited heartbeat, none is kept.
-            let edited = last.without_groups(shared, command).await;
+            let edited = last_heartbeat.without_groups(shared, command).await;
             self.state().heartbeat = edited.map(Arc::new);
         }
         Ok(requester)
@@ -167,7 +168,7 @@ impl Relay {
         match destination::resolve(&forward_request.command) {
             Ok(Destination::Broker(broker)) => self.forward(&broker, forward_request),
             Ok(destination) => self.spawn_in_order(Arc::clone(self).serve(destination, forward_request)),
-            Err(refused) => forward_request.reply.respond(*refused),
+            Err(refusal) => forward_request.reply.respond(*refusal),
         }
     }
 
@@ -213,7 +214,7 @@ impl Relay {
     }
 
     fn forward(self: &Arc<Self>, broker: &str, forward_request: ForwardRequest) {
-        let busy = |forward_request: ForwardRequest, reason: String| {
+        let respond_busy = |forward_request: ForwardRequest, reason: String| {
             forward_request.reply.respond(error_response(response::SYSTEM_BUSY, reason))
         };
         let mut state = self.state();
@@ -223,10 +224,10 @@ impl Relay {
             state.links.insert(broker.to_owned(), link);
         }
         let Some(link) = state.links.get(broker) else {
-            return busy(forward_request, format!("this client uses {LINKS_MAX} brokers already, which is the limit"));
+            return respond_busy(forward_request, format!("this client uses {LINKS_MAX} brokers already, which is the limit"));
         };
         if let Err(full) = link.try_send(Box::new(forward_request)) {
-            busy(
+            respond_busy(
                 *full.into_inner(),
                 format!("this client already has {QUEUED_MAX} requests waiting for broker {broker}"),
             );
@@ -249,6 +250,7 @@ impl Relay {
         response
     }
 
+    /// Handles a request whose destination takes a route lookup or a broadcast.
     async fn serve(
         self: Arc<Self>,
         destination: Destination,
@@ -274,7 +276,7 @@ impl Relay {
         };
         match candidates {
             Ok(brokers) => self.forward_until_success(&brokers, ForwardRequest { command, reply, requester }).await,
-            Err(refused) => reply.respond(refused),
+            Err(refusal) => reply.respond(refusal),
         }
     }
 
@@ -317,14 +319,14 @@ impl Relay {
             return brokers.clone();
         }
         let (heartbeat, retry_topic) = (self.heartbeat(), vec![topic_name::retry_topic(group)]);
-        let subscribed = heartbeat.as_ref().and_then(|heartbeat| heartbeat.topics_by_group().get(group));
+        let subscribed_topics = heartbeat.as_ref().and_then(|heartbeat| heartbeat.topics_by_group().get(group));
         let (mut brokers, mut seen) = (Vec::new(), HashSet::new());
-        for topic in subscribed.unwrap_or(&retry_topic) {
-            let more = self.brokers_of(topic).await.unwrap_or_default();
-            brokers.extend(more.into_iter().filter(|broker| seen.insert(broker.clone())));
+        for topic in subscribed_topics.unwrap_or(&retry_topic) {
+            let topic_brokers = self.brokers_of(topic).await.unwrap_or_default();
+            brokers.extend(topic_brokers.into_iter().filter(|broker| seen.insert(broker.clone())));
             tokio::task::consume_budget().await;
         }
-        if subscribed.is_some() && !brokers.is_empty() {
+        if subscribed_topics.is_some() && !brokers.is_empty() {
             let expires_at = self.shared.monotonic_now() + GROUP_BROKERS_MAX_AGE;
             self.state().group_brokers.insert(group.to_owned(), (brokers.clone(), expires_at));
         }
@@ -336,14 +338,14 @@ impl Relay {
     fn next_broker_for_query(&self, brokers: Vec<String>, query: &Command) -> Option<String> {
         let queries = &mut self.state().queries;
         let key = queries.hasher().hash_one((query.ext.get("topic"), query.ext.get("key")));
-        let queried = queries.remove(&key).unwrap_or(0);
+        let queried_count = queries.remove(&key).unwrap_or(0);
         if queries.len() >= QUERIES_MAX {
             queries.clear();
         }
-        if queried + 1 < brokers.len() {
-            queries.insert(key, queried + 1);
+        if queried_count + 1 < brokers.len() {
+            queries.insert(key, queried_count + 1);
         }
-        brokers.into_iter().nth(queried)
+        brokers.into_iter().nth(queried_count)
     }
 
     /// Fetches a route and replaces its broker addresses with the Proxy's. This bypasses the cache, because clients
@@ -402,12 +404,12 @@ impl Relay {
         brokers.extend(self.state().links.keys().cloned());
         let responses: Vec<_> =
             brokers.iter().map(|broker| self.request_broker(broker, command.clone(), requester)).collect();
-        let all = async {
+        let all_responses = async {
             for response in responses {
                 let _response = response.await;
             }
         };
-        let _wait_result = tokio::time::timeout(BROADCAST_TIMEOUT, all).await;
+        let _wait_result = tokio::time::timeout(BROADCAST_TIMEOUT, all_responses).await;
         Command::default()
     }
 }

@@ -1,5 +1,6 @@
-//! Backpressure for store reads that are made by code which does not hold the request's
-//! [`ReplySlot`](crate::remoting::ReplySlot), the handle for sending its response.
+//! Backpressure for store reads, so that messages are read for a peer only while there is memory for the response. This
+//! module serves code that does not hold the request's [`ReplySlot`](crate::remoting::ReplySlot), the handle for
+//! sending the response.
 //!
 //! ```text
 //! ReadPermit (an estimate) --read--> OutboundCharge (the bytes read) --dropped--> the response is in the outbox
@@ -11,7 +12,7 @@
 use super::{Connection, ConnectionId, wake};
 use crate::protocol::frame::MAX_FRAME;
 
-/// Permission for one store read for a peer.
+/// Permission for one store read for a peer. It reserves the estimated size of the response until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ReadPermit {
     connection: Connection,
@@ -81,7 +82,7 @@ impl ReadPermit {
         transport.outbound_budget.used().saturating_sub(reserved) < transport.limits().outbound_bytes
     }
 
-    /// Replaces the estimate by the bytes that were read.
+    /// Releases the permit's reserved estimate, and charges the `bytes` that were actually read instead.
     pub(crate) fn into_charge(mut self, bytes: usize) -> OutboundCharge {
         self.bytes_read = (bytes > 0).then_some(bytes);
         self.connection.charge(bytes)

@@ -22,8 +22,8 @@ use crate::store::shared::Shared;
 pub(crate) struct NextOffsets {
     /// End of the log at the time of the scan.
     pub(crate) end: PhysicalOffset,
-    /// Each queue with its next offset and the position of its last record or tombstone (the record that marks its
-    /// topic as deleted).
+    /// For each queue: the queue, its next offset, and the commit log position of the last record that affected it.
+    /// That record is a message or the tombstone of the queue's topic.
     queues: Vec<(Arc<Queue>, QueueOffset, PhysicalOffset)>,
     /// The records found by the scan that change the metadata of a DLedger group (such as topics and subscription
     /// groups), each with its position.
@@ -37,15 +37,15 @@ impl NextOffsets {
     }
 
     /// Sets the next offset that each queue assigns. While the scan ran, dispatch continued up to the log position
-    /// `dispatched` and may have removed the queues of deleted topics. If a removed queue still has undispatched
+    /// `dispatched_end` and may have removed the queues of deleted topics. If a removed queue still has undispatched
     /// records, the offset goes to the new queue that replaces it.
-    pub(crate) fn apply(&self, shared: &Shared, dispatched: PhysicalOffset) {
+    pub(crate) fn apply(&self, shared: &Shared, dispatched_end: PhysicalOffset) {
         shared.queues.all().iter().for_each(|queue| queue.assign_from_max_offset());
-        for (queue, next, last_position) in &self.queues {
-            if queue.is_deleted() && *last_position >= dispatched {
-                shared.queues.get_or_create_replacement(queue).assign_from(*next);
+        for (queue, next_offset, last_position) in &self.queues {
+            if queue.is_deleted() && *last_position >= dispatched_end {
+                shared.queues.get_or_create_replacement(queue).assign_from(*next_offset);
             } else {
-                queue.assign_from(*next);
+                queue.assign_from(*next_offset);
             }
         }
     }
@@ -72,8 +72,8 @@ pub(crate) fn scan_next_offsets(
             // The topic was deleted, so the offsets of its queues restart at 0. Include the queues seen earlier in this
             // scan, because dispatch runs concurrently and may already have removed them from `shared.queues`.
             let scanned_queues = queues.values().map(|(queue, ..)| queue).filter(|queue| *queue.topic == *topic);
-            let restarted: Vec<_> = scanned_queues.cloned().chain(shared.queues.queues_for_topic(topic)).collect();
-            for queue in restarted {
+            let deleted_queues: Vec<_> = scanned_queues.cloned().chain(shared.queues.queues_for_topic(topic)).collect();
+            for queue in deleted_queues {
                 queues.insert(queue.serial, (queue, QueueOffset(0), record.physical_offset));
             }
         }

@@ -55,7 +55,7 @@ impl OpenFiles {
     /// Closes and deletes a file; a missing one is no error.
     pub(crate) fn remove(&self, id: FileId, path: &Path) -> Result<(), Error> {
         self.disk.remove(path).map_err(Error::io("delete", path))?;
-        self.close(|open| open == id);
+        self.close(|open_id| open_id == id);
         Ok(())
     }
 
@@ -80,8 +80,8 @@ impl OpenFiles {
         let file = self.disk.open(path, mode).map_err(Error::io("open", path))?;
         let mut table = self.lock();
         if table.close_count != close_count {
-            // The file may have been deleted in the meantime. Do not cache the handle, or it would hide a new file of
-            // the same name.
+            // The file may have been deleted in the meantime. Do not cache the handle, or the cache would return it for
+            // a new file of the same name.
             return Ok(file);
         }
         table.use_count += 1;
@@ -94,8 +94,8 @@ impl OpenFiles {
     }
 
     /// Closes the selected files, which must either be deleted already or have ids that are never used again. Otherwise
-    /// a reader could cache a handle that later hides a new file with the same id. Readers keep the handles that they
-    /// already hold.
+    /// a reader could reopen such a file before its deletion, and the cache would return that stale handle for a new
+    /// file with the same id. Readers keep the handles that they already hold.
     pub(crate) fn close(&self, should_close: impl Fn(FileId) -> bool) {
         let mut table = self.lock();
         table.close_count += 1;

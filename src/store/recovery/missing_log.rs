@@ -3,8 +3,8 @@
 //!
 //! A broker that started with an empty log would restart the queue offsets at 0, and its new messages would disappear
 //! when the disk is mounted over their directory. A slave is affected too. It keeps an epoch file in its store root,
-//! which says which master wrote which part of the log. Once the disk is back, that file would describe the new log but
-//! be applied to the old one.
+//! which says which master wrote which part of the log. A slave that started with an empty log would rewrite that file
+//! for the newly replicated log. Once the disk is back, the slave would apply those epochs to the old log.
 
 use std::path::Path;
 
@@ -20,15 +20,15 @@ use crate::store::files::layout;
 /// # Errors
 /// [`Error::MissingCommitLog`], or a file cannot be read.
 pub fn check_log_not_missing(disk: &dyn Disk, store: &StoreOptions) -> Result<(), Error> {
-    let log = &store.commit_log;
+    let log_dir = &store.commit_log;
     let is_log_file =
         |entry: &DirEntry| !entry.is_dir && entry.len > 0 && layout::parse_offset_name(&entry.name).is_some();
-    let has_log = disk.list(log).map_err(Error::io("list", log))?.iter().any(is_log_file);
+    let has_log = disk.list(log_dir).map_err(Error::io("list", log_dir))?.iter().any(is_log_file);
     if has_log || !checkpoint_has_messages(disk, store)? && !has_queue_entries(disk, &store.consume_queue())? {
         return Ok(());
     }
     Err(Error::MissingCommitLog {
-        log: log.clone(),
+        log: log_dir.clone(),
         queues: store.consume_queue(),
         checkpoint: store.checkpoint(),
         resync_marker: store.resync_marker(),
@@ -47,10 +47,10 @@ fn checkpoint_has_messages(disk: &dyn Disk, store: &StoreOptions) -> Result<bool
 
 /// Returns whether any consume queue file has an entry. After the log was truncated to its start, the files still exist
 /// but hold only zeros.
-fn has_queue_entries(disk: &dyn Disk, queues: &Path) -> Result<bool, Error> {
-    for topic in subdirectories(disk, queues)? {
-        for queue in subdirectories(disk, &queues.join(&topic.name))? {
-            let queue = queues.join(&topic.name).join(queue.name);
+fn has_queue_entries(disk: &dyn Disk, consume_queue_dir: &Path) -> Result<bool, Error> {
+    for topic in subdirectories(disk, consume_queue_dir)? {
+        for queue in subdirectories(disk, &consume_queue_dir.join(&topic.name))? {
+            let queue = consume_queue_dir.join(&topic.name).join(queue.name);
             for file in disk.list(&queue).map_err(Error::io("list", &queue))? {
                 let path = queue.join(file.name);
                 if disk.read(&path).map_err(Error::io("read", &path))?.iter().any(|byte| *byte != 0) {

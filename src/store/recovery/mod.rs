@@ -115,8 +115,8 @@ impl Store {
     /// The directory is locked or belongs to another broker, a file has a wrong length or is missing, or a file system
     /// call failed.
     pub fn open(options: Options, disk: Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
-        // If the disk is full, delete the reserve file, which holds back a little space for this case, and retry. This
-        // is safe, because a failed start can always be repeated.
+        // If the disk is full, delete the reserve file, which holds back a little space for this case, and retry. The
+        // retry is safe, because opening a store can be repeated after any failure.
         reserve::retry_with_reserve(disk.as_ref(), &options.store.reserve(), || {
             Store::try_open(&options, &disk, now, progress)
         })
@@ -124,37 +124,37 @@ impl Store {
 
     fn try_open(options: &Options, disk: &Arc<dyn Disk>, now: Now, progress: &Progress) -> Result<Store, Error> {
         progress.enter(Phase::Loading);
-        let store = &options.store;
+        let store_options = &options.store;
         // An operator can request a resync, in which the store starts empty and replicates from another broker.
-        if let Some(quarantine_dir) = quarantine_store_if_requested(store, disk.as_ref(), now.wall)? {
+        if let Some(quarantine_dir) = quarantine_store_if_requested(store_options, disk.as_ref(), now.wall)? {
             tracing::warn!(dir = %quarantine_dir.display(), "resync requested: the store's data was moved to a quarantine directory, and the store starts empty");
         } else if !options.is_resyncing {
-            check_log_not_missing(disk.as_ref(), store)?;
+            check_log_not_missing(disk.as_ref(), store_options)?;
         }
-        for dir in [&store.root, &store.commit_log, &store.consume_queue()] {
+        for dir in [&store_options.root, &store_options.commit_log, &store_options.consume_queue()] {
             disk.create_dir(dir).map_err(Error::io("create", dir))?;
         }
         let lock = lock(options, disk.as_ref())?;
         // A replica quarantines log data by copying it aside before a truncation. If a crash interrupted that, delete
         // the incomplete copy.
-        remove_incomplete_quarantine(disk.as_ref(), &store.root);
+        remove_incomplete_quarantine(disk.as_ref(), &store_options.root);
         // Check that the directory belongs to this broker, and record the owner in a marker file. A directory that is
         // new or was copied from another store is a new replica, and gets the random `new_copy_id` as its id.
         if let Some((owner, new_copy_id)) = &options.owner {
-            claim(disk.as_ref(), store, owner, *new_copy_id)?;
+            claim(disk.as_ref(), store_options, owner, *new_copy_id)?;
         }
-        let device = disk.device(&store.commit_log).map_err(Error::io("inspect", &store.commit_log))?;
+        let device = disk.device(&store_options.commit_log).map_err(Error::io("inspect", &store_options.commit_log))?;
         let disk_state = scan::scan(options, disk)?;
         // The `abort` file exists while the broker runs, so that the next start can detect a crash.
         let write_abort = || {
-            reserve::retry_with_reserve(disk.as_ref(), &store.reserve(), || write_abort_file(options, disk.as_ref()))
+            reserve::retry_with_reserve(disk.as_ref(), &store_options.reserve(), || write_abort_file(options, disk.as_ref()))
         };
         if !disk_state.crashed {
             write_abort()?;
         }
         let recovered = execute::execute(options.clone(), disk, &disk_state, progress, now.wall)?;
         // A power loss is detected by comparing the boot id in the old `abort` file with the current one. Replace the
-        // file only after recovery, so that the next start still detects the power loss if this one fails.
+        // file only after recovery, so that the next start still detects the power loss if this recovery fails.
         if disk_state.crashed {
             match write_abort() {
                 // Tolerate a full disk, because the old abort file still marks the store as running.
@@ -163,16 +163,16 @@ impl Store {
             }
         }
         super::timers::invalidate_timer_log_if_stale(&recovered.shared, disk.as_ref(), recovered.end)?;
-        let mut opened = Store::new(recovered, device, lock, now.steady);
-        Tombstones::load(&opened.view())?;
+        let mut store = Store::new(recovered, device, lock, now.steady);
+        Tombstones::load(&store.view())?;
         progress.enter(Phase::Done);
         // Apply the limits on disk usage now, and make pending deliveries wait if the disk is too full. Otherwise all
         // scheduled messages that came due during the downtime would be written before the first disk usage check
         // finishes.
-        if let Ok(space) = disk.space(&store.commit_log) {
-            opened.set_byte_limits(opened.commit_log_disk(space, opened.written()).limits(PendingWork::Waits));
+        if let Ok(space) = disk.space(&store_options.commit_log) {
+            store.set_byte_limits(store.commit_log_disk(space, store.written()).limits(PendingWork::Waits));
         }
-        Ok(opened)
+        Ok(store)
     }
 }
 
@@ -183,14 +183,14 @@ struct Locks {
 
 impl LockGuard for Locks {}
 
-/// Locks the root with Java's lock file. Also locks the commit log and consume queue directories, since two roots may
-/// share them through a link or a mount.
+/// Locks the root with Java's lock file. Also locks the commit log and consume queue directories, since two stores with
+/// different roots may share these directories through a link or a mount.
 fn lock(options: &Options, disk: &dyn Disk) -> Result<Box<dyn LockGuard>, Error> {
-    const ROOT: &str = "storePathRootDir";
+    const ROOT_CONFIG_KEY: &str = "storePathRootDir";
     let store = &options.store;
-    let mut locks = vec![disk.lock(&store.lock()).map_err(Error::lock(&store.lock(), ROOT))?];
-    for (key, dir) in [("storePathCommitLog", &store.commit_log), (ROOT, &store.consume_queue())] {
-        locks.push(disk.lock_dir(dir).map_err(Error::lock(dir, key))?);
+    let mut locks = vec![disk.lock(&store.lock()).map_err(Error::lock(&store.lock(), ROOT_CONFIG_KEY))?];
+    for (config_key, dir) in [("storePathCommitLog", &store.commit_log), (ROOT_CONFIG_KEY, &store.consume_queue())] {
+        locks.push(disk.lock_dir(dir).map_err(Error::lock(dir, config_key))?);
     }
     Ok(Box::new(Locks { _locks: locks }))
 }

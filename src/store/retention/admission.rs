@@ -76,9 +76,9 @@ pub(super) fn usage_limit_reason(shared: &Shared, resource: &str) -> String {
     format!("more than {limit} % of the {resource} is used (diskSpaceWarningLevelRatio)")
 }
 
-/// Returns whether a producer's message would create a queue or a light message queue, now or, for a delayed or half
-/// message, when it is delivered to its real topic. System, retry and dead letter topics are exempt: their queues may
-/// be created even when inode usage is above the warning level.
+/// Returns whether a producer's message would create a queue or a light message queue. For a delayed or half message,
+/// this checks the real topic, to which the message is delivered later. System, retry and dead letter topics are
+/// exempt: their queues may be created even when inode usage is above the warning level.
 fn needs_new_queue(shared: &Shared, record: &NewRecord<'_>) -> bool {
     let property = |name| properties::get_stored(record.properties, name);
     let target = match topic_name::is_system(record.topic) {
@@ -131,7 +131,7 @@ impl Store {
 
     /// Called after an append. Marks the disk as full if the log has reached the limit for sends. If many queues were
     /// created, it also requests a checkpoint and then a disk usage check. The checkpoint creates the files of the new
-    /// queues, so that the check sees the inodes that they use.
+    /// queues, so that the disk usage check counts their inodes.
     pub(crate) fn check_limits(&mut self) {
         if self.admission.disk_full_reason.is_none() && self.written() >= self.admission.byte_limits.send_limit_offset {
             self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK)), &mut Vec::new());

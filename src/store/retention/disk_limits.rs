@@ -15,7 +15,8 @@
 //! (*) and beyond the warning level until only the headroom is free, if that lets retention free space
 //! ```
 //!
-//! The check converts free bytes into log positions, so that each append is checked without a system call.
+//! A disk usage check converts the free bytes into commit log positions, so that an append only has to compare
+//! positions and needs no system call.
 
 use crate::env::{DiskSpace, Inodes};
 use crate::protocol::ids::PhysicalOffset;
@@ -40,8 +41,9 @@ const FOLLOWER_HEADROOM_DIVISOR: u64 = 4;
 /// A new queue needs a directory for its topic, one for itself, and a file.
 const INODES_PER_QUEUE: u64 = 3;
 
-/// A new queue's files are normally created later, and until then other brokers on the disk see the inodes for them as
-/// free. To bound that error, the outstanding files are created as soon as they would need 1/100 of the disk's inodes.
+/// A new queue gets its files some time after its first message. Until then, other brokers on the disk count the inodes
+/// that the queue will need as free. To bound this overestimate, the outstanding files are created as soon as they
+/// would need 1/100 of the disk's inodes.
 const INODE_BATCH_DIVISOR: u64 = 100;
 
 /// The priority of an append, which determines how full the disk may be for it.
@@ -119,7 +121,7 @@ impl LogDisk {
     }
 
     /// Returns whether the space above the warning level is too small for copying one file's pending work forward.
-    /// Sends may fill the disk up to that level, so no more space is guaranteed.
+    /// Sends may fill the disk up to that level, so the copies can rely only on the space above it.
     pub(super) fn is_too_small(&self) -> bool {
         part_above_percent(self.space.total, self.warning_percent) < HEADROOM_FILES * self.file_bytes
     }
@@ -193,7 +195,7 @@ fn part_above_percent(total: u64, percent: u8) -> u64 {
 mod tests {
     use super::*;
 
-    /// The two values of `is_leader`.
+    /// Values for the `is_leader` argument of `disk`.
     const LEADER: bool = true;
     const FOLLOWER: bool = false;
 

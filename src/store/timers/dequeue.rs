@@ -62,7 +62,8 @@ pub struct DueBatch {
     pub progress_after: TimerProgress,
     /// Whether timers were skipped, now or earlier, because they are corrupt in this replica.
     pub has_lost_timers: bool,
-    /// The max offset of the topic of progress records when the batch was built. If it has changed, the batch is stale.
+    /// The max offset of the topic that holds the progress records, at the time the batch was built. If that offset has
+    /// changed since, the batch is stale.
     pub(super) progress_topic_end: QueueOffset,
 }
 
@@ -114,7 +115,7 @@ pub(super) struct TickScan {
     /// Keys of the recalls in the slot.
     recalled_keys: HashSet<String>,
     /// Queue offset of the newest record of each message that Java has rolled, by the message's key and born time.
-    rolled: HashMap<(String, Millis), QueueOffset>,
+    newest_rolled_offsets: HashMap<(String, Millis), QueueOffset>,
 }
 
 impl TickScan {
@@ -125,7 +126,7 @@ impl TickScan {
             timers_seen: 0,
             bookmarks: Vec::new(),
             recalled_keys: HashSet::new(),
-            rolled: HashMap::new(),
+            newest_rolled_offsets: HashMap::new(),
         }
     }
 
@@ -140,13 +141,13 @@ impl TickScan {
             let key = key.strip_prefix(topic).and_then(|rest| rest.strip_prefix('+')).unwrap_or(key);
             self.recalled_keys.insert(format!("{topic}+{key}"));
         } else if let Some(key) = properties.unique_key {
-            self.rolled.entry((format!("{topic}+{key}"), record.born_timestamp)).or_insert(record.queue_offset);
+            self.newest_rolled_offsets.entry((format!("{topic}+{key}"), record.born_timestamp)).or_insert(record.queue_offset);
         }
     }
 
     /// Returns whether a timer was recalled or replaced by a rolled record.
     fn cancels(&self, record: &[u8]) -> bool {
-        if self.recalled_keys.is_empty() && self.rolled.is_empty() {
+        if self.recalled_keys.is_empty() && self.newest_rolled_offsets.is_empty() {
             return false;
         }
         let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return false };
@@ -155,14 +156,14 @@ impl TickScan {
             return false;
         };
         self.recalled_keys.contains(&key)
-            || self.rolled.get(&(key, record.born_timestamp)).is_some_and(|newest| *newest != record.queue_offset)
+            || self.newest_rolled_offsets.get(&(key, record.born_timestamp)).is_some_and(|newest| *newest != record.queue_offset)
     }
 }
 
 impl Wheel {
     /// Returns the next batch of timers that are due at `now` or that retention needs copied forward. The remaining
-    /// capacity of the batch goes to a single burst. Small bursts have priority: the function compares the bursts' unit
-    /// counts by order of magnitude, and picks the oldest burst in a tie.
+    /// capacity of the batch goes to the smallest due burst. Bursts whose unit counts have the same order of magnitude
+    /// count as equally small, and the oldest of them is chosen.
     pub(super) fn next_due_batch(&mut self, now: Millis, delivery: DeliveryMode) -> Result<Option<DueBatch>, Error> {
         let Some(indexed_until) = self.indexed_until else { return Ok(None) };
         let is_appending = delivery == DeliveryMode::Append;
@@ -192,15 +193,15 @@ impl Wheel {
         };
         // If the disk has no space for deliveries, the broker accepts only a batch of requeued timers, which lets
         // retention delete their old commit log file. The wheel therefore tries to build such a batch first.
-        if let Some(before) = self.view.expiring_before().filter(|_| available_bytes == 0) {
-            self.add_expiring(before, &mut builder)?;
+        if let Some(expiring_before) = self.view.expiring_before().filter(|_| available_bytes == 0) {
+            self.add_expiring(expiring_before, &mut builder)?;
             if builder.has_progressed {
                 return Ok(Some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.batch }));
             }
         }
         let bursts = self.add_due_ticks(indexed_until.min(now), &mut builder)?;
-        if let Some(before) = self.view.expiring_before().filter(|_| is_appending) {
-            self.add_expiring(before, &mut builder)?;
+        if let Some(expiring_before) = self.view.expiring_before().filter(|_| is_appending) {
+            self.add_expiring(expiring_before, &mut builder)?;
         }
         if let Some((tick, slot)) = bursts.into_iter().min_by_key(|(_, slot)| slot.unit_count.ilog10()) {
             self.add_tick(tick, slot, &mut builder)?;
@@ -319,13 +320,13 @@ impl Wheel {
         Ok(units)
     }
 
-    /// Adds the oldest timers and recalls whose records lie below the commit log offset `before` to the batch,
+    /// Adds the oldest timers and recalls whose records lie below the commit log offset `expiring_before` to the batch,
     /// regardless of their due time. They are requeued so that retention can delete their commit log file.
-    fn add_expiring(&mut self, before: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
+    fn add_expiring(&mut self, expiring_before: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
         let (mut position, mut done_below) = (self.oldest_pending, QueueOffset(0));
         while position < self.timer_log.end() && !builder.is_full() && builder.units_left > 0 {
             let unit = self.timer_log.read_forward(position)?;
-            if unit.physical >= before || self.must_keep_recall(&unit) {
+            if unit.physical >= expiring_before || self.must_keep_recall(&unit) {
                 break;
             }
             if !builder.batch.progress_after.covers(unit.tick, unit.offset) {
@@ -353,7 +354,7 @@ impl Wheel {
             let mut next = Some(slot.last).filter(|last| *last >= self.timer_log.start());
             while let Some(position) = next {
                 let unit = self.timer_log.read_backward(position)?;
-                let is_relevant = if is_marking_pass { !scan.rolled.is_empty() } else { unit.is_rolled };
+                let is_relevant = if is_marking_pass { !scan.newest_rolled_offsets.is_empty() } else { unit.is_rolled };
                 if is_relevant
                     && !(unit.is_recall || unit.is_beyond_span)
                     && let Some(record) = self.read_record(&unit)?
@@ -370,8 +371,9 @@ impl Wheel {
         Ok(())
     }
 
-    /// Returns the record of a timer, unless another broker is responsible for delivering it. The timers that POP
-    /// consumption uses internally refer to this broker's queues and are never sent to other masters.
+    /// Returns the record of a timer, unless another broker is responsible for delivering it. A master skips the timers
+    /// that a slave has already escaped. A slave leaves the timers that POP consumption uses internally to its own
+    /// master, because they refer to that master's queues.
     fn deliverable_record(&mut self, unit: &TimerUnit, delivery: DeliveryMode) -> Result<Option<Bytes>, Error> {
         let is_local_only = |record: &[u8]| {
             let topic =

@@ -32,7 +32,8 @@ pub(super) struct Slot {
     pub(super) first: TimerLogOffset,
     pub(super) last: TimerLogOffset,
     pub(super) unit_count: i32,
-    /// For each of the slot's two ticks, the queue offset in the timer topic after the tick's newest timer.
+    /// For each of the slot's two ticks, one more than the queue offset that the tick's newest timer has in the timer
+    /// topic.
     pub(super) tick_end_offsets: [QueueOffset; 2],
 }
 
@@ -55,9 +56,9 @@ impl Slot {
 
 /// Returns the first tick at or after `from` with pending timers.
 pub(super) fn next_pending(slots: &Slots, from: Tick, progress: &TimerProgress) -> Option<(Tick, Slot)> {
-    let later = slots.range(from.slot()..);
+    let later_slots = slots.range(from.slot()..);
     let mut ticks =
-        later.flat_map(|(time, slot)| [false, true].map(|is_second_half| (Tick::new(*time, is_second_half), *slot)));
+        later_slots.flat_map(|(time, slot)| [false, true].map(|is_second_half| (Tick::new(*time, is_second_half), *slot)));
     ticks.find(|(tick, slot)| *tick >= from && slot.has_pending(*tick, progress))
 }
 
@@ -87,7 +88,7 @@ pub(super) fn save(slots: &Slots, disk: &dyn Disk, root: &Path, precision_millis
     write().map_err(Error::io("write", &path))
 }
 
-/// Deletes the file and Java's snapshots of it.
+/// Deletes the `timerwheel` file and Java's snapshots of it.
 pub(super) fn delete(disk: &dyn Disk, root: &Path) -> Result<(), Error> {
     let entries = disk.list(root).map_err(Error::io("list", root))?;
     let mut paths = entries

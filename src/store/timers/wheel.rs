@@ -10,7 +10,7 @@
 //!   covers deliveries without such a record, made by a Java broker or by a slave as acting master. Such a slave
 //!   escapes due timers, which means that it sends them to other masters.
 //! - A record is confirmed once it is flushed or committed as the configuration requires, and can become readable.
-//! - A step is one job that does a bounded amount of this work.
+//! - A step is one job on the I/O pool that does a bounded amount of the wheel's work.
 
 use std::ops::RangeInclusive;
 
@@ -45,13 +45,14 @@ pub(super) const STEP_UNITS: usize = 32 << 10;
 const PROGRESS_RECORDS_TO_READ: i64 = 4;
 /// Interval at which metrics are refreshed while timers are waiting but nothing changes.
 const IDLE_METRICS_INTERVAL_MILLIS: i64 = 10_000;
-/// Amount by which an acting master advances the checkpoint version. It covers the increments, one per second, that a
-/// Java master may have made since this slave last synced with it.
+/// Amount by which an acting master advances the checkpoint's data version, so that a returning Java master adopts the
+/// checkpoint. That master increments its own version once per second, and may have done so since the last sync.
 const ACTING_MASTER_VERSION_LEAD: i64 = 60;
 /// A snapshot of the slots speeds up the next start. Its cost grows with the number of slots, so it is written only
 /// after this many units per slot have been added or removed.
 const SNAPSHOT_CHANGES_PER_SLOT: usize = 2;
-/// With few slots, limits the snapshots to this many per timer log file's worth of added or removed units.
+/// Keeps a wheel with few slots from writing snapshots too often. Between two snapshots, the units added or removed
+/// must also exceed the capacity of one timer log file divided by this number.
 const SNAPSHOTS_PER_FILE_MAX: usize = 64;
 /// Maximum number of units that a shutdown searches for timers rolled by Java. Each may need a disk read.
 const ROLLED_UNITS_MAX: i64 = 20_000;
@@ -67,8 +68,8 @@ pub(super) struct Wheel {
     pub(super) first_unindexed_offset: QueueOffset,
     /// Commit log position and store time of the newest timer that has a unit.
     newest_indexed: (PhysicalOffset, Millis),
-    /// The end offset of the timer topic and the time at which it was sampled. Cleared once indexing reaches that
-    /// offset.
+    /// The offset that indexing works towards: a sample of the timer topic's end offset, with the time of the sample.
+    /// Once indexing reaches that offset, the time becomes `indexed_until` and the target is cleared.
     index_target: Option<(QueueOffset, Millis)>,
     /// The time up to which indexing is complete: all timers that were confirmed at this time are indexed.
     pub(super) indexed_until: Option<Millis>,
@@ -162,7 +163,7 @@ impl Wheel {
         Ok(wheel)
     }
 
-    /// Restores the state from the snapshot, if the timer log still has all units from the snapshot's start on.
+    /// Restores the state from the snapshot, unless the snapshot refers to units that were deleted from the timer log.
     fn restore(&mut self, disk: &dyn Disk) {
         if let Some((snapshot, slots)) = Snapshot::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
             && snapshot.units.start >= self.timer_log.start()
@@ -197,14 +198,14 @@ impl Wheel {
 
     /// Returns the queue offset below which all timers are done regardless of due time, because they were copied
     /// forward or retention has deleted them.
-    fn done_in_all_ticks(&self) -> QueueOffset {
+    fn done_below_in_all_ticks(&self) -> QueueOffset {
         self.done.done_below(Tick::new(Millis(i64::MAX), false))
     }
 
     /// Returns whether a unit is a recall for which no later copy exists or is planned. A recall is appended again when
     /// it is copied forward, or when it is due beyond the time span that the wheel covers.
     fn is_last_copy_of_recall(&self, unit: &TimerUnit) -> bool {
-        unit.is_recall && !unit.is_beyond_span && unit.offset >= self.done_in_all_ticks()
+        unit.is_recall && !unit.is_beyond_span && unit.offset >= self.done_below_in_all_ticks()
     }
 
     /// Returns whether a unit is a recall that counts as done but must be kept. The timer that it cancels may have been
@@ -311,6 +312,7 @@ impl Wheel {
         self.open_batch.is_some() || !self.logged_progress.includes(&self.checkpoint.external)
     }
 
+    /// After a start, loads up to `STEP_UNITS` units from the timer log into the slots.
     fn load_units(&mut self) -> Result<(), Error> {
         for _ in 0..STEP_UNITS {
             if self.is_loaded() {
@@ -329,13 +331,13 @@ impl Wheel {
     }
 
     fn index_new_timers(&mut self, now: Millis) -> Result<(), Error> {
-        // The target includes unconfirmed records, because a recall that the leader accepted in time must take effect,
-        // however long the flush or replication takes.
+        // The index target includes unconfirmed records, and deliveries wait until it is reached. A recall that the
+        // leader accepted in time thus takes effect, however long its flush or replication takes.
         let visible_end = self.timer_queue_range().max;
         let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(visible_end);
-        let (end, time) = self.index_target.map_or((assigned_end, now), |(end, time)| (end.min(assigned_end), time));
+        let (target_offset, sampled_at) = self.index_target.map_or((assigned_end, now), |(offset, time)| (offset.min(assigned_end), time));
         for _ in 0..SCANS_PER_STEP {
-            if self.first_unindexed_offset >= end.min(visible_end) || !self.timer_log.has_capacity() {
+            if self.first_unindexed_offset >= target_offset.min(visible_end) || !self.timer_log.has_capacity() {
                 break;
             }
             let scan = self.scan_topic(WHEEL_TIMER, self.first_unindexed_offset)?;
@@ -349,6 +351,7 @@ impl Wheel {
                         self.timer_log.push(&TimerUnit { previous, ..unit });
                         self.first_unindexed_offset = entry.offset + 1;
                     }
+                    // Retention has deleted the record.
                     None if entry.physical < self.view.log_range().0 => {}
                     None => {
                         tracing::error!(position = %entry.physical, "skipping a timer message that is corrupt or has no delivery time");
@@ -358,9 +361,9 @@ impl Wheel {
             }
             (self.first_unindexed_offset, self.is_dirty) = (scan.next, true);
         }
-        self.index_target = (self.first_unindexed_offset < end).then_some((end, time));
+        self.index_target = (self.first_unindexed_offset < target_offset).then_some((target_offset, sampled_at));
         if self.index_target.is_none() {
-            self.indexed_until = Some(time);
+            self.indexed_until = Some(sampled_at);
         }
         Ok(())
     }
@@ -383,8 +386,8 @@ impl Wheel {
     }
 
     /// Adds the unit at `loaded_until` to its slot and returns the slot's previous unit. A unit that is already done
-    /// does not create a slot, unless it is a recall whose timer may still follow. `is_new` is false for a unit
-    /// reloaded from the timer log at startup.
+    /// does not create a slot, unless it is a recall: a copy of the timer that it cancels may come later in the log.
+    /// `is_new` is false for a unit reloaded from the timer log at startup.
     fn add_to_slot(&mut self, unit: &TimerUnit, is_new: bool) -> Option<TimerLogOffset> {
         let (position, time) = (self.loaded_until, unit.tick.slot());
         (self.loaded_until, self.newest_indexed) =
@@ -439,6 +442,7 @@ impl Wheel {
         Ok(units_left == 0)
     }
 
+    /// Queues the remaining units of a removed slot, so that `remove_finished` subtracts them from the metrics.
     fn finish_slot(&mut self, slot: Slot) {
         self.finished_chains
             .extend(Some(slot.first.max(self.oldest_pending)..=slot.last).filter(|chain| !chain.is_empty()));
@@ -461,15 +465,15 @@ impl Wheel {
         Some(tick.due_time(self.options.precision_millis))
     }
 
-    /// See [`View::timers_delivered_until`].
+    /// Returns a time before which all due timers have been delivered. See [`View::timers_delivered_until`].
     pub(super) fn delivered_until(&self) -> Millis {
         let Some(indexed_until) = self.indexed_until else { return Millis(0) };
-        let waiting = slots::next_pending(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot());
+        let first_pending_slot = slots::next_pending(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot());
         // Timers that a slave has left to its master count as done here, but have not been delivered.
         let left_to_master = Some(&self.checkpoint.exceptions.left_to_master)
             .filter(|left_to_master| !left_to_master.is_empty())
             .map(|left_to_master| left_to_master.start);
-        waiting
+        first_pending_slot
             .into_iter()
             .chain(left_to_master)
             .chain(self.index_target.map(|_| indexed_until))
@@ -515,9 +519,9 @@ impl Wheel {
     }
 
     fn save(&mut self, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
-        let (flushed, position) = (self.view.shared.flushed(), self.checkpoint.commit_log_end);
-        if flushed < position {
-            sync_log(&self.view.shared, flushed, position)?;
+        let (flushed, required_end) = (self.view.shared.flushed(), self.checkpoint.commit_log_end);
+        if flushed < required_end {
+            sync_log(&self.view.shared, flushed, required_end)?;
         }
         self.pin = match self.oldest_record() {
             Some(from) => TimerRetentionPin { from, max_offset_when_idle: None },
@@ -529,9 +533,9 @@ impl Wheel {
         let has_completed_file = self.timer_log.save(disk)?;
         self.refresh_snapshot(disk);
         let (shared, precision) = (&*self.view.shared, self.options.precision_millis);
-        let (java, current_slot) = (&mut self.checkpoint.java, timer::slot_of(now.plus(1), precision));
-        java.last_read = self.slots.keys().next().map_or(current_slot, |first| current_slot.min(*first));
-        (java.log_flushed, java.queue_offset, java.master_queue_offset) =
+        let (java_fields, current_slot) = (&mut self.checkpoint.java, timer::slot_of(now.plus(1), precision));
+        java_fields.last_read = self.slots.keys().next().map_or(current_slot, |first| current_slot.min(*first));
+        (java_fields.log_flushed, java_fields.queue_offset, java_fields.master_queue_offset) =
             (self.timer_log.end().0, self.first_unindexed_offset.0, self.first_unindexed_offset.0);
         self.checkpoint.oldest_pending = self.oldest_pending;
         self.checkpoint.save(shared, disk)?;
@@ -542,8 +546,8 @@ impl Wheel {
         if self.finished_chains.is_empty() { self.timer_log.delete_before(self.oldest_pending) } else { Ok(()) }
     }
 
-    /// Writes a snapshot if a start would have to replay many changes since the last one, or if timer log files that
-    /// the last one needs are about to be deleted.
+    /// Writes a snapshot if a restart would have to replay many changes since the previous snapshot, or if timer log
+    /// files that the previous snapshot needs are about to be deleted.
     fn refresh_snapshot(&mut self, disk: &dyn Disk) {
         let threshold = (SNAPSHOT_CHANGES_PER_SLOT * self.slots.len())
             .max(self.timer_log.units_per_file() / SNAPSHOTS_PER_FILE_MAX);
@@ -581,19 +585,19 @@ impl Wheel {
         Ok(())
     }
 
-    /// Saves the files in a state that a Java broker can take over. Java tracks only whole slots, so the delivered
-    /// timers of partly delivered slots are marked as done.
+    /// Saves the files in a state that a Java broker can take over. Java tracks only whole slots, so in a partly
+    /// delivered slot, the units of the delivered timers are marked as done in the timer log.
     pub(super) fn close(&mut self, disk: &dyn Disk, now: Millis) -> Result<(), Error> {
         if !self.is_loaded() {
             return Ok(());
         }
         self.save(disk, now)?;
-        let done_in_all_ticks = self.done_in_all_ticks();
-        self.mark_copied_as_done(self.timer_queue_range().min..done_in_all_ticks)?;
+        let done_below_in_all_ticks = self.done_below_in_all_ticks();
+        self.mark_copied_as_done(self.timer_queue_range().min..done_below_in_all_ticks)?;
         for (time, slot) in self.slots.iter() {
             let is_partly_delivered = [false, true]
                 .into_iter()
-                .any(|is_second_half| self.done.done_below(Tick::new(*time, is_second_half)) > done_in_all_ticks);
+                .any(|is_second_half| self.done.done_below(Tick::new(*time, is_second_half)) > done_below_in_all_ticks);
             let mut next = Some(slot.last).filter(|last| is_partly_delivered && *last >= self.timer_log.start());
             while let Some(position) = next {
                 let unit = self.timer_log.read_backward(position)?;
@@ -604,10 +608,10 @@ impl Wheel {
             }
         }
         slots::save(&self.slots, disk, &self.view.shared.options.store.root, self.options.precision_millis)?;
-        let rolled = self.slots.iter().filter(|(time, _)| self.checkpoint.exceptions.rolled.contains(time));
-        let rolled: Vec<_> = rolled.map(|(time, slot)| (*time, *slot)).collect();
+        let rolled_slots = self.slots.iter().filter(|(time, _)| self.checkpoint.exceptions.rolled.contains(time));
+        let rolled_slots: Vec<_> = rolled_slots.map(|(time, slot)| (*time, *slot)).collect();
         let mut unit_count = 0;
-        for (time, slot) in rolled {
+        for (time, slot) in rolled_slots {
             unit_count += i64::from(slot.unit_count);
             if unit_count > ROLLED_UNITS_MAX {
                 tracing::warn!(from = %time, "too many timers to check at shutdown; if a Java broker takes over this store, timers that it \

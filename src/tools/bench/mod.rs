@@ -18,15 +18,16 @@
 //! - In an open loop (a fixed request rate), latency is measured from the time a request was due, however long it
 //!   waited for a free slot. Otherwise the requests that a stalled server delayed would be missing from the latencies
 //!   (coordinated omission). Delay caused by the generator itself while slots were free is not counted.
-//! - The warm-up appears only in the progress output. Server CPU is read at the start and end of the measurement.
-//! - Memory does not grow with the number of messages: only histograms, counts by code and one sample per second are
-//!   kept.
+//! - The warm-up appears only in the progress output. The servers' CPU time is read at the start and end of the
+//!   measurement.
+//! - Memory does not grow with the number of messages: only histograms, counts by response code and one sample per
+//!   second are kept.
 //!
 //! The module `colocated` starts its own brokers. It uses the send and consume workloads to compare brokers that share
 //! a process with brokers that each have their own.
 //!
-//! `schedule`, `interval`, `steady_state`, `message` and `report` do no I/O. This module must not depend on broker
-//! internals, stores or the container.
+//! The modules `schedule`, `interval`, `steady_state`, `message` and `report` do no I/O. This module must not depend on
+//! broker internals, stores or the container.
 
 mod arguments;
 #[doc(hidden)]

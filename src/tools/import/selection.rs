@@ -26,10 +26,10 @@ pub(super) fn index_of_newest(members: &[Candidate]) -> usize {
     (1..members.len()).fold(0, |best, index| if rank(index) > rank(best) { index } else { best })
 }
 
-/// Returns the position in `committed` of a member whose committed index is beyond the log index `last`. If there is
-/// one, the log that ends at `last` has lost entries, or the members belong to different groups.
-pub(super) fn member_committed_beyond(committed: &[i64], last: i64) -> Option<usize> {
-    committed.iter().position(|committed| *committed > last)
+/// Takes each member's committed index, and returns the position of a member that has committed more than `last_index`.
+/// If there is one, the log that ends at `last_index` has lost entries, or the members belong to different groups.
+pub(super) fn member_committed_beyond(committed_indexes: &[i64], last_index: i64) -> Option<usize> {
+    committed_indexes.iter().position(|committed| *committed > last_index)
 }
 
 #[cfg(test)]

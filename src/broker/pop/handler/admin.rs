@@ -25,9 +25,9 @@ const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 /// Registers a request whose response must pass through [`hold_response`].
 ///
 /// # Errors
-/// [`Error::Busy`] if messages may be in flight but this master cannot cancel their delivery now, because it is still
-/// catching up with its group (pre-online) or Controller mode forbids it to write (fenced).
-pub fn hold_response_when_ready(core: &mut Core, to: RequestId) -> Result<(), Error> {
+/// [`Error::Busy`] if messages may be in flight but this master cannot cancel their delivery now. That is the case
+/// while the master is pre-online, or while Controller mode forbids it to write (it is fenced).
+pub fn hold_response_when_ready(core: &mut Core, request_id: RequestId) -> Result<(), Error> {
     if !core.ha.performs_master_duties(&core.turn) {
         if !core.turn.is_slave()
             && ReviveLog::new(&core.turn).has_unfinished_records(&core.turn.view, &core.consumption.offsets)
@@ -44,7 +44,7 @@ pub fn hold_response_when_ready(core: &mut Core, to: RequestId) -> Result<(), Er
         Some(_) => Vec::new(),
         None => vec![ConfigFile::offsets(&core.turn.config.store), ConfigFile::Topics],
     };
-    core.pop.admin_responses.expect(to, ExpectedResponse { service_id, files });
+    core.pop.admin_responses.expect(request_id, ExpectedResponse { service_id, files });
     // Save the offsets now, so that they are written together with the other tables.
     core.responses.metadata_writes.make_offsets_due(core.turn.time.steady, &core.turn.config);
     Ok(())
@@ -52,13 +52,14 @@ pub fn hold_response_when_ready(core: &mut Core, to: RequestId) -> Result<(), Er
 
 /// Holds the response to a request that `hold_response_when_ready` registered, instead of letting the broker send it
 /// now. Returns the response if it should be sent at once, because it is an error or the request was not registered.
-pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Option<Command> {
-    let expected = core.pop.admin_responses.take_expected(to).filter(|_| response.code == response::SUCCESS);
+pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) -> Option<Command> {
+    let expected = core.pop.admin_responses.take_expected(request_id).filter(|_| response.code == response::SUCCESS);
     let Some(ExpectedResponse { service_id, mut files }) = expected else { return Some(response) };
+    // Wait for one unsaved file at a time. After that file is written, the response passes through this function again.
     while let Some(file) = files.pop() {
         if !core.is_saved(file) {
-            core.responses.metadata_writes.respond_after_next_write(file, to, response);
-            core.pop.admin_responses.expect(to, ExpectedResponse { service_id, files });
+            core.responses.metadata_writes.respond_after_next_write(file, request_id, response);
+            core.pop.admin_responses.expect(request_id, ExpectedResponse { service_id, files });
             return None;
         }
     }
@@ -66,7 +67,7 @@ pub fn hold_response(core: &mut Core, to: RequestId, response: Command) -> Optio
     // Make a DLedger leader append the changed consumer offsets to its log at once.
     core.ha.next_offsets_record_at = now;
     core.pop.admin_responses.hold(HeldResponse {
-        request_id: to,
+        request_id,
         response,
         service_id,
         held_since: now,
@@ -82,6 +83,8 @@ pub fn release_responses(core: &mut Core, actions: &mut Vec<Action>) {
     for held in core.pop.admin_responses.take_held() {
         let are_offsets_logged = core.consumption.offsets.is_logged(held.offsets_mark);
         let service = core.pop.service.as_ref().filter(|service| service.id == held.service_id && service.is_loaded);
+        // The operation's records are in the log once the service has applied all queued admin changes and the changed
+        // consumer offsets are logged.
         let service_if_applied = service.filter(|_| core.pop.admin_changes.is_empty() && are_offsets_logged);
         let deadline = held.held_since.plus(APPEND_TIMEOUT_MILLIS);
         match service_if_applied.map(|service| service.journal.end) {
@@ -111,6 +114,6 @@ fn respond_when_durable(core: &mut Core, held: HeldResponse, journal_end: Physic
     }
     // Offset 0 means that the response need not wait. Otherwise it waits for `log_end` rather than `required_end`,
     // because the queue of waiting responses must stay sorted by offset.
-    let end = if durable_offset_for(core, durability) >= required_end { PhysicalOffset(0) } else { log_end };
-    respond_with_durability(core, vec![(held.request_id, held.response)], (durability, end), actions);
+    let awaited_offset = if durable_offset_for(core, durability) >= required_end { PhysicalOffset(0) } else { log_end };
+    respond_with_durability(core, vec![(held.request_id, held.response)], (durability, awaited_offset), actions);
 }

@@ -101,11 +101,12 @@ pub(crate) enum Inbound {
     CongestionCleared { connection: ConnectionId, permit: Option<ReadPermit> },
     /// A pull found nothing. The reader returns the slot through which the response will be sent.
     PullEmpty { pull: Box<Pull>, read: ReadResult, slot: ReplySlot },
-    /// A job of the store has ended.
+    /// A store job on the I/O pool has ended.
     Job(JobDone),
     /// The content of a large metadata file is ready to be written. `pre_persist` is a disk write that must precede it.
     FileEncoded { file: ConfigFile, content: Vec<u8>, pre_persist: Option<PrePersistHook> },
-    /// The task that fetches metadata from the master asks for the local topics and groups, to compare them.
+    /// The task that fetches metadata from the master asks for the local topics and groups, to compare them with the
+    /// master's.
     SnapshotTables(oneshot::Sender<TableSnapshots>),
     /// A job panicked and has no result.
     JobPanicked,
@@ -193,8 +194,11 @@ struct ActorHost {
     connections: HashMap<ConnectionId, Connection>,
     backpressure: Backpressure,
     next_request_id: u64,
+    /// Tracks whether recent requests came from many connections, in which case yielding may enlarge a batch.
     recent_connections: RecentConnections,
+    /// Tracks stalled commit log writes, so that sends that they delayed too long can be rejected.
     write_stalls: WriteStalls,
+    /// Tracks how much work the actor has done since it last yielded to other tasks.
     time_slice: TimeSlice,
     low_load: LowLoadPath,
     /// Jobs that the I/O pool has not accepted yet.
@@ -228,10 +232,10 @@ struct InputBuffers {
 
 impl Actor {
     pub(crate) fn new(machine: Machine, resources: ActorResources) -> Actor {
-        let published = resources.log_state.borrow().clone();
+        let published_log_state = resources.log_state.borrow().clone();
         let replication_status = *resources.replication_status.borrow();
         let host = ActorHost {
-            published_log_state: published,
+            published_log_state,
             replication_status,
             time_slice: TimeSlice::default(),
             low_load: LowLoadPath::default(),
@@ -259,12 +263,13 @@ impl Actor {
         let mut buffers = InputBuffers::default();
         self.on_members_updated();
         self.run_turn();
-        // The actor keeps this timer across turns and resets it only after it has fired or for an earlier deadline,
-        // because a reset costs more than a spurious wake-up.
+        // The actor keeps this timer across turns and resets it only after it has fired or when the deadline moves
+        // earlier. If the deadline moves later, the timer fires too early, but that spurious wake-up costs less than a
+        // reset.
         let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         // These futures are reused too, to avoid registering with the watch channels in every turn.
-        let mut members = std::pin::pin!(wait_for_change(self.host.resources.members.clone()));
-        let mut links = std::pin::pin!(wait_for_change(self.host.resources.local_links.clone()));
+        let mut members_changed = std::pin::pin!(wait_for_change(self.host.resources.members.clone()));
+        let mut local_links_changed = std::pin::pin!(wait_for_change(self.host.resources.local_links.clone()));
         let (mut alarm_deadline, mut stop_waiter) = (None, None);
         loop {
             let deadline = self.machine.next_deadline();
@@ -288,12 +293,12 @@ impl Actor {
                 _ = resources.inbound.recv_many(results, RESULTS_MAX) => {}
                 1.. = resources.mailbox.recv_many(requests, TURN_REQUESTS_MAX) => {}
                 _ = resources.link_events.recv_many(link_events, LINK_EVENTS_MAX) => {}
-                receiver = &mut members => {
-                    members.set(wait_for_change(receiver));
+                receiver = &mut members_changed => {
+                    members_changed.set(wait_for_change(receiver));
                     self.on_members_updated();
                 }
-                receiver = &mut links => {
-                    links.set(wait_for_change(receiver));
+                receiver = &mut local_links_changed => {
+                    local_links_changed.set(wait_for_change(receiver));
                     self.host.refresh_upstream(&self.machine.core);
                 }
                 () = &mut alarm => alarm_deadline = None,
@@ -343,13 +348,13 @@ impl Actor {
         self.host.time_slice.record_requests(request_count);
         self.host.low_load.begin_turn(request_count, self.host.recent_connections.has_many());
         let max_send_wait = self.machine.core.turn.config.requests.send_wait;
-        let mut bytes = 0;
+        let mut turn_bytes = 0;
         for mailbox_request in requests.drain(..) {
-            if bytes >= TURN_BYTES_MAX && !self.inputs.must_yield() {
+            if turn_bytes >= TURN_BYTES_MAX && !self.inputs.must_yield() {
                 self.run_turn();
-                bytes = 0;
+                turn_bytes = 0;
             }
-            bytes += mailbox_request.request.reply.request_bytes();
+            turn_bytes += mailbox_request.request.reply.request_bytes();
             if let Some(received_at) = mailbox_request.request.reply.admitted_at() {
                 self.host.resources.stage_metrics.mailbox_wait.record_duration(dequeued_at.saturating_sub(received_at));
             }
@@ -426,9 +431,9 @@ impl Actor {
 }
 
 /// Waits until the watched value changes, then returns the receiver.
-async fn wait_for_change<T>(mut value: watch::Receiver<T>) -> watch::Receiver<T> {
-    match value.changed().await {
-        Ok(()) => value,
+async fn wait_for_change<T>(mut receiver: watch::Receiver<T>) -> watch::Receiver<T> {
+    match receiver.changed().await {
+        Ok(()) => receiver,
         Err(_sender_dropped) => std::future::pending().await,
     }
 }

@@ -1,9 +1,9 @@
 //! Finds delayed messages that were already *copied forward*: rewritten as timer messages at the end of the commit log,
 //! because retention is about to delete their file.
 //!
-//! Delay offsets are saved after the copies, so after a restart or a failover the broker may read messages again that
-//! it has already copied. Copying them twice could use up the last free space of a nearly full disk, and that space
-//! would stay in use until the duplicates are delivered.
+//! A delay level's delivery offset is saved only after the copies are written, so after a restart or a failover the
+//! broker may read messages again that it has already copied. Copying them twice could use up the last free space of a
+//! nearly full disk, and that space would stay in use until the duplicates are delivered.
 
 use std::collections::BTreeSet;
 
@@ -19,21 +19,21 @@ const SEARCHED_TIMERS_MAX: usize = 4_096;
 const SEARCHED_BYTES_MAX: usize = 64 << 20;
 
 /// Returns the commit log offsets of a delay level's messages that already have a flushed timer copy. The search covers
-/// messages from commit log offset `first` on.
+/// messages from commit log offset `search_start` on.
 ///
 /// # Errors
 /// Returns a [`ReadError`] if the store cannot be read.
 pub fn find_copied_originals(
     view: &View,
     level: usize,
-    first: PhysicalOffset,
+    search_start: PhysicalOffset,
     read_mode: ReadMode,
 ) -> Result<BTreeSet<PhysicalOffset>, ReadError> {
     let (range, flushed) = (view.queue_range(WHEEL_TIMER, QueueId(0)), view.flushed());
     let (mut originals, mut bytes_read) = (BTreeSet::new(), 0);
     for offset in (range.min.0..range.max.0).rev().take(SEARCHED_TIMERS_MAX) {
         let Some(entry) = view.queue_unit(WHEEL_TIMER, QueueId(0), QueueOffset(offset), read_mode)? else { continue };
-        if entry.physical < first || bytes_read > SEARCHED_BYTES_MAX {
+        if entry.physical < search_start || bytes_read > SEARCHED_BYTES_MAX {
             break;
         }
         let Some(bytes) = view.record_at(entry.physical, read_mode)? else { continue };
@@ -46,10 +46,10 @@ pub fn find_copied_originals(
         if original.0 < 0 || timer_level != Some(level) {
             continue;
         }
-        // The messages of a level are copied in log order. Once an original lies before `first`, so do the originals of
-        // all older copies, and the search can stop. A copy of another timer does not end the search, because timers
-        // are not copied in log order.
-        if original < first && !is_timer(view, original, read_mode)? {
+        // The messages of a level are copied in log order. Once an original lies before `search_start`, so do the
+        // originals of all older copies, and the search can stop. An original that is itself a timer does not end the
+        // search, because timers are not copied in log order.
+        if original < search_start && !is_timer(view, original, read_mode)? {
             break;
         }
         if entry.physical + i64::from(entry.size) <= flushed {

@@ -33,12 +33,12 @@ const FIELD_OVERHEAD_BYTES: usize = 6;
 /// Usually no character needs escaping. One scan confirms that, and the header is then written into a presized buffer
 /// without a capacity check for each piece.
 pub(super) fn encode(command: &Command, out: &mut BytesMut) {
-    let (text, remark) = (command.ext.text(), command.remark.as_deref().unwrap_or_default());
-    if any_needs_escape(text.as_bytes()) || any_needs_escape(remark.as_bytes()) {
+    let (fields_text, remark) = (command.ext.text(), command.remark.as_deref().unwrap_or_default());
+    if any_needs_escape(fields_text.as_bytes()) || any_needs_escape(remark.as_bytes()) {
         return write(command, out, write_escaped);
     }
     let start = out.len();
-    out.resize(start + text.len() + remark.len() + command.ext.len() * FIELD_OVERHEAD_BYTES + HEADER_OVERHEAD_BYTES, 0);
+    out.resize(start + fields_text.len() + remark.len() + command.ext.len() * FIELD_OVERHEAD_BYTES + HEADER_OVERHEAD_BYTES, 0);
     let mut rest = &mut out[start..];
     write(command, &mut rest, |rest, text| rest.put_slice(text.as_bytes()));
     let unused = rest.len();
@@ -173,11 +173,11 @@ mod tests {
         let longest = (0..=u8::MAX).max_by_key(|number| language::name(*number).len());
         let mut command = Command { language: longest.unwrap(), remark: Some(String::new()), ..Command::default() };
         (command.code, command.version, command.opaque, command.flag) = (i32::MIN, i32::MIN, i32::MIN, i32::MIN);
-        for fields in 0..3 {
+        for field_count in 0..3 {
             let mut header = BytesMut::from(&b"before"[..]);
             encode(&command, &mut header);
             assert_eq!(decode(&header[6..]), Ok(command.clone()));
-            command.ext.set(&fields.to_string(), "");
+            command.ext.set(&field_count.to_string(), "");
         }
     }
 
@@ -203,8 +203,8 @@ mod tests {
         #[test]
         fn both_parsers_agree(header in r#"(\{|\}|"code":|"remark":|"extFields":\{|"a":|"b":|,|"x"|"\\u00e9"|"\\t"|-|0|17| ){0,12}"#) {
             takes_fast_path(header.as_bytes());
-            let whole = format!("{{{header}}}");
-            takes_fast_path(whole.as_bytes());
+            let in_braces = format!("{{{header}}}");
+            takes_fast_path(in_braces.as_bytes());
         }
     }
 }

@@ -51,7 +51,7 @@ pub(super) enum Scenario {
 /// - `Failed`: the number of failed requests.
 /// - `ReadyS`: seconds from the start until all brokers have registered.
 /// - `DowntimeS`: seconds for which brokers were unavailable after a process was killed.
-/// - `BrokersDown`: the number of brokers that were unavailable then.
+/// - `BrokersDown`: the number of brokers that were unavailable after a process was killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum BenchMetric {
@@ -181,15 +181,15 @@ impl Report {
     pub(super) fn max_hosted_brokers(&self, kind: DeploymentKind) -> (Option<u32>, bool) {
         let samples_of =
             |scenario| self.samples.iter().filter(move |sample| (sample.kind, sample.scenario) == (kind, scenario));
-        let tried = self.scenarios(|scenario| {
+        let tried_scenarios = self.scenarios(|scenario| {
             matches!(scenario, Scenario::BrokerCount(_)) && samples_of(scenario).next().is_some()
         });
         let is_always_hosted =
             |scenario: &&Scenario| samples_of(**scenario).all(|sample| is_hosted(**scenario, &sample.metrics));
-        let largest_hosted = tried.iter().take_while(is_always_hosted).last();
+        let largest_hosted = tried_scenarios.iter().take_while(is_always_hosted).last();
         (
             largest_hosted.map(|scenario| if let Scenario::BrokerCount(brokers) = scenario { *brokers } else { 0 }),
-            largest_hosted != tried.last(),
+            largest_hosted != tried_scenarios.last(),
         )
     }
 }
@@ -276,9 +276,9 @@ pub(super) mod tests {
             ]
             .into(),
         };
-        let hosted = |samples: Vec<Sample>| report(samples).max_hosted_brokers(DeploymentKind::OneProcess);
-        assert_eq!(hosted(vec![sample(8, 1.0), sample(32, 2.0)]), (Some(32), false));
-        assert_eq!(hosted(vec![sample(8, 1.0), sample(32, 2.0), sample(32, 21.0)]), (Some(8), true));
-        assert_eq!(hosted(vec![sample(8, 21.0)]), (None, true));
+        let max_hosted = |samples: Vec<Sample>| report(samples).max_hosted_brokers(DeploymentKind::OneProcess);
+        assert_eq!(max_hosted(vec![sample(8, 1.0), sample(32, 2.0)]), (Some(32), false));
+        assert_eq!(max_hosted(vec![sample(8, 1.0), sample(32, 2.0), sample(32, 21.0)]), (Some(8), true));
+        assert_eq!(max_hosted(vec![sample(8, 21.0)]), (None, true));
     }
 }

@@ -65,8 +65,8 @@ impl Core {
         }
         let response = response.and_then(|response| match response.code {
             response::SUCCESS => Ok(response),
-            // These errors are expected: a Java slave reports its log only in Controller mode, and a timer checkpoint
-            // only if it has a timer wheel.
+            // These queries may fail: a Java slave answers the query for its epochs and log end only in Controller
+            // mode, and the query for its timer checkpoint only if it has a timer wheel.
             _ if matches!(query, PreOnlineQuery::Log | PreOnlineQuery::Timers) => Ok(Command::default()),
             response::REQUEST_CODE_NOT_SUPPORTED if query == PreOnlineQuery::StepDown => Ok(Command::default()),
             code => Err(format!("code {code}: {}", response.remark.as_deref().unwrap_or("no remark"))),
@@ -119,11 +119,11 @@ impl Core {
                 let topics = &self.metadata.topics;
                 let version = *offsets.version();
                 self.pop.record_slave_offsets(&self.ha.group.queried_address, &offsets);
-                let exists = |topic: &str| topics.get(topic).is_some() || self.turn.serves_light_queue(topic);
-                let changed = self.consumption.offsets.merge_from_slave(now, offsets, exists);
+                let topic_exists = |topic: &str| topics.get(topic).is_some() || self.turn.serves_light_queue(topic);
+                let changed = self.consumption.offsets.merge_from_slave(now, offsets, topic_exists);
                 tracing::info!(broker = %self.turn.identity, changed, ?version, "merged the consumer offsets of a slave");
-                // A slave can receive consumer offsets before the messages that they refer to, so they may be past the
-                // end of the log.
+                // A slave can receive consumer offsets before the messages that they refer to, so the merged offsets
+                // may lie beyond the ends of this master's queues.
                 if self.ha.group.pre_online.as_ref().is_some_and(|pre_online| pre_online.has_lost_power) {
                     clamp_offsets_after_power_loss(&mut self.consumption, &mut self.ha, &self.turn);
                 }
@@ -183,9 +183,10 @@ impl HaState {
     /// Records the handshake of a slave on the HA port of a pre-online master. `end` is the offset from which the
     /// slave asks to replicate, at or slightly before the end of its log.
     ///
-    /// If the slave reports its request address, the master will query it. A slave without an address cannot be
-    /// queried, so the master stops waiting for it, unless the slave's log is longer. In that case the handshake is
-    /// ignored, and the master keeps waiting for up to `SLAVE_WAIT_MILLIS` rather than lose the slave's extra messages.
+    /// If the slave reports the `address` at which it serves remoting requests, the master will query it there. A slave
+    /// without an address cannot be queried, so the master stops waiting for it, unless the slave's log is longer. In
+    /// that case the handshake is ignored, and the master keeps waiting for up to `SLAVE_WAIT_MILLIS` rather than lose
+    /// the slave's extra messages.
     pub(in crate::broker) fn on_slave_handshake(
         &mut self,
         turn: &Turn,
@@ -268,15 +269,15 @@ impl HaState {
             return if needs_source_log { Err(EMPTY_RESYNC_SOURCE.to_owned()) } else { Ok(None) };
         };
         let cache: EpochEntryCache = json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
-        let epoch = |entry: &EpochEntry| Epoch { number: entry.epoch, start: PhysicalOffset(entry.start_offset) };
-        let member_epochs = Epochs::new(cache.epoch_list.iter().map(epoch));
+        let to_epoch = |entry: &EpochEntry| Epoch { number: entry.epoch, start: PhysicalOffset(entry.start_offset) };
+        let member_epochs = Epochs::new(cache.epoch_list.iter().map(to_epoch));
         let (local_epochs, end, member_end) =
             (self.log.epoch_log.epochs(), turn.view.log_range().1, PhysicalOffset(cache.max_offset));
         if needs_source_log && member_end.0 == 0 {
             return Err(EMPTY_RESYNC_SOURCE.to_owned());
         }
-        let newest = |epochs: &Epochs| epochs.newest().map_or(0, |epoch| epoch.number);
-        if (newest(&member_epochs), member_end) <= (newest(local_epochs), end) {
+        let newest_epoch_number = |epochs: &Epochs| epochs.newest().map_or(0, |epoch| epoch.number);
+        if (newest_epoch_number(&member_epochs), member_end) <= (newest_epoch_number(local_epochs), end) {
             return Ok(None);
         }
         let common_end = match end.0 == 0 || local_epochs.list().is_empty() {
@@ -392,8 +393,8 @@ pub(in crate::broker) fn clamp_offsets_after_power_loss(
         pre_online.has_lost_power = true;
     }
     let view = &turn.view;
-    let end = |topic: &str, queue| view.next_queue_offset(topic, queue).max(view.queue_range(topic, queue).max);
-    consumption.offsets.clamp_to_max_offsets(|topic, queue| Some(end(topic, queue)))
+    let max_offset = |topic: &str, queue| view.next_queue_offset(topic, queue).max(view.queue_range(topic, queue).max);
+    consumption.offsets.clamp_to_max_offsets(|topic, queue| Some(max_offset(topic, queue)))
 }
 
 /// Starts replicating from the master described by `info`. Does nothing if `info` has no HA address.

@@ -10,9 +10,9 @@
 //! - In Controller mode, the log is truncated. The data is quarantined if consumers could see it or the master is a
 //!   Java broker. But if the truncation would remove the whole log, and its store times span more than a minute, the
 //!   log is kept: this replica has diverged from its leader.
-//! - In master-slave mode, and in Controller mode if the local log has a later epoch than the master's, the data is
-//!   quarantined and truncated only if the master can have lost it in a power failure. If the data spans more than a
-//!   minute or is the whole log, it is kept: this replica has diverged from its leader.
+//! - In master-slave mode, the data is quarantined and truncated only if the master can have lost it in a power
+//!   failure. If the data spans more than a minute or is the whole log, it is kept: this replica has diverged from its
+//!   leader. This rule also applies in Controller mode if the local log has a later epoch than the master's.
 //!
 //! A slave cannot tell whether its leader has lost its disk, was restored from an old backup or was started with the
 //! wrong directory. A diverged slave therefore serves the data that it has, accepts neither log data nor metadata from
@@ -68,8 +68,8 @@ pub struct LocalLog {
     pub confirmed: PhysicalOffset,
     /// The store times of the oldest and the newest message that the truncation would remove.
     pub truncated_time_range: Option<(Millis, Millis)>,
-    /// The leader's commit log offset when it reported the max offsets of its queues (the "queue ends"), if that report
-    /// is saved on disk.
+    /// The end of the leader's commit log at the time when the leader reported the max offsets of its queues (the
+    /// "queue ends"). `None` unless that report is saved on disk.
     pub queue_ends_position: Option<PhysicalOffset>,
 }
 
@@ -222,10 +222,10 @@ impl HaState {
 pub fn apply_replication(
     (core, store): (&mut Core, &mut Store),
     now: Now,
-    incoming: LinkEvent,
+    link_event: LinkEvent,
     actions: &mut Vec<Action>,
 ) -> Result<(), ReplicationError> {
-    match incoming {
+    match link_event {
         LinkEvent::Received { term, .. } | LinkEvent::Truncate { term, .. } if !core.ha.is_following_in(term) => {
             tracing::debug!(broker = %core.turn.identity, ?term, "ignoring data from a replication link of a past term");
             Ok(())
@@ -256,7 +256,7 @@ pub fn apply_replication(
                 tracing::warn!(broker = %core.turn.identity, %at, %error, "cannot append data from the leader; replication will be retried");
                 return Err(ReplicationError::Retryable);
             }
-            core.handle(now, Event::Replication(incoming), actions);
+            core.handle(now, Event::Replication(link_event), actions);
             Ok(())
         }
         LinkEvent::Truncate { to, term } => truncate(core, store, now, (to, term)),
@@ -290,6 +290,7 @@ fn truncate(
     (to, term): (PhysicalOffset, Option<Term>),
 ) -> Result<(), ReplicationError> {
     let (first, end) = store.view().log_range();
+    // A link has no term in master-slave mode. Only that mode and Controller mode decide by store times.
     let truncated_times =
         if term.is_none() || core.ha.controller_replica().is_some() { store.store_time_range_from(to) } else { None };
     let local = LocalLog {
@@ -335,7 +336,7 @@ mod tests {
 
     /// Returns a log from `first` to 900. `truncated_times` holds the oldest and newest store time of the messages that
     /// a truncation would remove.
-    fn local(first: i64, truncated_times: Option<(i64, i64)>) -> LocalLog {
+    fn local_log(first: i64, truncated_times: Option<(i64, i64)>) -> LocalLog {
         let truncated_times = truncated_times.map(|(oldest, newest)| (Millis(oldest), Millis(newest)));
         LocalLog {
             first: PhysicalOffset(first),
@@ -352,18 +353,18 @@ mod tests {
         let check = |request, local, expected| {
             assert_eq!(slave.machine.core.decide_replication(request, &local), expected, "{request:?} {local:?}")
         };
-        check(TRUNCATE, local(0, None), ReplicationDecision::Truncate);
-        check(TRUNCATE, local(0, Some((1_000, 61_000))), ReplicationDecision::Quarantine);
-        check(TRUNCATE, local(0, Some((1_000, 61_001))), ReplicationDecision::Diverge);
-        check(TRUNCATE, local(500, Some((1_000, 1_000))), ReplicationDecision::Diverge);
+        check(TRUNCATE, local_log(0, None), ReplicationDecision::Truncate);
+        check(TRUNCATE, local_log(0, Some((1_000, 61_000))), ReplicationDecision::Quarantine);
+        check(TRUNCATE, local_log(0, Some((1_000, 61_001))), ReplicationDecision::Diverge);
+        check(TRUNCATE, local_log(500, Some((1_000, 1_000))), ReplicationDecision::Diverge);
         check(
             ReplicationRequest::Append { epoch: 0, at: PhysicalOffset(900) },
-            local(0, None),
+            local_log(0, None),
             ReplicationDecision::Append,
         );
         let unknown_epoch = ReplicationRequest::Append { epoch: 7, at: PhysicalOffset(900) };
         assert!(matches!(
-            slave.machine.core.decide_replication(unknown_epoch, &local(0, None)),
+            slave.machine.core.decide_replication(unknown_epoch, &local_log(0, None)),
             ReplicationDecision::Refuse(_)
         ));
     }
@@ -371,13 +372,13 @@ mod tests {
     #[test]
     fn a_log_starts_at_a_nonzero_offset_only_when_queue_ends_are_known() {
         let slave = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1");
-        let may_start_at = |at: i64, ends: Option<i64>| {
-            let empty =
-                LocalLog { end: PhysicalOffset(0), queue_ends_position: ends.map(PhysicalOffset), ..local(0, None) };
+        let may_start_at = |at: i64, ends_position: Option<i64>| {
+            let empty_log =
+                LocalLog { end: PhysicalOffset(0), queue_ends_position: ends_position.map(PhysicalOffset), ..local_log(0, None) };
             slave
                 .machine
                 .core
-                .decide_replication(ReplicationRequest::Append { epoch: 0, at: PhysicalOffset(at) }, &empty)
+                .decide_replication(ReplicationRequest::Append { epoch: 0, at: PhysicalOffset(at) }, &empty_log)
                 == ReplicationDecision::Append
         };
         assert_eq!([may_start_at(0, None), may_start_at(500, None)], [true, false]);
@@ -388,7 +389,7 @@ mod tests {
     fn a_master_never_truncates() {
         let master = TestBroker::new();
         assert!(matches!(
-            master.machine.core.decide_replication(TRUNCATE, &local(0, None)),
+            master.machine.core.decide_replication(TRUNCATE, &local_log(0, None)),
             ReplicationDecision::Refuse(_)
         ));
     }
