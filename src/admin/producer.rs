@@ -22,7 +22,7 @@ use crate::remoting::{CallError, PushError};
 /// The producer group named in send requests. Brokers keep no state for it.
 pub(super) const PRODUCER_GROUP: &str = "mqcontainer_tools";
 
-/// The number of queues of a topic that a send creates. Java's producer uses the same.
+/// The number of queues that a topic gets when a send creates it automatically, as with Java's producer.
 const AUTO_CREATED_QUEUES: i32 = 4;
 
 /// The delay before each retry of a send whose broker is unavailable. Their sum is longer than an election takes.
@@ -138,7 +138,8 @@ fn writable_queues(route: &TopicRouteData) -> Vec<Target> {
     targets
 }
 
-/// Returns the milliseconds since the start of the local month, from which Java's tools estimate when an id was made.
+/// Returns the milliseconds since the start of the month in local time. This value is part of a message id, and Java's
+/// tools use it to estimate when the message was sent.
 fn millis_of_month(now: Millis) -> u32 {
     let local = Local.timestamp_millis_opt(now.0).single().map(|time| time.naive_local()).unwrap_or_default();
     let since_midnight = (local.time() - NaiveTime::MIN).num_milliseconds();
@@ -188,8 +189,8 @@ impl AdminClient {
             }
             return Ok(producer);
         }
-        // Send to only one broker, so that only that broker creates the topic. The targets then match the route that
-        // later producers will get, so they all map a message group to the same queue.
+        // The topic does not exist yet. Send to only one broker, so that only that broker creates it. This producer
+        // then has the same queues as the route that later producers get, so all map a message group to the same queue.
         let candidates = writable_queues(&self.route(topic_name::AUTO_CREATE).await?.unwrap_or_default());
         let Some((creator, _)) = candidates.iter().find(|(broker, _)| broker.is_master()) else {
             let reason =
@@ -351,7 +352,7 @@ impl Producer {
     /// the topic.
     async fn wait_for_new_topic(&mut self) {
         if std::mem::take(&mut self.creates_topic) {
-            // The message is stored, so a late route must not make the send look failed.
+            // Ignore a failed wait: the message is stored, so the send has succeeded even if the route appears late.
             let _ignored_wait_result =
                 self.admin.wait_for_route(&self.topic, |route| !route.queue_datas.is_empty()).await;
         }

@@ -9,9 +9,9 @@
 //! The first source that has a master wins, and `haMasterAddress` always overrides the replication address. Request 906
 //! is EXCHANGE_BROKER_HA_INFO.
 //!
-//! A local link replaces the replication connection between two brokers of one process. A local master that is
-//! pre-online (still catching up before it serves) does not count as the first source. But if one of the other sources
-//! yields that master's address, the slave still uses the local link.
+//! A local link is an in-process channel that replaces the TCP replication connection between two brokers of one
+//! process. A slave does not choose a local master by name while that master is pre-online (still catching up before it
+//! serves). But if the slave gets that master's address from one of the other sources, it does use the local link.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -132,9 +132,11 @@ pub(crate) fn upstream(
     upstream
 }
 
-/// Chooses among the sources in the order given in the module comment. A local link is kept only while it leads to a
-/// broker of this process. In acting-master mode, even the addresses of a stopped local master are forgotten, because
-/// after a restart that master must catch up from its slaves before they may replicate from it again.
+/// Chooses among the sources in the order given in the module comment.
+///
+/// If `current` is a local master that has stopped, its local link is dropped. In acting-master mode, its addresses are
+/// dropped too, because after a restart that master must catch up from its slaves before they may replicate from it
+/// again.
 fn choose_upstream(
     local_master: Option<&LocalMaster>,
     reported: Option<Upstream>,

@@ -149,8 +149,8 @@ fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> imp
         metrics.histogram(&series::CONTROLLER_REQUEST_LATENCY, &labels).record(latency.as_micros() as f64);
         // As in Java, a rejection with a Controller-specific response code counts as a success.
         let has_failed = matches!(rpc.response, response::SYSTEM_ERROR | response::SYSTEM_BUSY);
-        // Create both series at the first request. Prometheus' `increase` would miss the first failure if its series
-        // appeared only then.
+        // Increment the other status by 0, so that both series exist from the first request on. Prometheus' `increase`
+        // would miss the first failure if the `failed` series were created by that failure.
         for (status, is_match) in [("success", !has_failed), ("failed", has_failed)] {
             let labels = [&labels[..], &[status.into()]].concat();
             metrics.counter(&series::CONTROLLER_REQUESTS, &labels).increment(is_match.into());
@@ -172,7 +172,7 @@ impl ControllerSamples<'_> {
         }
     }
 
-    fn histogram(&mut self, family: &'static Family, labels: &[&str], buckets: Buckets<'_, u64>) {
+    fn add_histogram(&mut self, family: &'static Family, labels: &[&str], buckets: Buckets<'_, u64>) {
         self.out.add_histogram(family, None, &[&self.base_labels, labels].concat(), buckets);
     }
 
@@ -188,12 +188,12 @@ impl ControllerSamples<'_> {
     fn add_appends(&mut self, appends: &AppendStats) {
         self.add(&series::CONTROLLER_APPENDS, &["append", "success"], appends.commits_by_latency_bucket.iter().sum());
         self.add(&series::CONTROLLER_APPENDS, &["append", "failed"], appends.abandoned);
-        let bounds = COMMIT_BOUNDS_MILLIS.map(|millis| millis * 1_000);
+        let bounds_micros = COMMIT_BOUNDS_MILLIS.map(|millis| millis * 1_000);
         let buckets = Buckets {
-            bounds: &bounds,
+            bounds: &bounds_micros,
             counts: &appends.commits_by_latency_bucket,
             sum: to_sample(appends.total_millis * 1_000),
         };
-        self.histogram(&series::CONTROLLER_APPEND_LATENCY, &["append", "success"], buckets);
+        self.add_histogram(&series::CONTROLLER_APPEND_LATENCY, &["append", "success"], buckets);
     }
 }

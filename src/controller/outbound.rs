@@ -23,9 +23,12 @@ const PROBE_DELAYS_MILLIS: [u64; 5] = [0, 10, 40, 150, 500];
 /// Maximum number of remembered addresses. At the limit, all are forgotten and checked again.
 const REMEMBERED_ADDRESSES_MAX: usize = 65_536;
 
-/// Broker addresses that have accepted a connection from this Controller (true) or are being checked (false). A refused
-/// connection normally shows that the broker's process has ended. But the address of a running broker behind a port
-/// mapping may always refuse this Controller, so a refusal counts only if the address was reachable before.
+/// The broker addresses that have accepted a connection from this Controller (`true`), or to which a first connection
+/// attempt is in progress (`false`).
+///
+/// A refused connection normally shows that the broker's process has ended. But if a broker is behind a port mapping,
+/// its advertised address may refuse this Controller even while the broker runs. A refusal therefore counts only if the
+/// address was reachable before.
 #[derive(Clone, Default)]
 pub(super) struct ReachableBrokers(Arc<Mutex<BTreeMap<String, bool>>>);
 
@@ -66,7 +69,7 @@ pub(super) struct PeerLink {
     address: String,
     access: Arc<PeerAccess>,
     /// The connection that has passed the challenge.
-    authenticated: Option<ConnectionId>,
+    authenticated_connection: Option<ConnectionId>,
     /// Whether the peer is assumed to require a challenge: it has refused messages with NO_PERMISSION, or the last
     /// challenge succeeded.
     peer_requires_challenge: bool,
@@ -74,7 +77,7 @@ pub(super) struct PeerLink {
 
 impl PeerLink {
     pub(super) fn new(client: Client, address: String, access: Arc<PeerAccess>) -> PeerLink {
-        PeerLink { client, address, access, authenticated: None, peer_requires_challenge: false }
+        PeerLink { client, address, access, authenticated_connection: None, peer_requires_challenge: false }
     }
 
     /// Sends the queued messages in order, until the queue is closed.
@@ -100,14 +103,14 @@ impl PeerLink {
     async fn send(&mut self, batch: Vec<Command>) -> Result<(), String> {
         let connected = tokio::time::timeout(CALL_TIMEOUT, self.client.connect(&self.address)).await;
         let connection = connected.map_err(|_| "no connection")?.map_err(|error| error.to_string())?;
-        if self.authenticated != Some(connection.id())
+        if self.authenticated_connection != Some(connection.id())
             && (self.peer_requires_challenge || self.access.needs_challenge(connection.remote().ip()))
         {
-            // The flag stays cleared if the challenge fails. The next send can then try without a challenge, because
-            // the peer may no longer require credentials.
+            // Clear `peer_requires_challenge` first, so that after a failed challenge the next send can try without
+            // one. The peer may no longer require credentials.
             self.peer_requires_challenge = false;
             self.access.challenge(&self.client, &self.address, CALL_TIMEOUT).await?;
-            (self.authenticated, self.peer_requires_challenge) = (Some(connection.id()), true);
+            (self.authenticated_connection, self.peer_requires_challenge) = (Some(connection.id()), true);
         }
         let reply = send_batch(&self.client, &self.address, batch).await.map_err(|error| error.to_string())?;
         self.peer_requires_challenge |= reply.code == response::NO_PERMISSION;

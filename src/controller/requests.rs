@@ -58,7 +58,8 @@ impl LeaderHandler<'_> {
             request::CONTROLLER_GET_NEXT_BROKER_ID => Ok(self.next_broker_id_response(&GroupName::decode(ext)?)),
             request::CONTROLLER_APPLY_BROKER_ID => {
                 let header = ApplyBrokerIdRequest::decode(ext)?;
-                // In this request, a native broker sets `fences` to say that it applies for the id that it already has.
+                // In this request, the `fences` field has another meaning: a native broker sets it when it applies
+                // again for the id that it already has.
                 let is_reapplying = FencingFlag::decode(ext)?.fences;
                 self.apply_broker_id(&header, is_reapplying)
             }
@@ -79,6 +80,8 @@ impl LeaderHandler<'_> {
         response.map(Some)
     }
 
+    /// Borrows the state that an election in group `name` needs: the group and its replicas' heartbeats. Other handlers
+    /// also use it to look up a group.
     pub(super) fn election(&mut self, name: &str) -> Result<Election<'_>, Error> {
         let group = self.groups.get_mut(name).ok_or_else(|| Error::Unregistered(name.to_owned()))?;
         Ok(Election {
@@ -190,6 +193,8 @@ impl LeaderHandler<'_> {
         Ok(response)
     }
 
+    /// Handles an election request. Returns `None` if an operator has designated a new master and the request must wait
+    /// for the current master to hand over.
     fn elect(&mut self, request: &ElectMasterRequest<'_>) -> Result<Option<Command>, Error> {
         let mut election = self.election(request.broker_name)?;
         let (id, epoch_before) = (request.broker_id.map(|id| id.0).filter(|id| *id >= 0), election.group.master_epoch);
@@ -199,6 +204,7 @@ impl LeaderHandler<'_> {
                 return Ok(None);
             }
         }
+        // Elect a new master if the group has none or its master has failed.
         election.supervise();
         let Election { group, liveness, .. } = election;
         let master = group.master_id().ok_or(if id.is_some() { Error::NotElected } else { Error::NoMaster })?;

@@ -147,7 +147,7 @@ const FIRST_PORT: u16 = 12_000;
 const PORT_COUNT: u16 = 16_000;
 
 /// The lock files of the ports that this process has claimed. They are released when it exits.
-static CLAIMED: Mutex<Vec<File>> = Mutex::new(Vec::new());
+static PORT_LOCK_FILES: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Reserves a set of ports until this process exits, and returns their base port. Each port is the base port plus one
 /// of the `distances`, so `[0, 1]` reserves the base port and the next one.
@@ -163,7 +163,7 @@ pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    let mut claimed = CLAIMED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut lock_files = PORT_LOCK_FILES.lock().unwrap_or_else(PoisonError::into_inner);
     let first_index = u16::try_from(std::process::id() % u32::from(PORT_COUNT)).unwrap_or(0);
     for step in 0..PORT_COUNT {
         let port = FIRST_PORT + (first_index + step) % PORT_COUNT;
@@ -172,7 +172,7 @@ pub fn claim_port(distances: &[i32]) -> io::Result<u16> {
         let claims: Vec<File> =
             ports.iter().map_while(|port| try_claim_port(&dir.join(port.to_string()), *port)).collect();
         if claims.len() == distances.len() {
-            claimed.extend(claims);
+            lock_files.extend(claims);
             return Ok(port);
         }
     }
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_claimed_once() {
+    fn claimed_port_ranges_do_not_overlap() {
         let (one, other) = (claim_port(&[0, 1]).unwrap(), claim_port(&[-1, 0]).unwrap());
         assert!(other < one || other > one + 2, "{one} {other}");
     }

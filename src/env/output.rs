@@ -18,13 +18,13 @@ use super::RotatedFile;
 /// Maximum number of bytes that may wait to be written.
 const QUEUE_BYTES: usize = 1024 * 1024;
 
-/// Maximum size of one write, so that `flush` can see whether the reader makes progress.
+/// Maximum size of one write. Writing in chunks lets `flush` tell a slow reader from a stalled one.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Delay before retrying a write that failed with `WouldBlock`.
 const WOULD_BLOCK_DELAY: Duration = Duration::from_millis(20);
 
-/// An idle file is flushed at this interval, so that its deletion is noticed.
+/// A `RotatedFile` notices that it was deleted when it is flushed, so even an idle one is flushed at this interval.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Formats the line that reports how many lines were dropped.
@@ -42,7 +42,7 @@ pub struct Output {
 struct Queue {
     pending: Mutex<PendingText>,
     /// Notified when there is text to write.
-    arrived: Condvar,
+    text_arrived: Condvar,
     /// Notified when the writer thread has written or discarded the text it took.
     written: Condvar,
     /// Number of chunks that the target has accepted.
@@ -64,7 +64,7 @@ struct CloseOnDrop(Arc<Queue>);
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         self.0.pending().is_closed = true;
-        self.0.arrived.notify_one();
+        self.0.text_arrived.notify_one();
     }
 }
 
@@ -108,7 +108,7 @@ impl Output {
         let is_idle = !pending.is_writing;
         drop(pending);
         if is_idle {
-            self.queue.arrived.notify_one();
+            self.queue.text_arrived.notify_one();
         }
     }
 
@@ -165,8 +165,8 @@ impl<T: Write> Writer<T> {
     fn run(mut self) {
         let (mut text, mut unreported_drops) = (Vec::new(), 0);
         while let Some(dropped) = self.wait_for_text(&mut text) {
-            unreported_drops += self.write(&text) + dropped;
-            if unreported_drops > 0 && self.write((self.drop_notice)(unreported_drops).as_bytes()) == 0 {
+            unreported_drops += self.write_and_count_failed_lines(&text) + dropped;
+            if unreported_drops > 0 && self.write_and_count_failed_lines((self.drop_notice)(unreported_drops).as_bytes()) == 0 {
                 unreported_drops = 0;
             }
             text.clear();
@@ -185,10 +185,10 @@ impl<T: Write> Writer<T> {
             }
             if let Some(flush_interval) = self.flush_interval {
                 (pending, _) =
-                    self.queue.arrived.wait_timeout(pending, flush_interval).unwrap_or_else(PoisonError::into_inner);
+                    self.queue.text_arrived.wait_timeout(pending, flush_interval).unwrap_or_else(PoisonError::into_inner);
                 break;
             }
-            pending = self.queue.arrived.wait(pending).unwrap_or_else(PoisonError::into_inner);
+            pending = self.queue.text_arrived.wait(pending).unwrap_or_else(PoisonError::into_inner);
         }
         std::mem::swap(&mut pending.text, text);
         pending.is_writing = true;
@@ -196,7 +196,7 @@ impl<T: Write> Writer<T> {
     }
 
     /// Writes `text` and returns the number of lines that could not be written.
-    fn write(&mut self, text: &[u8]) -> u64 {
+    fn write_and_count_failed_lines(&mut self, text: &[u8]) -> u64 {
         let mut remaining = text;
         // Flushing makes a rotated file notice that it was deleted, so that no line goes into the deleted file.
         let _flush_result = self.target.flush();
@@ -269,8 +269,8 @@ mod tests {
     fn writes_never_block_and_dropped_lines_are_reported() {
         let (output, allow_write, written) = start();
         let line = [vec![b'x'; 99], vec![b'\n']].concat();
-        let all = 3 * QUEUE_BYTES / line.len();
-        (0..all).for_each(|_| output.write(&line));
+        let total_lines = 3 * QUEUE_BYTES / line.len();
+        (0..total_lines).for_each(|_| output.write(&line));
         output.flush(Duration::from_millis(1));
         let mut lines = 0;
         let dropped = loop {
@@ -281,8 +281,8 @@ mod tests {
                 None => lines += text.bytes().filter(|byte| *byte == b'\n').count(),
             }
         };
-        assert!(dropped >= all / 3, "{dropped} of {all} lines were dropped");
-        assert_eq!(lines + dropped, all);
+        assert!(dropped >= total_lines / 3, "{dropped} of {total_lines} lines were dropped");
+        assert_eq!(lines + dropped, total_lines);
     }
 
     #[test]

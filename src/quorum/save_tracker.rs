@@ -8,7 +8,8 @@ const RETRY_MILLIS: i64 = 1_000;
 /// The save state of one value.
 #[derive(Clone, Debug)]
 pub struct SaveTracker<T> {
-    /// The content of the file. It is unknown during a write and after a failed one, which may have replaced the file.
+    /// The content of the file, or `None` if it is unknown. It is unknown during a write, and after a failed write
+    /// because that may still have replaced the file.
     saved: Option<T>,
     /// The value that is being written, if a write is in progress.
     writing: Option<T>,

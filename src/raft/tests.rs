@@ -2,11 +2,12 @@
 //!
 //! Times are in milliseconds. `vote_request(term, last epoch, log end, is_transfer)` builds a vote request,
 //! `heartbeat(term, commit offset)` builds a heartbeat, and `vote_response(term, granted)` is the expected response.
-//! `responses(raft, time, sender, message)` delivers a message. `LOG` is the end of the tested member's log, and
-//! its epoch is the term in which the last byte was written.
+//! `deliver_message(raft, time, sender, message)` returns the member's responses. `LOG` is the end of the tested
+//! member's log, and its epoch is the term in which the last byte was written.
 //!
 //! In the messages, `asked` is the term for which a pre-vote was requested, `takes_over` marks a leadership transfer,
-//! and `has_room` says that the sender has disk space.
+//! and `has_room` says that the sender has disk space. `Event::Matched` reports how far a member's log matches the
+//! leader's, and `Event::TermOpened` that a new leader has appended the first record of its term.
 
 use super::*;
 use crate::protocol::ids::{Moment, PhysicalOffset};
@@ -29,7 +30,7 @@ fn handle(raft: &mut Raft, now: i64, event: Event) -> Vec<Action> {
 
 /// Delivers a message from member `from` at time `now`, completes every resulting save, and returns the responses to
 /// the sender.
-fn responses(raft: &mut Raft, now: i64, from: u32, message: Message) -> Vec<Message> {
+fn deliver_message(raft: &mut Raft, now: i64, from: u32, message: Message) -> Vec<Message> {
     let mut pending = vec![Event::Message { from: MemberId(from), message }];
     let mut responses = Vec::new();
     while let Some(event) = pending.pop() {
@@ -61,7 +62,7 @@ fn vote_response(term: i32, granted: bool) -> Vec<Message> {
 #[test]
 fn a_vote_requires_an_up_to_date_log() {
     let check = |message: Message, expected: Vec<Message>| {
-        assert_eq!(responses(&mut member(), 0, 1, message.clone()), expected, "{message:?}");
+        assert_eq!(deliver_message(&mut member(), 0, 1, message.clone()), expected, "{message:?}");
     };
     check(vote_request(3, 2, 100, false), vote_response(3, true));
     check(vote_request(3, 3, 10, false), vote_response(3, true));
@@ -75,26 +76,26 @@ fn a_vote_requires_an_up_to_date_log() {
 #[test]
 fn a_vote_is_given_once_in_a_term() {
     let mut raft = member();
-    assert_eq!(responses(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vote_response(3, true));
-    assert_eq!(responses(&mut raft, 0, 2, vote_request(3, 2, 900, false)), vote_response(3, false));
-    assert_eq!(responses(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vote_response(3, true));
-    assert_eq!(responses(&mut raft, 0, 2, vote_request(4, 2, 900, false)), vote_response(4, true));
+    assert_eq!(deliver_message(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vote_response(3, true));
+    assert_eq!(deliver_message(&mut raft, 0, 2, vote_request(3, 2, 900, false)), vote_response(3, false));
+    assert_eq!(deliver_message(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vote_response(3, true));
+    assert_eq!(deliver_message(&mut raft, 0, 2, vote_request(4, 2, 900, false)), vote_response(4, true));
 }
 
 #[test]
 fn a_voter_with_a_live_leader_ignores_vote_requests() {
     let mut raft = member();
-    responses(&mut raft, 0, 1, heartbeat(2, 0));
-    assert_eq!(responses(&mut raft, 999, 2, vote_request(3, 2, 100, false)), vec![]);
+    deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
+    assert_eq!(deliver_message(&mut raft, 999, 2, vote_request(3, 2, 100, false)), vec![]);
     assert_eq!((raft.term(), raft.leader()), (Term(2), Some(MemberId(1))));
-    assert_eq!(responses(&mut raft, 999, 2, vote_request(3, 2, 100, true)), vote_response(3, true));
+    assert_eq!(deliver_message(&mut raft, 999, 2, vote_request(3, 2, 100, true)), vote_response(3, true));
     let mut raft = member();
-    responses(&mut raft, 0, 1, heartbeat(2, 0));
-    assert_eq!(responses(&mut raft, 1_000, 2, vote_request(3, 2, 100, false)), vote_response(3, true));
+    deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
+    assert_eq!(deliver_message(&mut raft, 1_000, 2, vote_request(3, 2, 100, false)), vote_response(3, true));
     let mut raft = member();
-    responses(&mut raft, 0, 1, heartbeat(2, 0));
+    deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
     handle(&mut raft, 10, Event::ProcessEnded { member: MemberId(1) });
-    assert_eq!(responses(&mut raft, 10, 2, vote_request(3, 2, 100, false)), vote_response(3, true));
+    assert_eq!(deliver_message(&mut raft, 10, 2, vote_request(3, 2, 100, false)), vote_response(3, true));
 }
 
 #[test]
@@ -103,7 +104,7 @@ fn a_pre_vote_changes_nothing() {
         let membership = member().membership().clone();
         let saved = raft.saved_hard_state().clone();
         let message = Message::PreVote { term: Term(term), log: LOG, membership: membership.clone() };
-        let actual = responses(raft, now, 1, message);
+        let actual = deliver_message(raft, now, 1, message);
         assert_eq!(raft.saved_hard_state(), &saved);
         let response = |granted| Message::PreVoteAnswer { term: Term(2), asked: Term(term), granted, membership };
         actual == [response(true)]
@@ -114,20 +115,20 @@ fn a_pre_vote_changes_nothing() {
             && is_pre_vote_granted(&mut raft, 0, 9)
             && !is_pre_vote_granted(&mut raft, 0, 2)
     );
-    responses(&mut raft, 0, 1, heartbeat(2, 0));
+    deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
     assert!(!is_pre_vote_granted(&mut raft, 999, 3) && is_pre_vote_granted(&mut raft, 1_000, 3));
 }
 
 #[test]
 fn a_follower_commits_only_what_matches_the_leader() {
     let mut raft = member();
-    responses(&mut raft, 0, 1, heartbeat(2, 80));
+    deliver_message(&mut raft, 0, 1, heartbeat(2, 80));
     assert_eq!(raft.committed(), PhysicalOffset(0), "the logs have not been compared yet");
     let matched = |term, end| Event::Matched { member: MemberId(0), term: Term(term), end: PhysicalOffset(end) };
     assert_eq!(handle(&mut raft, 0, matched(1, 100)), []);
     assert_eq!(handle(&mut raft, 0, matched(2, 60)), [Action::Commit { end: PhysicalOffset(60) }]);
     assert_eq!(handle(&mut raft, 0, matched(2, 90)), [Action::Commit { end: PhysicalOffset(80) }]);
-    responses(&mut raft, 0, 1, heartbeat(2, 70));
+    deliver_message(&mut raft, 0, 1, heartbeat(2, 70));
     assert_eq!(raft.committed(), PhysicalOffset(80));
 }
 
@@ -135,14 +136,14 @@ fn a_follower_commits_only_what_matches_the_leader() {
 fn a_learner_and_a_member_with_a_failed_disk_do_not_vote() {
     let mut raft = member();
     handle(&mut raft, 0, Event::DiskFailed { reason: "no".to_owned() });
-    assert_eq!(responses(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vec![]);
+    assert_eq!(deliver_message(&mut raft, 0, 1, vote_request(3, 2, 100, false)), vec![]);
     assert_eq!(raft.next_deadline(), Moment(i64::MAX));
     let mut membership = Membership::initial([MemberId(1), MemberId(2)]);
     membership.learners.insert(MemberId(0));
     let hard_state = HardState { term: Term(2), membership: membership.clone(), ..HardState::default() };
     let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(-10_000), 1);
     let message = Message::Vote { term: Term(3), log: LOG, membership, takes_over: false };
-    assert_eq!(responses(&mut raft, 0, 1, message), vote_response(3, false));
+    assert_eq!(deliver_message(&mut raft, 0, 1, message), vote_response(3, false));
     assert_eq!(raft.next_deadline(), Moment(i64::MAX));
 }
 
@@ -168,22 +169,23 @@ fn a_sole_voter_leads_at_once() {
     assert_eq!(durable, [Action::Commit { end: PhysicalOffset(100) }]);
 }
 
-/// Any member of a new group may hold the log of a former master, which electing an empty member would discard. A
-/// member with an empty log therefore needs the pre-votes of all voters until the bootstrap timeout (10 s) has passed.
+/// A member of a new group may hold the log of a former master, and that log would be discarded if a member with an
+/// empty log were elected. A member with an empty log therefore needs the pre-votes of all voters until the bootstrap
+/// timeout (10 s) has passed.
 #[test]
 fn a_new_group_needs_all_voters_until_the_bootstrap_timeout() {
-    let check = |at: i64, log: LogEnd, granting: &[u32], expected: Role| {
+    let check = |at: i64, log: LogEnd, granting_members: &[u32], expected: Role| {
         let hard_state = HardState { membership: member().membership().clone(), ..HardState::default() };
         let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(0), 1);
         assert!(raft.next_deadline() <= Moment(200));
         raft.tick(Moment(at), log, &mut Vec::new());
-        for from in granting {
+        for from in granting_members {
             let (term, membership) = (raft.term(), member().membership().clone());
             let message = Message::PreVoteAnswer { term, asked: term.next(), granted: true, membership };
             let event = Event::Message { from: MemberId(*from), message };
             raft.handle(Moment(at), event, log, &mut Vec::new());
         }
-        assert_eq!(raft.role(), expected, "at {at}, {log:?}, {granting:?}");
+        assert_eq!(raft.role(), expected, "at {at}, {log:?}, {granting_members:?}");
     };
     // The arguments are the time, the member's log, the members that grant the pre-vote, and the expected role.
     check(200, LogEnd::default(), &[1], Role::PreCandidate);
@@ -199,13 +201,13 @@ fn a_leader_detects_lagging_followers() {
     let now = raft.next_deadline();
     raft.tick(now, LOG, &mut Vec::new());
     let membership = member().membership().clone();
-    responses(&mut raft, now.0, 1, Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership });
-    responses(&mut raft, now.0, 1, Message::VoteAnswer { term: Term(3), granted: true });
+    deliver_message(&mut raft, now.0, 1, Message::PreVoteAnswer { term: Term(2), asked: Term(3), granted: true, membership });
+    deliver_message(&mut raft, now.0, 1, Message::VoteAnswer { term: Term(3), granted: true });
     assert_eq!(raft.role(), Role::Leader);
     assert!(!raft.has_lagging_follower(now, LOG.end), "no follower has responded yet");
     let membership = raft.membership().id;
     let message = Message::HeartbeatAnswer { term: Term(3), sent: now, membership, has_room: true };
-    responses(&mut raft, now.0, 2, message);
+    deliver_message(&mut raft, now.0, 2, message);
     assert!(raft.has_lagging_follower(now, LOG.end) && !raft.has_lagging_follower(now.plus(60_000), LOG.end));
     handle(&mut raft, now.0, Event::Matched { member: MemberId(2), term: Term(3), end: LOG.end });
     assert!(!raft.has_lagging_follower(now, LOG.end));
@@ -270,16 +272,16 @@ fn a_member_with_suspected_log_loss_votes_conditionally() {
             granted: true,
             membership: membership.clone(),
         };
-        assert_eq!(responses(&mut raft, at, 1, pre_vote), [response], "{log_loss:?} at {at}");
+        assert_eq!(deliver_message(&mut raft, at, 1, pre_vote), [response], "{log_loss:?} at {at}");
         let response = match is_trusted {
             true => Message::VoteAnswer { term: Term(3), granted: true },
             false => {
                 Message::PreVoteAnswer { term: Term(3), asked: Term(3), granted: true, membership: membership.clone() }
             }
         };
-        assert_eq!(responses(&mut raft, at, 1, request_vote(3)), [response], "{log_loss:?} at {at}");
+        assert_eq!(deliver_message(&mut raft, at, 1, request_vote(3)), [response], "{log_loss:?} at {at}");
         assert_eq!(raft.saved_hard_state().voted_for, Some(MemberId(1)));
-        assert_eq!(responses(&mut raft, at, 2, request_vote(3)), vote_response(3, false));
+        assert_eq!(deliver_message(&mut raft, at, 2, request_vote(3)), vote_response(3, false));
     };
     // The arguments are the suspected loss, the time, and whether the vote is trusted rather than conditional.
     check(SuspectedLogLoss::Tail, 1_000, false);
@@ -351,7 +353,7 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
     let mut raft = member_with_log_loss(SuspectedLogLoss::Tail);
     let matched = |end| Event::Matched { member: MemberId(0), term: Term(2), end: PhysicalOffset(end) };
     let durable = |end| Event::Durable { end: PhysicalOffset(end) };
-    responses(&mut raft, 0, 1, heartbeat(2, 0));
+    deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
     let mut clears_log_loss = |event: Event| {
         let saved_state = handle(&mut raft, 0, event).into_iter().find_map(|action| match action {
             Action::Save { hard_state } => Some(hard_state),
@@ -366,7 +368,7 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
     assert!(!clears_log_loss(Event::LeaderLinkEstablished { term: Term(1), end: PhysicalOffset(50) }));
     assert!(clears_log_loss(Event::LeaderLinkEstablished { term: Term(2), end: PhysicalOffset(90) }));
     let mut raft = member_with_log_loss(SuspectedLogLoss::Tail);
-    responses(&mut raft, 0, 1, heartbeat(2, 0));
+    deliver_message(&mut raft, 0, 1, heartbeat(2, 0));
     handle(&mut raft, 0, Event::LeaderLinkEstablished { term: Term(2), end: PhysicalOffset(90) });
     for event in [matched(100), durable(80), matched(89), durable(100)] {
         assert_eq!(
@@ -380,9 +382,9 @@ fn catching_up_with_the_leader_clears_suspected_log_loss() {
     );
 }
 
-/// A member with a new disk may have forgotten that it voted for a newer leader, so its responses could keep a deposed
-/// leader in office. It ignores heartbeats for 10 s, by which time such a leader has stepped down for lack of a
-/// majority.
+/// A member with a new disk may have forgotten that it voted for a newer leader. If it responded to the old leader's
+/// heartbeats, that leader could believe that it still has a majority. The member therefore ignores heartbeats for 10
+/// s, by which time the old leader has stepped down.
 #[test]
 fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
     let hard_state = HardState {
@@ -390,18 +392,18 @@ fn a_member_that_lost_its_state_ignores_heartbeats_at_first() {
         membership: member().membership().clone(),
         ..HardState::default()
     };
-    let new = || Raft::new(Options::default(), MemberId(0), hard_state.clone(), PhysicalOffset(0), Moment(0), 1);
-    let mut raft = new();
-    assert_eq!(responses(&mut raft, 9_999, 1, heartbeat(2, 0)), vec![]);
-    assert_eq!(responses(&mut raft, 10_000, 1, heartbeat(2, 0)).len(), 1);
+    let start_member = || Raft::new(Options::default(), MemberId(0), hard_state.clone(), PhysicalOffset(0), Moment(0), 1);
+    let mut raft = start_member();
+    assert_eq!(deliver_message(&mut raft, 9_999, 1, heartbeat(2, 0)), vec![]);
+    assert_eq!(deliver_message(&mut raft, 10_000, 1, heartbeat(2, 0)).len(), 1);
     // The wait does not apply to the leader of a term in which the member has voted since it got its new disk.
-    let mut raft = new();
-    responses(&mut raft, 10, 1, vote_request(3, 2, 100, false));
-    assert_eq!(responses(&mut raft, 20, 1, heartbeat(3, 0)).len(), 1);
+    let mut raft = start_member();
+    deliver_message(&mut raft, 10, 1, vote_request(3, 2, 100, false));
+    assert_eq!(deliver_message(&mut raft, 20, 1, heartbeat(3, 0)).len(), 1);
 }
 
 #[test]
-fn a_slow_vote_counts_unless_the_candidate_stalled() {
+fn a_late_vote_counts_unless_the_candidate_process_stalled() {
     // Ticks that are 1,000 ms apart simulate a stalled process.
     for (tick_interval_millis, expected) in [(100, Role::Leader), (1_000, Role::PreCandidate)] {
         let mut raft = member();
@@ -415,7 +417,7 @@ fn a_slow_vote_counts_unless_the_candidate_stalled() {
         };
         handle(&mut raft, 1_000, Event::Saved { hard_state });
         (1_000..=2_000).step_by(tick_interval_millis).for_each(|now| raft.tick(Moment(now), LOG, &mut Vec::new()));
-        responses(&mut raft, 2_000, 1, Message::VoteAnswer { term: Term(3), granted: true });
+        deliver_message(&mut raft, 2_000, 1, Message::VoteAnswer { term: Term(3), granted: true });
         assert_eq!(raft.role(), expected);
     }
 }

@@ -18,19 +18,20 @@ pub struct Limits {
     pub request_bytes: usize,
     /// Maximum bytes of partially received frames in the process. It must be at least twice the maximum frame length.
     ///
-    /// A big frame (64 KiB or more) counts with its whole length, and is read only once it fits. When half of the limit
-    /// is used, connections that exceed `slow_frame` are closed. Smaller frames and the first bytes of big ones have a
-    /// separate budget of half this limit. While that budget is exhausted, both the read size and the threshold for a
-    /// big frame drop to 4 KiB.
+    /// A big frame (64 KiB or more) counts with its whole length, and is read only once that length fits within the
+    /// limit. When half of the limit is used, the shorter timeout `slow_frame` applies to receiving a frame.
+    ///
+    /// Smaller frames, and the first bytes of big ones, count against an additional budget whose size is half of this
+    /// limit. While that budget is exhausted, a socket read takes at most 4 KiB, and frames count as big from 4 KiB.
     pub partial_bytes: usize,
     /// Pushes (one-way requests) and calls to a peer are refused while this many frames wait in its outbox (its queue
     /// of frames to write). Responses are never refused, because the limit on requests in flight bounds them.
     pub outbox_frames: usize,
     /// Reading from a peer pauses while more than this many bytes wait to be written to it.
     pub outbox_pause_bytes: usize,
-    /// A connection is closed when more than this many bytes wait to be written to its peer. Responses that are subject
-    /// to the read throttle do not count, because the throttle already bounds them: it delays store reads until the
-    /// peer has received its earlier responses.
+    /// A connection is closed when more than this many bytes wait to be written to its peer. Throttled responses, such
+    /// as those to pulls, do not count. They are already bounded, because their messages are read from the store only
+    /// after the peer has received its earlier responses.
     pub outbox_bytes: usize,
     /// Maximum bytes waiting to be written in the process. At the limit, connections whose peers do not read are
     /// closed.

@@ -1,7 +1,9 @@
-//! Incoming requests, and the reply slots that guarantee a response to each. A reply slot is the handle through which a
-//! request's response is sent. A gate is an admission controller that counts the requests in flight. The read throttle
-//! delays store reads for a peer until the peer has received its earlier responses. A request that the throttle has let
-//! through holds a read permit.
+//! Incoming requests, and the reply slots that guarantee a response to each.
+//!
+//! - A *reply slot* is the handle through which a request's response is sent.
+//! - A *gate* is an admission controller that counts the requests in flight.
+//! - A *read permit* allows a request to read its response from the store. It is granted only once the peer has
+//!   received most of its earlier responses.
 
 use std::fmt;
 use std::sync::Arc;
@@ -143,8 +145,8 @@ impl ReplySlot {
         }
     }
 
-    /// Sends the response. Opaque, response flag, header codec, version and language are set here. The response to a
-    /// oneway request is dropped.
+    /// Sends the response, after setting its `opaque`, response flag, header serialization, version and language. The
+    /// response to a oneway request is dropped.
     pub fn respond(mut self, response: Command) {
         self.finish(response, false, Writer::Task);
     }
@@ -192,8 +194,8 @@ impl ReplySlot {
     }
 
     /// Declares that the request may be held as a long poll. It then does not count against its connection's limit of
-    /// requests in flight, so that the requests behind it are still read. The caller must bound the number of such
-    /// requests.
+    /// requests in flight, so that held polls cannot stop the connection from reading later requests. The caller must
+    /// bound the number of such polls.
     pub(crate) fn count_as_poll(&mut self) {
         if let Some(Target::Connection(connection)) = &self.target
             && !std::mem::replace(&mut self.is_poll, true)
@@ -289,8 +291,8 @@ impl ReplySlot {
         self.attach_ticket(gate, ticket);
     }
 
-    /// Passes the response through `filter`, on the responder's task, even if the request is oneway. A request has at
-    /// most one filter.
+    /// Sets a callback that may replace the response before it is sent. The callback runs on the task that responds,
+    /// even if the request is oneway. A request has at most one filter.
     pub(crate) fn filter_response(&mut self, filter: impl FnOnce(Command) -> Command + Send + Sync + 'static) {
         assert!(self.filter.is_none(), "a response passes one filter");
         self.filter = Some(Box::new(filter));

@@ -26,8 +26,8 @@ pub struct Reservation {
 pub type PendingReservation = BoxFuture<'static, Option<Reservation>>;
 
 impl Reservation {
-    /// Reserves `bytes` for the next request of `connection`, and adds them to `service_total`, the sum of the
-    /// service's reservations, until the reservation is dropped.
+    /// Reserves `bytes` for the next request of `connection`. `service_total` is the sum of the service's reservations,
+    /// and includes `bytes` until this reservation is dropped.
     pub(crate) fn new(connection: &Connection, bytes: usize, service_total: &Arc<AtomicUsize>) -> Reservation {
         service_total.fetch_add(bytes, Ordering::SeqCst);
         connection.transport().reserved_request_bytes.fetch_add(bytes, Ordering::SeqCst);
@@ -50,6 +50,7 @@ pub(super) enum ReservationState {
     #[default]
     NotRequested,
     Waiting(PendingReservation),
+    /// The frame may be read. The reservation is stored only to keep its memory reserved.
     Finished {
         _reservation: Option<Box<Reservation>>,
     },

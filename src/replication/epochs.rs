@@ -21,9 +21,9 @@ use crate::protocol::ids::{Millis, PhysicalOffset};
 /// normally the count of seconds from this time until the broker's start. Unlike a counter, this number does not repeat
 /// if a crash has erased the record of the newest epoch.
 const BASE_UNIX_SECOND: i64 = 1_577_836_800;
-/// The first epoch of a log gets a random number up to this bound, which is below today's time-based numbers. A
-/// time-based number could repeat if a master restarted with an empty disk within the same second. Its slave would then
-/// assume that their different logs hold the same data.
+/// The first epoch of a log gets a random number up to this bound, which is lower than any number that is derived from
+/// the current time. A time-based number could repeat if a master restarted with an empty disk within the same second.
+/// Its slave would then assume that their different logs hold the same data.
 const FIRST_EPOCH_RANGE: u64 = 200_000_000;
 /// If the time-based number is not greater than the newest epoch's, the next number is the newest one plus a random
 /// step up to this bound. The step is random so that two runs of a broker that start from the same log choose different
@@ -101,15 +101,15 @@ impl Epochs {
     /// Returns the number of the epoch that contains the byte at `position`.
     #[must_use]
     pub fn number_at(&self, position: PhysicalOffset) -> Option<i32> {
-        let after = self.list.partition_point(|epoch| epoch.start <= position);
-        after.checked_sub(1).and_then(|index| self.list.get(index)).map(|epoch| epoch.number)
+        let next_index = self.list.partition_point(|epoch| epoch.start <= position);
+        next_index.checked_sub(1).and_then(|index| self.list.get(index)).map(|epoch| epoch.number)
     }
 
     /// Returns the end of the epoch that contains `position`, or `None` if no later epoch exists.
     #[must_use]
     pub fn epoch_end_at(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
-        let after = self.list.partition_point(|epoch| epoch.start <= position);
-        self.list.get(after).map(|epoch| epoch.start)
+        let next_index = self.list.partition_point(|epoch| epoch.start <= position);
+        self.list.get(next_index).map(|epoch| epoch.start)
     }
 
     /// Returns a number for the next epoch that is greater than all existing ones.
@@ -139,9 +139,9 @@ impl Epochs {
         self.list.retain(|epoch| epoch.start < end);
     }
 
-    /// Drops the epochs that end at or before `first`, after retention has moved the start of the log there.
-    pub fn trim_before(&mut self, first: PhysicalOffset) {
-        let expired = self.list.partition_point(|epoch| epoch.start <= first).saturating_sub(1);
+    /// Drops the epochs that end at or before `log_start`, after retention has moved the start of the log there.
+    pub fn trim_before(&mut self, log_start: PhysicalOffset) {
+        let expired = self.list.partition_point(|epoch| epoch.start <= log_start).saturating_sub(1);
         self.list.drain(..expired);
     }
 
@@ -161,17 +161,19 @@ impl Epochs {
         if common.is_some() {
             return common;
         }
-        let (own, other) = (self.list.first()?, leader.list.first()?);
-        let is_leader_newer = self.newest()?.number < other.number;
-        (is_leader_newer && own.start <= other.start && other.start <= end).then_some(other.start)
+        let (own_oldest, leader_oldest) = (self.list.first()?, leader.list.first()?);
+        let is_leader_newer = self.newest()?.number < leader_oldest.number;
+        (is_leader_newer && own_oldest.start <= leader_oldest.start && leader_oldest.start <= end).then_some(leader_oldest.start)
     }
 
     /// Like [`Epochs::consistent_point`], but for an elected leader, whose log is authoritative regardless of the epoch
     /// numbers.
     ///
     /// Logs that share no epoch but start at the same offset diverge at that offset. This holds even if the follower
-    /// has the higher epoch number. It then was elected while its log was empty, and lost the leadership before any of
-    /// its writes were committed. Logs that share no epoch and start at different offsets cannot be compared; the
+    /// has the higher epoch number, which happens if it was once elected with an empty log and lost the leadership
+    /// before any of its writes were committed.
+    ///
+    /// Logs that share no epoch and start at different offsets cannot be compared, so the result is `None`. The
     /// follower must then be removed from the group and added again.
     #[must_use]
     pub fn consistent_point_with_elected(
@@ -181,8 +183,8 @@ impl Epochs {
         leader_end: PhysicalOffset,
     ) -> Option<PhysicalOffset> {
         let common_start = || {
-            let (own, other) = (self.list.first()?, leader.list.first()?);
-            (own.start == other.start).then_some(own.start)
+            let (own_oldest, leader_oldest) = (self.list.first()?, leader.list.first()?);
+            (own_oldest.start == leader_oldest.start).then_some(own_oldest.start)
         };
         self.common_epoch_end(end, leader, leader_end).or_else(common_start)
     }
@@ -299,9 +301,9 @@ mod tests {
 
     #[test]
     fn restarts_from_the_same_log_get_distinct_epoch_numbers() {
-        let past = epochs(&[(1, 0), (500, 300)]);
+        let existing_epochs = epochs(&[(1, 0), (500, 300)]);
         let number =
-            |second: i64, random| past.next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + second) * 1_000), random));
+            |second: i64, random| existing_epochs.next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + second) * 1_000), random));
         assert_eq!([number(600, 7), number(601, 7)], [600, 601]);
         // The clock was set back.
         assert_eq!([number(400, 7), number(400, 8)], [508, 509]);
@@ -313,7 +315,8 @@ mod tests {
             Epochs::default().next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + 300_000_000) * 1_000), random))
         };
         assert_eq!([first(0), first(1_000), first(FIRST_EPOCH_RANGE - 1)], [1, 1_001, 200_000_000]);
-        // The first master's data must not be mistaken for the second master's.
+        // The slave has data from the master's previous run, and the master has restarted with an empty disk. Whichever
+        // has the higher epoch number, no part of the two logs may count as matching.
         let (slave, master) = (epochs(&[(first(7), 0)]), epochs(&[(first(3_000_007), 0)]));
         let consistent_point =
             |own: &Epochs, other: &Epochs| own.consistent_point(PhysicalOffset(900), other, PhysicalOffset(80));

@@ -75,9 +75,9 @@ impl NewMessage {
         }
     }
 
-    /// Returns whether the message gets a queue entry. A message whose `sys_flag` marks it as prepared or rolled back
-    /// does not, and is stored with queue offset 0. This does not apply to the half messages in the half topic, whose
-    /// transaction bits the broker has cleared.
+    /// Returns whether the message gets a consume queue entry. A message whose `sys_flag` marks it as prepared or
+    /// rolled back does not, and is stored with queue offset 0. Half messages in the half topic do get an entry,
+    /// because the broker has cleared their transaction bits.
     pub(super) fn has_queue_offset(&self) -> bool {
         let transaction = sys_flag::transaction(self.sys_flag);
         transaction != sys_flag::TRANSACTION_PREPARED && transaction != sys_flag::TRANSACTION_ROLLBACK

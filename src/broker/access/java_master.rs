@@ -2,10 +2,10 @@
 //! AUTH_LIST_ACL. The listed users are applied to the ledger, which holds this broker's users with a stamp (time of
 //! change) on each value. This module does no I/O.
 //!
-//! The listing cannot simply replace the local users. It has no versions that would show which side is newer, and the
-//! Java master may be a former slave that never received this broker's users. Only the differences between two
-//! consecutive listings are therefore adopted. A local user that the master has never listed is kept. A local change to
-//! a user is kept as long as the master's entry for that user stays the same.
+//! The master's listing cannot simply replace the local users. It has no versions that would show which side is newer,
+//! and the Java master may be a former slave that never received this broker's users. This broker therefore adopts only
+//! the differences between two consecutive listings. It keeps a local user that the master has never listed, and keeps
+//! a local change to a user as long as the master's entry for that user stays the same.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -26,12 +26,12 @@ impl JavaUsers {
     pub(super) fn adopt(&mut self, ledger: &mut Ledger, now: Millis, users: &[UserInfo], acls: &[AclInfo]) {
         let stamp = ledger.next_stamp(now);
         let acls: HashMap<_, _> = acls.iter().map(|acl| (acl.subject.as_str(), acl.policies.as_slice())).collect();
-        let mut previous = std::mem::take(&mut self.0);
+        let mut previous_digests = std::mem::take(&mut self.0);
         for info in users {
             let name = &info.username;
             let policies = acls.get(format!("User:{name}").as_str()).copied().unwrap_or_default();
             let user_digest = digest(&to_json(&(info, policies)));
-            if previous.remove(name).as_ref() != Some(&user_digest) {
+            if previous_digests.remove(name).as_ref() != Some(&user_digest) {
                 let mut table = AccessTable::default();
                 match table.import(info, policies) {
                     Ok(()) => table.users().for_each(|user| ledger.put(stamp, user)),
@@ -43,7 +43,7 @@ impl JavaUsers {
             }
             self.0.insert(name.clone(), user_digest);
         }
-        previous.keys().for_each(|name| ledger.delete(stamp, name));
+        previous_digests.keys().for_each(|name| ledger.delete(stamp, name));
     }
 }
 
@@ -55,10 +55,10 @@ mod tests {
 
     #[test]
     fn only_changes_on_the_java_master_are_adopted() {
-        let (mut seen, mut ledger) = (JavaUsers::default(), Ledger::default());
+        let (mut java_users, mut ledger) = (JavaUsers::default(), Ledger::default());
         let mut poll = |ledger: &mut Ledger, users: &[User]| {
             let infos: Vec<_> = users.iter().map(|user| user.to_info(true)).collect();
-            seen.adopt(ledger, Millis(1), &infos, &users.iter().filter_map(User::to_acl_info).collect::<Vec<_>>());
+            java_users.adopt(ledger, Millis(1), &infos, &users.iter().filter_map(User::to_acl_info).collect::<Vec<_>>());
             describe(ledger)
         };
         ledger.put(ledger.next_stamp(Millis(1)), &user("own", "p", &[]));

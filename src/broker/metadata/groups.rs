@@ -1,8 +1,8 @@
 //! Consumer groups and their settings (Java: `SubscriptionGroupManager`, `subscriptionGroup.json`).
 //!
-//! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. The commit log
-//! records of the changes are built from it. The undo log also records an update that changes nothing, so that its
-//! response waits for a committed record like any other.
+//! In DLedger mode, each change is replicated as a commit log record. An undo log holds the changes that are applied in
+//! memory but not committed yet, and the records are built from its entries. An update that changes nothing gets an
+//! entry too, so that its response also waits until a record is committed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,8 +35,8 @@ const SYSTEM_GROUPS: [&str; 6] = [
     "CID_ONSAPI_PERMISSION",
 ];
 
-/// Built-in groups that the tables of earlier releases lack. Adding them leaves the table's version unchanged, so that
-/// an upgraded replica does not appear to be ahead of its master.
+/// Built-in groups that earlier releases of mqcontainer did not create. Adding them leaves the table's version
+/// unchanged, so that an upgraded replica does not appear to be ahead of its master.
 const UNVERSIONED_SYSTEM_GROUPS: [&str; 2] = ["CID_ONSAPI_OWNER", "CID_RMQ_SYS_TRANS"];
 
 /// All groups of a broker.
@@ -48,7 +48,7 @@ pub struct Groups {
     versioning: VersionState<GroupEntry>,
 }
 
-/// A persistent map, so that a snapshot can share it.
+/// A persistent (copy-on-write) map, so that a snapshot can share it.
 type ForbiddenTopics = RedBlackTreeMapSync<String, BTreeMap<String, i32>>;
 
 /// The committed groups at one point in time, for reading on another thread.
@@ -170,8 +170,8 @@ impl Groups {
         auto_create: bool,
     ) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         if !self.table.contains_key(name) {
-            let allowed = auto_create || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
-            if !allowed || topic_name::check_group(name).is_err() || self.table.size() >= GROUPS_MAX {
+            let may_create = auto_create || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
+            if !may_create || topic_name::check_group(name).is_err() || self.table.size() >= GROUPS_MAX {
                 return None;
             }
             self.put(now, default_config(name));
@@ -186,9 +186,9 @@ impl Groups {
         if let Some((name, group)) = self.get(name) {
             return Some((Arc::clone(name), Arc::clone(group)));
         }
-        let allowed = auto_create || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
-        let usable = allowed && topic_name::check_group(name).is_ok();
-        usable.then(|| (name.into(), Arc::new(default_config(name))))
+        let may_create = auto_create || name.starts_with(topic_name::SYSTEM_GROUP_PREFIX);
+        let is_usable = may_create && topic_name::check_group(name).is_ok();
+        is_usable.then(|| (name.into(), Arc::new(default_config(name))))
     }
 
     /// Replaces this table with the master's and returns the groups that were removed. An empty table is ignored,
@@ -346,6 +346,7 @@ impl Table for Groups {
 
     fn mark_changed(&mut self, now: Millis) {
         self.versioning.version.next(now, self.versioning.version.state_version);
+        // The file holds only committed changes, so with an undo log it needs saving only once the change is committed.
         self.versioning.changes.record_change_if(!self.versioning.undo_log.is_enabled());
     }
 

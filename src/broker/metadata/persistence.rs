@@ -36,7 +36,7 @@ struct WriteState {
     /// The last write failed, so the file must be written again.
     needs_retry: bool,
     /// Responses that wait for the current write.
-    waiting: Vec<(RequestId, Command)>,
+    waiting_for_current_write: Vec<(RequestId, Command)>,
     /// Responses that wait for the next write.
     waiting_for_next_write: Vec<(RequestId, Command)>,
 }
@@ -78,7 +78,7 @@ impl Persistence {
         if dirty {
             state.waiting_for_next_write.push((request_id, response));
         } else if state.in_progress {
-            state.waiting.push((request_id, response));
+            state.waiting_for_current_write.push((request_id, response));
         } else {
             return Some(response);
         }
@@ -104,7 +104,7 @@ impl Persistence {
     ) {
         let state = self.files.entry(file).or_default();
         state.in_progress = false;
-        let waiting = std::mem::take(&mut state.waiting);
+        let waiting = std::mem::take(&mut state.waiting_for_current_write);
         if let Err(reason) = result {
             tracing::error!(file = file.file_name(), reason, "configuration file not written, will be tried again");
             state.needs_retry = true;
@@ -127,14 +127,15 @@ impl Persistence {
             return self.retry_at;
         }
         let is_idle = |file: ConfigFile| self.files.get(&file).is_none_or(|state| !state.in_progress);
-        let offsets = (offsets_dirty && is_idle(ConfigFile::offsets(&config.store)))
+        let offsets_deadline = (offsets_dirty && is_idle(ConfigFile::offsets(&config.store)))
             .then(|| self.offsets_write_started_at.plus(millis(config.consumer_offset_flush_interval)));
-        let delays = (delays_dirty && is_idle(ConfigFile::DelayOffsets))
+        let delays_deadline = (delays_dirty && is_idle(ConfigFile::DelayOffsets))
             .then(|| self.delays_write_started_at.plus(millis(config.delay_offset_flush_interval)));
-        let is_awaited =
+        let has_waiting_response =
             self.files.values().any(|state| !state.in_progress && !state.waiting_for_next_write.is_empty());
-        let awaited = is_awaited.then_some(Moment(0));
-        [offsets, delays, awaited].into_iter().flatten().min()
+        // `Moment(0)` has always passed, so a write that a response waits for is due at once.
+        let response_deadline = has_waiting_response.then_some(Moment(0));
+        [offsets_deadline, delays_deadline, response_deadline].into_iter().flatten().min()
     }
 
     /// Marks a write of the file as started if one is needed and none is in progress, and returns whether it did.
@@ -146,7 +147,7 @@ impl Persistence {
         }
         state.in_progress = true;
         state.needs_retry = false;
-        state.waiting = std::mem::take(&mut state.waiting_for_next_write);
+        state.waiting_for_current_write = std::mem::take(&mut state.waiting_for_next_write);
         true
     }
 }
@@ -218,12 +219,12 @@ mod tests {
         ] {
             let deadline =
                 |writes: &Persistence| writes.next_deadline(file.holds_offsets(), !file.holds_offsets(), config);
-            let (due, late) = (Moment(millis(interval)), Moment(2 * millis(interval)));
+            let (due, finished_at) = (Moment(millis(interval)), Moment(2 * millis(interval)));
             let mut writes = Persistence::new(Moment(0));
-            for (result, expected) in [(Ok(()), due), (Err("disk full".to_owned()), late.plus(RETRY_MILLIS))] {
+            for (result, expected) in [(Ok(()), due), (Err("disk full".to_owned()), finished_at.plus(RETRY_MILLIS))] {
                 assert!(writes.try_start_write(file, true));
                 assert_eq!(deadline(&writes), None);
-                writes.on_persisted(late, file, result, &mut Vec::<Action>::new());
+                writes.on_persisted(finished_at, file, result, &mut Vec::<Action>::new());
                 assert_eq!(deadline(&writes), Some(expected));
             }
         }

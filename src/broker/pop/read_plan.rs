@@ -1,10 +1,12 @@
 //! Read planning: chooses the polls of a group to serve next, the queues that they read, and the order of those queues.
 //!
-//! A *poll* is a waiting pop, notification or peek request. A *cursor* holds a group's next offset to pop in one queue,
-//! and its *leases*, one per in-flight message. A *backlog* is the messages of one queue that are available to a group.
-//! A connection is *congested* while it has no buffer space for more responses. The ack of an ordered message is
-//! *deferred* while an earlier message is unacknowledged. `cx` holds the parts of the broker that POP borrows for a
-//! call.
+//! - A *poll* is a waiting pop, notification or peek request. It is *overdue* once its deadline has passed.
+//! - A *lease* is a consumer's hold on one in-flight message, and a *checkpoint* groups leases from one pop.
+//! - A *cursor* holds a group's leases and its next offset to pop in one queue.
+//! - A *backlog* is the messages of one queue that are available to a group.
+//! - A connection is *congested* while it has no buffer space for more responses.
+//! - The ack of an ordered message is *deferred* while an earlier message is unacknowledged.
+//! - `cx` holds the parts of the broker that POP borrows for a call.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,8 +45,8 @@ const CONGESTED_OVERTIME_MILLIS: i64 = 2_000;
 /// `popInflightMessageThreshold` applies instead.
 const IN_FLIGHT_MAX: usize = 100_000;
 
-/// Maps the pop count to a pseudo-random percentage: `count * PERCENT_STEP % 100`. The step is coprime with 100, so
-/// every value occurs once in 100 pops.
+/// The multiplier that turns the number of pops served into a pseudo-random number below 100: `pop_count * PERCENT_STEP
+/// % 100`. It is coprime with 100, so every value occurs once in 100 pops.
 const PERCENT_STEP: usize = 61;
 
 /// Returns whether a group has exceeded its limit of in-flight messages in a queue.
@@ -57,6 +59,7 @@ impl PopService {
         self.polls.reads_in_progress < READS_MAX && self.journal.waiting_bytes < WAITING_BYTES_MAX
     }
 
+    /// Starts reads for the groups that were woken, that is, marked as having polls to check again.
     pub fn serve_polls(&mut self, cx: &mut Context<'_>) {
         self.polls.wake_overdue(cx.turn.time.steady);
         while self.may_read()
@@ -156,19 +159,19 @@ impl PopService {
             // After a crash, a retry topic may exist in the commit log but not in the topic table. It is then assumed
             // to have this many queues.
             let default_queue_count = if options.separate_retry_queues { topic.write_queue_nums } else { 1 };
-            let queues =
+            let queue_count =
                 cx.catalogue.topics.get(&name).map_or(default_queue_count, |(_, config)| config.read_queue_nums);
             let mut queue = GroupQueue {
                 topic_group: TopicGroup { topic: name, group: Arc::clone(&topic_group.group) },
                 id: QueueId(0),
             };
-            for id in 0..queues {
+            for id in 0..queue_count {
                 queue.id = QueueId(id);
                 backlogs.extend(self.prepare_backlog(topic_group, &queue, &first_pops, new_queues, cx));
             }
             // In-flight messages are redelivered even if their queue has since been removed.
-            let removed = self.leases.cursors_of(&queue.topic_group).filter(|(other, _)| other.id.0 >= queues);
-            backlogs.extend(removed.filter_map(|(other, cursor)| self.backlog_until(topic_group, other, cursor.next)));
+            let removed_queues = self.leases.cursors_of(&queue.topic_group).filter(|(other, _)| other.id.0 >= queue_count);
+            backlogs.extend(removed_queues.filter_map(|(other, cursor)| self.backlog_until(topic_group, other, cursor.next)));
         }
         for backlog in &mut backlogs {
             backlog.retry_filter = retry::retry_filter_for(cx.catalogue, cx.offsets, &backlog.queue.topic_group);
@@ -212,8 +215,9 @@ impl PopService {
     fn backlog_until(&self, topic_group: &TopicGroup, queue: &GroupQueue, end: QueueOffset) -> Option<QueueBacklog> {
         let (cursor, is_retry) = (self.leases.cursor(queue)?, queue.topic_group.topic != topic_group.topic);
         let visible = cursor.visible().take(BATCH_MAX).filter_map(|offset| self.leases.find(queue, offset));
-        // A message with a deferred ack is redelivered only together with the earlier message that it waits for. Such a
-        // batch includes no new messages.
+        // A message with a deferred ack is redelivered only together with the earlier, unacknowledged message. It is
+        // therefore skipped while the cursor is blocked, that is, while ordered messages are still invisible. A batch
+        // that redelivers it includes no new messages.
         let mut has_deferred_ack = false;
         let redeliveries: Vec<_> = visible
             .filter(|(_, checkpoint, _)| !(checkpoint.is_ack_deferred && cursor.is_blocked()))
@@ -237,11 +241,11 @@ impl PopService {
         let mut timed_out = BTreeSet::new();
         for WaitingPoll { poll, scanned_to, was_congested, .. } in &mut poll_queue.waiting {
             let is_overdue = poll.deadline <= cx.turn.time.steady;
-            let has_capacity = unassigned_messages > 0 && read.plans.len() < POLLS_PER_READ_MAX;
-            if !has_capacity && poll_queue.overdue_count == 0 {
+            let can_add_poll = unassigned_messages > 0 && read.plans.len() < POLLS_PER_READ_MAX;
+            if !can_add_poll && poll_queue.overdue_count == 0 {
                 break;
             }
-            if !has_capacity && !is_overdue {
+            if !can_add_poll && !is_overdue {
                 continue;
             }
             if *was_congested && cx.turn.time.steady.since(poll.deadline) > CONGESTED_OVERTIME_MILLIS {
@@ -271,7 +275,7 @@ impl PopService {
             }
             if backlog_indexes.is_empty() {
                 timed_out.extend(is_overdue.then_some(poll.request_id));
-            } else if has_capacity {
+            } else if can_add_poll {
                 poll_queue.pops_served = poll_queue.pops_served.wrapping_add(1);
                 let order = QueueOrder::new(poll_queue.pops_served, poll, priority_percent, &cx.turn.config.pop);
                 order.arrange(&mut backlog_indexes, &read.backlogs);
@@ -286,15 +290,15 @@ impl PopService {
     }
 }
 
-/// For each queue, the `Poll::from_oldest` setting of the first waiting pop that reads it. That pop decides where a new
-/// group starts in the queue.
+/// Records for each queue whether a group without an offset starts at the oldest message. The first waiting pop that
+/// reads the queue decides this, with its `Poll::from_oldest` setting.
 #[derive(Default)]
 struct FirstPops {
-    /// For the queues of retry topics, which every pop reads.
+    /// The setting for the queues of retry topics. Every pop reads them, so it comes from the very first pop.
     retry_queues: Option<bool>,
-    /// From the pops that ask for one specific queue, unless an earlier pop asks for all queues.
+    /// The settings for the queues that a pop has asked for by id, before any pop asked for all queues.
     named_queues: BTreeMap<QueueId, bool>,
-    /// For the remaining queues, from the first pop that asks for all queues.
+    /// The setting for the remaining queues, from the first pop that asks for all queues.
     other_queues: Option<bool>,
 }
 
@@ -336,21 +340,21 @@ struct QueueOrder {
 
 impl QueueOrder {
     fn new(pop_count: usize, poll: &Poll, priority_percent: usize, options: &config::Pop) -> QueueOrder {
-        let percent = pop_count % 100 * PERCENT_STEP % 100;
-        if !poll.is_ordered && percent < priority_percent {
-            let retries_first = percent < options.priority_retries_first_percent;
+        let random_percent = pop_count % 100 * PERCENT_STEP % 100;
+        if !poll.is_ordered && random_percent < priority_percent {
+            let retries_first = random_percent < options.priority_retries_first_percent;
             // If the priority ascends with the queue id, descending order reads the highest priority first.
             return QueueOrder { rotation: 0, is_descending: options.priority_ascends, retries_first };
         }
-        // `percent` repeats every 100 pops, so the rotation takes one extra step per 100 pops to stay out of phase with
-        // it. Otherwise a queue of the topic might be rotated to the front only in pops that read the retry queues
-        // first, and so never be read first.
+        // Rotate by one extra queue per 100 pops. `random_percent` repeats every 100 pops, so without this a queue
+        // might always reach the front in just those pops that read the retry queues first, and never be read first
+        // itself.
         let rotation = pop_count.wrapping_add(pop_count / 100);
         // Ordered pops read retries first, because retries are older than the topic's unread messages.
         QueueOrder {
             rotation,
             is_descending: false,
-            retries_first: poll.is_ordered || percent < options.retries_first_percent,
+            retries_first: poll.is_ordered || random_percent < options.retries_first_percent,
         }
     }
 

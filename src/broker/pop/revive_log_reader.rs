@@ -2,9 +2,11 @@
 //! replay*). Afterwards it reads the checkpoints and acks that timers deliver to the topic, because Java writes them as
 //! timer messages (`timer_records.rs`). The records rebuild the table of *leases*, one per in-flight message.
 //!
-//! A *cursor* holds a group's next offset to pop in one queue. When an unacknowledged message is copied to the retry
-//! topic, a *revive marker* is appended just before the copy. The marker counts as the original's ack, but only if the
-//! copy was stored too.
+//! `PopService::is_loaded` is true once the initial replay is complete. A *cursor* holds a group's next offset to pop
+//! in one queue.
+//!
+//! When an unacknowledged message is copied to the retry topic, a *revive marker* is appended just before the copy. The
+//! marker counts as the original's ack, but only if the copy was stored too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,13 +51,14 @@ pub(super) struct ReviveLog {
     topic_group: TopicGroup,
     queues: BTreeMap<QueueId, QueueProgress>,
     /// The end of the commit log when the service started. Reading begins once the log is dispatched up to this offset.
-    awaited_dispatch: Option<PhysicalOffset>,
-    /// For each topic, the highest commit log offset at which the initial replay found a popped message. Only the
-    /// oldest message of each checkpoint counts, because a checkpoint's record stores no other commit log offset.
-    newest_popped: BTreeMap<Arc<str>, PhysicalOffset>,
+    awaited_dispatch_offset: Option<PhysicalOffset>,
+    /// For each topic, the highest commit log offset among the checkpoints of the initial replay. A checkpoint's offset
+    /// is that of its oldest message, because its record stores no other commit log offset.
+    newest_popped_offsets: BTreeMap<Arc<str>, PhysicalOffset>,
     is_reading: bool,
     next_read_at: Moment,
-    /// Whether records were read, written or finished since the offsets of the revive topic were last committed.
+    /// Whether records were read, were written or became obsolete since the offsets of the revive topic were last
+    /// committed.
     pub needs_commit: bool,
 }
 
@@ -67,8 +70,8 @@ impl ReviveLog {
             queues: BTreeMap::new(),
             // The commit log of a slave may end in the middle of a record, so a slave waits only for what is already
             // dispatched.
-            awaited_dispatch: Some(if turn.is_slave() { turn.view.dispatched() } else { turn.view.log_range().1 }),
-            newest_popped: BTreeMap::new(),
+            awaited_dispatch_offset: Some(if turn.is_slave() { turn.view.dispatched() } else { turn.view.log_range().1 }),
+            newest_popped_offsets: BTreeMap::new(),
             is_reading: false,
             next_read_at: Moment(0),
             needs_commit: false,
@@ -86,7 +89,7 @@ impl ReviveLog {
 
     /// Returns whether the initial replay found a checkpoint of `topic` whose messages are all stored after `position`.
     pub fn has_replayed_pop_after(&self, topic: &str, position: PhysicalOffset) -> bool {
-        self.newest_popped.get(topic).is_some_and(|newest| *newest > position)
+        self.newest_popped_offsets.get(topic).is_some_and(|newest| *newest > position)
     }
 
     pub fn on_arrival(&mut self, arrival: &Arrival) {
@@ -111,8 +114,8 @@ impl ReviveLog {
 
     /// Returns the read position in the queue with the most unread records.
     fn next_read_position(&self) -> Option<RevivePosition> {
-        let behind = self.queues.iter().filter(|(_, progress)| progress.next < progress.end);
-        behind.max_by_key(|(_, progress)| progress.end - progress.next).map(|(queue, progress)| (*queue, progress.next))
+        let unread_queues = self.queues.iter().filter(|(_, progress)| progress.next < progress.end);
+        unread_queues.max_by_key(|(_, progress)| progress.end - progress.next).map(|(queue, progress)| (*queue, progress.next))
     }
 
     /// Returns whether the revive topic has records that the lease table does not reflect yet.
@@ -121,7 +124,7 @@ impl ReviveLog {
     }
 
     pub fn next_deadline(&self) -> Option<Moment> {
-        (!self.is_reading && self.awaited_dispatch.is_none() && self.next_read_position().is_some())
+        (!self.is_reading && self.awaited_dispatch_offset.is_none() && self.next_read_position().is_some())
             .then_some(self.next_read_at)
     }
 
@@ -187,10 +190,10 @@ impl PopService {
     /// Starts reading the next revive records. The first time that none are left, the initial replay is complete and
     /// `is_loaded` is set.
     pub fn read_revive_log(&mut self, cx: &mut Context<'_>) {
-        if self.revive_log.awaited_dispatch.take_if(|end| cx.turn.view.dispatched() >= *end).is_some() {
+        if self.revive_log.awaited_dispatch_offset.take_if(|end| cx.turn.view.dispatched() >= *end).is_some() {
             self.revive_log.open(cx);
         }
-        if self.revive_log.awaited_dispatch.is_some()
+        if self.revive_log.awaited_dispatch_offset.is_some()
             || self.revive_log.is_reading
             || cx.turn.time.steady < self.revive_log.next_read_at
         {
@@ -223,12 +226,12 @@ impl PopService {
 
     fn apply(&mut self, record: ReviveRecord, timer_origin: Option<TimerOrigin>, cx: &mut Context<'_>) {
         match record {
-            // Java writes neither reset records nor a checkpoint's `next` (the offset at which the group resumes). Any
-            // such record that is read after the initial replay was therefore written since the service started, and
-            // has already been applied.
+            // Only mqcontainer writes reset records, and checkpoints that have `next` (the offset at which the group
+            // resumes). If one is read after the initial replay, this service has written it and has already applied
+            // it.
             ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. }
                 if self.is_loaded && self.can_write => {}
-            // A slave that acts as master cannot write. It too applies resets only during the initial replay.
+            // On a slave that acts as master (`can_write` is false), only resets are skipped after the initial replay.
             ReviveRecord::Reset(_) if self.is_loaded => {}
             ReviveRecord::ReviveMarker(ack) => self.apply(*ack, timer_origin, cx),
             // After an offset reset, the group must not resume at the `next` of an earlier checkpoint, so clear it.
@@ -258,22 +261,24 @@ impl PopService {
         }
     }
 
-    /// Adds a replayed checkpoint to the table. If two checkpoints hold the same message, the later pop wins. Of two
-    /// records of the same checkpoint the later one wins, unless it has no `next`. Such a record is only a duplicate,
-    /// sent through a timer in case a Java broker later uses the store.
+    /// Adds a replayed checkpoint to the lease table. If the table already has a lease on one of its messages, the
+    /// lease with the later pop time wins.
+    ///
+    /// With equal pop times, the replayed checkpoint wins only if it has `next`. Without `next`, it is just the
+    /// duplicate that mqcontainer writes as a timer message, in case a Java broker later takes over the store.
     fn restore(&mut self, mut checkpoint: Checkpoint, next: Option<QueueOffset>, cx: &Context<'_>) {
         let key = &checkpoint.key;
         if self.is_loaded {
             self.init_cursor_from_committed(&key.queue, cx);
         } else {
-            let newest = self.revive_log.newest_popped.entry(Arc::clone(&key.queue.topic_group.topic)).or_default();
+            let newest = self.revive_log.newest_popped_offsets.entry(Arc::clone(&key.queue.topic_group.topic)).or_default();
             *newest = checkpoint.min_physical_offset().max(*newest);
         }
         let cursor = self.leases.cursor_mut(&key.queue);
         cursor.next = cursor.next.max(next.unwrap_or_default());
         checkpoint.leases.retain(|lease| {
-            let existing = self.leases.find(&key.queue, lease.offset).map(|(_, existing, _)| existing.key.pop_time);
-            existing < Some(key.pop_time) || existing == Some(key.pop_time) && next.is_some()
+            let existing_pop_time = self.leases.find(&key.queue, lease.offset).map(|(_, existing, _)| existing.key.pop_time);
+            existing_pop_time < Some(key.pop_time) || existing_pop_time == Some(key.pop_time) && next.is_some()
         });
         for lease in &checkpoint.leases {
             self.leases.release(&key.queue, lease.offset);
@@ -304,14 +309,14 @@ struct ReadReviveBatch {
 }
 
 impl ReadReviveBatch {
-    fn event(
+    fn result_event(
         &self,
         next: QueueOffset,
         records: Vec<(ReviveRecord, Option<TimerOrigin>)>,
         read_error: Option<String>,
     ) -> Event {
-        let found = ScanOutput::ReviveRecords(ReviveBatch { queue: self.from.0, next, records, read_error });
-        Event::PopScanned(PopScanResult { service_id: self.service_id, output: found })
+        let output = ScanOutput::ReviveRecords(ReviveBatch { queue: self.from.0, next, records, read_error });
+        Event::PopScanned(PopScanResult { service_id: self.service_id, output })
     }
 }
 
@@ -327,7 +332,7 @@ impl Scan for ReadReviveBatch {
                 None => read_error = Some(format!("record {} is corrupt or has expired", entry.offset)),
             }
         }
-        let (mut records, mut valid) = (records.into_iter().peekable(), Vec::new());
+        let (mut records, mut valid_records) = (records.into_iter().peekable(), Vec::new());
         while let Some((record, stored)) = records.next() {
             // Drop a revive marker if the next record is the same ack, which makes the marker redundant. Also drop it
             // if the message's copy for the retry topic was not stored.
@@ -337,13 +342,13 @@ impl Scan for ReadReviveBatch {
                 }
                 _ => true,
             };
-            valid.extend(is_valid.then(|| (record, timer_origin(&stored))));
+            valid_records.extend(is_valid.then(|| (record, timer_origin(&stored))));
         }
-        Ok(self.event(scanned.next, valid, read_error))
+        Ok(self.result_event(scanned.next, valid_records, read_error))
     }
 
     fn failure_event(&self, reason: String) -> Event {
-        self.event(self.from.1, Vec::new(), Some(reason))
+        self.result_event(self.from.1, Vec::new(), Some(reason))
     }
 }
 

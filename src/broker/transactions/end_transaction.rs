@@ -1,10 +1,11 @@
 //! Commit, rollback and resume requests for a single transaction (Java: `EndTransactionProcessor`,
 //! `resumeCheckHalfMessage`).
 //!
-//! A transaction is *given up* after too many check-backs; an operator can *resume* its checks. A request is *parked*
-//! (queued for later) while the table of open transactions is still being loaded, or if it repeats a decision that may
-//! not be written yet. Each check-back copies the half message, and a *fingerprint* is a hash that all those copies
-//! share.
+//! A transaction is *given up* after too many check-backs; an operator can *resume* its checks. Each check-back copies
+//! the half message, and a *fingerprint* is a hash that all those copies share.
+//!
+//! A request is *parked* (queued for later) in two cases: the table of open transactions is still being loaded, or the
+//! request repeats an earlier commit or rollback whose record may not be in the commit log yet.
 
 use std::sync::Arc;
 
@@ -69,7 +70,7 @@ pub struct Request {
     pub physical: PhysicalOffset,
     /// The producer's decision, or `None` if an operator wants checks to resume.
     pub end_request: Option<EndRequest>,
-    /// The half messages whose checks the operator may resume under access control: those of one topic, or all.
+    /// The topics in which access control lets the operator resume checks: one topic, or all.
     pub scope: RecordScope,
 }
 
@@ -82,6 +83,8 @@ enum Disposition {
 }
 
 impl Request {
+    /// Returns the state that is needed to finish this request once its record is appended. `closed_half` is the entry
+    /// that the request has removed from the table of open transactions.
     fn pending_write(&self, closed_half: Option<OpenHalf>, write_kind: WriteKind) -> TransactionWrite {
         TransactionWrite {
             request_id: Some(self.request_id),
@@ -105,27 +108,29 @@ impl Transactions {
         resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
-        let open_offset = request.end_request.as_ref().and_then(|end| self.open_half_at(end.offset, request.physical));
+        let open_offset = request.end_request.as_ref().and_then(|end_request| self.open_half_at(end_request.offset, request.physical));
         let cached = open_offset.and_then(|offset| self.table.take_cached(offset));
-        if let (Some(end), Some(half)) = (&request.end_request, cached) {
-            validate_end(turn, end, &half)?;
-            self.end_transaction(turn, (&request, end), *half, (open_offset, None), resolve_queue, effects)?;
+        if let (Some(end_request), Some(half)) = (&request.end_request, cached) {
+            validate_end(turn, end_request, &half)?;
+            self.end_transaction(turn, (&request, end_request), *half, (open_offset, None), resolve_queue, effects)?;
         } else {
             effects.push(self.read_requested_half(request));
         }
         Ok(())
     }
 
+    /// Returns `offset` if an open half message has this queue offset and the commit log offset `physical`.
     fn open_half_at(&self, offset: QueueOffset, physical: PhysicalOffset) -> Option<QueueOffset> {
         self.table.get(offset).filter(|half| half.physical == physical).map(|half| half.offset)
     }
 
     fn read_requested_half(&self, request: Request) -> TransactionEffect {
-        let open_half = request.end_request.as_ref().and_then(|end| self.table.get(end.offset));
+        let open_half = request.end_request.as_ref().and_then(|end_request| self.table.get(end_request.offset));
         let lookup = HalfLookup {
             physical: request.physical,
-            // Look up whether the transaction has already ended, unless it is certainly open. A copy that is inherited
-            // (stored before this broker became the master) may have been made after the commit.
+            // Look up whether the transaction has already ended, unless it is certainly open. An entry in the table
+            // does not prove that if it is an inherited copy (stored before this broker became the master), because the
+            // previous master may have written the copy after the transaction was committed.
             needs_outcome: open_half.is_none_or(|half| half.is_inherited && half.is_copy),
         };
         self.read_effect(ReadTarget::RequestedHalf(Box::new(request), lookup))
@@ -205,8 +210,8 @@ impl Transactions {
             self.open_half_at(offset, request.physical).or_else(|| Some(self.table.open_copy_of(fingerprint)?.offset));
         // Outcomes are ordered `Unknown < GivenUp < RolledBack < Committed`, so `max` prefers a decision.
         let outcome = match (open_offset, half_offset) {
-            // A commit found in the key index overrides the table of open transactions. A Java broker may have copied
-            // the half message after its commit, so that the transaction only appears open.
+            // A commit that was found in the store's key index overrides the table of open transactions. A Java broker
+            // may have copied the half message after its commit, so that the transaction only appears open.
             (Some(_), _) if outcome == TransactionOutcome::Committed => outcome,
             (Some(_), _) => TransactionOutcome::Unknown,
             (None, Some(_)) => outcome.max(self.recently_ended.outcome(half_offset, fingerprint)),
@@ -216,7 +221,7 @@ impl Transactions {
         };
         let is_undecided =
             outcome == TransactionOutcome::GivenUp || outcome == TransactionOutcome::Unknown && open_offset.is_some();
-        let Some(end) = &request.end_request else {
+        let Some(end_request) = &request.end_request else {
             // This is a resume request: store a new copy of the half message, with its check count reset to 0.
             if !is_undecided {
                 return Err(already_ended_error(outcome));
@@ -229,16 +234,16 @@ impl Transactions {
             self.write(turn, Some(copy), request.pending_write(closed_half, write_kind), effects);
             return Ok(Disposition::Appending);
         };
-        if half_offset != Some(end.offset) {
+        if half_offset != Some(end_request.offset) {
             return Err(invalid_request("The transaction state table offset wrong"));
         }
         let half = PendingMessage::from_half(turn, message);
-        validate_end(turn, end, &half)?;
+        validate_end(turn, end_request, &half)?;
         if is_undecided {
-            self.end_transaction(turn, (request, end), half, (open_offset, Some(fingerprint)), resolve_queue, effects)?;
+            self.end_transaction(turn, (request, end_request), half, (open_offset, Some(fingerprint)), resolve_queue, effects)?;
             return Ok(Disposition::Appending);
         }
-        let is_same_decision = (end.decision == Decision::Commit) == (outcome == TransactionOutcome::Committed);
+        let is_same_decision = (end_request.decision == Decision::Commit) == (outcome == TransactionOutcome::Committed);
         if is_same_decision { Ok(Disposition::Duplicate) } else { Err(already_ended_error(outcome)) }
     }
 
@@ -247,27 +252,24 @@ impl Transactions {
     fn end_transaction(
         &mut self,
         turn: &Turn,
-        (request, end): (&Request, &EndRequest),
+        (request, end_request): (&Request, &EndRequest),
         mut half: PendingMessage,
         (open_offset, fingerprint): (Option<QueueOffset>, Option<Fingerprint>),
         resolve_queue: ResolveDestination<'_>,
         effects: &mut dyn Effects<TransactionEffect>,
     ) -> Result<(), Error> {
-        if end.decision == Decision::Commit {
+        if end_request.decision == Decision::Commit {
             let message = &mut half.message;
             message.queue = resolve_queue(&message.topic, message.queue, request.physical)?.ok_or(TOPIC_DELETED)?;
         }
         let closed_half = open_offset.and_then(|offset| self.table.remove(offset));
-        let (topic, ended) = (Arc::clone(&half.message.topic), |outcome| EndedTransaction {
-            half_offset: end.offset,
-            fingerprint,
-            outcome,
-        });
-        let (message, write_kind) = match end.decision {
-            Decision::Rollback => (None, WriteKind::Rollback { topic, ended: ended(TransactionOutcome::RolledBack) }),
+        let topic = Arc::clone(&half.message.topic);
+        let ended_with = |outcome| EndedTransaction { half_offset: end_request.offset, fingerprint, outcome };
+        let (message, write_kind) = match end_request.decision {
+            Decision::Rollback => (None, WriteKind::Rollback { topic, ended: ended_with(TransactionOutcome::RolledBack) }),
             Decision::Commit => {
                 let write_kind =
-                    WriteKind::Commit { topic, born: half.message.born, ended: ended(TransactionOutcome::Committed) };
+                    WriteKind::Commit { topic, born: half.message.born, ended: ended_with(TransactionOutcome::Committed) };
                 (Some(half.into_committed(request.physical)), write_kind)
             }
         };
@@ -277,21 +279,21 @@ impl Transactions {
 }
 
 /// Checks that an end request matches the half message and is not too late.
-fn validate_end(turn: &Turn, end: &EndRequest, half: &PendingMessage) -> Result<(), Error> {
-    if half.group != end.group {
+fn validate_end(turn: &Turn, end_request: &EndRequest, half: &PendingMessage) -> Result<(), Error> {
+    if half.group != end_request.group {
         return Err(invalid_request("The producer group wrong"));
     }
-    if end.requires_matching_id && !end.ids.contains(&half.id) {
+    if end_request.requires_matching_id && !end_request.ids.contains(&half.id) {
         return Err(invalid_request("The transaction id wrong"));
     }
     // Compare the ids too, because after a crash or failover has truncated the commit log, another transaction may
     // reuse the same offsets. The check is skipped if the producer sent no `transactionId` (`ids[0]`).
-    if !end.ids.contains(&half.id) && !end.ids[0].is_empty() {
+    if !end_request.ids.contains(&half.id) && !end_request.ids[0].is_empty() {
         return Err(invalid_request(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
     }
     let has_expired =
         |immunity: i64| turn.time.wall.since(half.message.born) > immunity.max(turn.config.transactions.timeout_millis);
-    if !end.is_check_response && half.immunity_millis.is_some_and(has_expired) {
+    if !end_request.is_check_response && half.immunity_millis.is_some_and(has_expired) {
         return Err(Error::TransactionClosed {
             why: "its check immunity time has expired, so only the response to a check-back can end it",
         });

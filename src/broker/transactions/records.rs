@@ -36,8 +36,8 @@ const CHECK_COUNT_BYTES_MAX: usize = key::TRANSACTION_CHECK_TIMES.len() + 12;
 /// The maximum size of one half message offset in an op record.
 const OP_ENTRY_BYTES_MAX: usize = 20;
 
-/// A hash that all copies of a half message and the committed message share. It is needed because Java's copies do not
-/// refer to their original.
+/// A hash that identifies a transaction: its half message, all copies of that, and the committed message share it. It
+/// is needed because the copies that a Java broker writes do not refer to their original.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Fingerprint(u64);
 
@@ -103,6 +103,7 @@ pub(super) struct PendingMessage {
     /// The message, addressed to its real topic and queue.
     pub(super) message: NewMessage,
     pub(super) group: ShortText,
+    /// The transaction id, which is the message's `UNIQ_KEY`.
     pub(super) id: ShortText,
     pub(super) immunity_millis: Option<i64>,
 }
@@ -122,7 +123,8 @@ impl PendingMessage {
     /// Returns the committed message for consumers. `half_position` is the commit log offset of the half message.
     pub(super) fn into_committed(self, half_position: PhysicalOffset) -> NewMessage {
         let sys_flag = sys_flag::with_transaction(self.message.sys_flag, sys_flag::TRANSACTION_COMMIT);
-        // TRAN_MSG stays, as in Java's record: clients derive the transaction id and the message type from it.
+        // As in Java, the committed message keeps the property `TRAN_MSG`, because clients need it to derive the
+        // transaction id and the message type.
         NewMessage { sys_flag, prepared_transaction_offset: half_position, ..self.message }
     }
 }
@@ -189,17 +191,17 @@ impl RecordBuilder {
         Ok(Box::new(PendingMessage { message, group, id, immunity_millis }))
     }
 
-    /// Builds a copy of a half message with its check count set to `checks`.
-    pub(super) fn copy_half(&self, turn: &Turn, half: NewMessage, checks: i32) -> NewMessage {
+    /// Builds a copy of a half message with its check count set to `check_count`.
+    pub(super) fn copy_half(&self, turn: &Turn, half: NewMessage, check_count: i32) -> NewMessage {
         let properties =
-            edit_properties(&half.properties, &COPY_KEYS, &[(key::TRANSACTION_CHECK_TIMES, &checks.to_string())]);
+            edit_properties(&half.properties, &COPY_KEYS, &[(key::TRANSACTION_CHECK_TIMES, &check_count.to_string())]);
         NewMessage { topic: Arc::clone(&self.half_topic), store_host: turn.store_host(), properties, ..half }
     }
 
     /// Builds an op record that marks these half messages as finished.
-    pub(super) fn op_record(&self, turn: &Turn, halves: &[QueueOffset]) -> NewMessage {
-        let mut body = String::with_capacity(halves.len() * OP_ENTRY_BYTES_MAX);
-        for offset in halves {
+    pub(super) fn op_record(&self, turn: &Turn, half_offsets: &[QueueOffset]) -> NewMessage {
+        let mut body = String::with_capacity(half_offsets.len() * OP_ENTRY_BYTES_MAX);
+        for offset in half_offsets {
             body.extend([itoa::Buffer::new().format(offset.0), ","]);
         }
         NewMessage {
@@ -212,13 +214,14 @@ impl RecordBuilder {
             store_host: turn.store_host(),
             reconsume_times: 0,
             prepared_transaction_offset: PhysicalOffset(0),
+            // The tag `d` is Java's `TransactionalMessageUtil.REMOVE_TAG`.
             properties: Bytes::from_static(b"TAGS\x01d\x02"),
             body: body.into(),
         }
     }
 }
 
-/// Adds the index key that identifies an op record as the rollback of a transaction.
+/// Adds the message key by which a later request can find, in the key index, that the transaction was rolled back.
 pub(super) fn with_rollback_key(op_record: NewMessage, fingerprint: Fingerprint) -> NewMessage {
     NewMessage {
         properties: append_properties(&op_record.properties, &[(key::KEYS, &fingerprint.rollback_key())]),
@@ -232,7 +235,7 @@ pub(super) fn parse_op_offsets(op_record: &[u8]) -> impl Iterator<Item = QueueOf
     list.split(',').filter_map(|offset| offset.parse().ok().map(QueueOffset))
 }
 
-/// Moves a half message to the topic of given-up transactions, which are no longer checked.
+/// Returns the half message readdressed to the topic of given-up transactions, which are no longer checked.
 pub(super) fn to_given_up(turn: &Turn, half: NewMessage) -> NewMessage {
     NewMessage { topic: topic_name::TRANSACTION_CHECK_MAX_TIME.into(), store_host: turn.store_host(), ..half }
 }
@@ -274,11 +277,11 @@ pub(super) fn property<'m>(message: &'m NewMessage, name: &str) -> &'m str {
 fn edit_properties(original: &[u8], removed: &[&str], set: &[(&str, &str)]) -> Bytes {
     let is_dropped =
         |name: &[u8]| removed.iter().chain(set.iter().map(|(name, _)| name)).any(|dropped| dropped.as_bytes() == name);
-    let mut kept = Vec::with_capacity(original.len());
+    let mut remaining_properties = Vec::with_capacity(original.len());
     properties::pairs(original)
         .filter(|(name, _)| !is_dropped(name))
-        .for_each(|(name, value)| push_pair(&mut kept, name, value));
-    append_properties(&kept, set)
+        .for_each(|(name, value)| push_pair(&mut remaining_properties, name, value));
+    append_properties(&remaining_properties, set)
 }
 
 /// Appends properties to `original`, which must be empty or end with a separator.

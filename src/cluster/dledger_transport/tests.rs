@@ -208,13 +208,13 @@ async fn replacement_process_reports_its_predecessor_as_stopped() {
     one.tasks.ended().await;
     let restarted = Container::new();
     let socket = crate::remoting::bind(address, 16).unwrap().into_socket();
-    let next = restarted.join("g", 1, &peers, socket).await;
+    let restarted_one = restarted.join("g", 1, &peers, socket).await;
     right.kill().await;
-    next.send_until_received(&zero, 5).await;
+    restarted_one.send_until_received(&zero, 5).await;
     let received = zero.received();
-    let gone = received.iter().position(|line| line == "n1 gone").expect("a stop notification");
-    let first = received.iter().position(|line| line == "n1 5").expect("a message from the new incarnation");
-    assert!(gone < first, "{received:?}");
+    let stop_index = received.iter().position(|line| line == "n1 gone").expect("a stop notification");
+    let message_index = received.iter().position(|line| line == "n1 5").expect("a message from the new incarnation");
+    assert!(stop_index < message_index, "{received:?}");
 }
 
 #[tokio::test]
@@ -222,17 +222,17 @@ async fn member_port_also_accepts_replication_connections() {
     let container = Container::new();
     let (peers, mut listeners) = bind_group(2).await;
     let mut zero = container.join("g", 0, &peers, listeners.remove(0)).await;
-    let check = async |zero: &mut TestMember, first: &[u8]| {
+    let assert_handed_off = async |zero: &mut TestMember, first_bytes: &[u8]| {
         let mut client = TcpStream::connect(&peers[0].address).await.unwrap();
-        client.write_all(first).await.unwrap();
+        client.write_all(first_bytes).await.unwrap();
         let mut stream = zero.handoff_receiver.recv().await.expect("the connection is handed off to replication");
-        let mut read = vec![0; first.len()];
+        let mut read = vec![0; first_bytes.len()];
         stream.read_exact(&mut read).await.unwrap();
-        assert_eq!(read, first, "the listener consumed no bytes");
+        assert_eq!(read, first_bytes, "the listener consumed no bytes");
     };
     let replication_greeting = crate::protocol::ha::GREETING.to_be_bytes();
-    check(&mut zero, &replication_greeting).await;
-    check(&mut zero, &[0, 0, 0, 0, 0, 0, 0, 9]).await;
+    assert_handed_off(&mut zero, &replication_greeting).await;
+    assert_handed_off(&mut zero, &[0, 0, 0, 0, 0, 0, 0, 9]).await;
     // The connection is also handed off if its first bytes arrive one at a time.
     let mut client = TcpStream::connect(&peers[0].address).await.unwrap();
     for byte in replication_greeting {

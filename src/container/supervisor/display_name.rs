@@ -26,11 +26,13 @@ pub(crate) fn dledger_member_id(broker: &config::Broker) -> Option<MemberId> {
     broker.dledger.as_ref().map(|dledger| MemberId(dledger.me))
 }
 
-/// Finds the broker that a removal request refers to. A broker matches by the id in its identity. If it is the only
-/// member of its DLedger group in this container, it also matches by the id that clients see. With several local
-/// members that id is not accepted, because it changes with every election. In Controller mode, the configured id may
-/// be negative, and Java's `mqadmin` refuses to send such an id. A replica whose configured id is 0 or less therefore
-/// also matches by the id that the Controller has assigned.
+/// Finds the broker that a removal request refers to. The requested id is compared with these ids, in this order:
+///
+/// 1. The id in the broker's configured identity.
+/// 2. In Controller mode, the id that the Controller has assigned, if the configured id is 0 or less. This is needed
+///    because Java's `mqadmin` refuses to send a negative id.
+/// 3. In DLedger mode, the id that clients see, if this container hosts only one member of the group. With several
+///    local members, an election could change which of them has that id.
 ///
 /// # Errors
 /// Returns an error if no broker in this container matches.

@@ -27,10 +27,10 @@ use crate::env::{DeviceId, Disk, Volume};
 
 /// Minimum number of waiting fsyncs to combine. Below this number, they run individually on parallel threads. That is
 /// as fast as a `syncfs` and does not wait for the dirty pages of unrelated files.
-const GROUP_SYNC_MIN: usize = 3;
+const SYNCFS_REQUESTS_MIN: usize = 3;
 
-/// Called when an fsync request is served. `true` means that a `syncfs` has already made everything durable that was
-/// written before the request was submitted. With `false`, the callback must fsync its file.
+/// Called when an fsync request is served. If the argument is `true`, a `syncfs` has already flushed all data that was
+/// written before the request was submitted. If it is `false`, the callback must fsync its file.
 pub type SyncCallback = Box<dyn FnOnce(bool) + Send>;
 
 /// The devices in use, and the number of syncs on all of them.
@@ -50,7 +50,7 @@ impl Devices {
             return Ok(device);
         }
         let volume = disk.volume(path)?;
-        let queue = Mutex::new(SyncQueue { can_group_sync: volume.can_replace_file_syncs(), ..SyncQueue::default() });
+        let queue = Mutex::new(SyncQueue { may_start_syncfs: volume.can_replace_file_syncs(), ..SyncQueue::default() });
         let device = Arc::new(Device { id, volume, sync_count: Arc::clone(&self.sync_count), queue });
         by_id.retain(|_, device| device.strong_count() > 0);
         by_id.insert(id, Arc::downgrade(&device));
@@ -78,19 +78,20 @@ struct SyncQueue {
     waiting: BTreeMap<u64, SyncCallback>,
     last_id: u64,
     /// Whether a `syncfs` may start: the file system supports it, none is running and none has failed.
-    can_group_sync: bool,
+    may_start_syncfs: bool,
 }
 
 impl SyncQueue {
-    /// Removes and returns request `id`, and all other waiting requests if one `syncfs` can serve them. In that case,
-    /// no other `syncfs` may start until this one has succeeded. Returns an empty list if an earlier `syncfs` has
-    /// served request `id`.
+    /// Removes request `id` and returns its callback, or an empty list if an earlier `syncfs` has served it.
+    ///
+    /// If a `syncfs` may start and enough requests are waiting, removes and returns all of them. The caller must then
+    /// run the `syncfs`, and no other may start until it has succeeded.
     fn take(&mut self, id: u64) -> Vec<SyncCallback> {
         let Some(callback) = self.waiting.remove(&id) else { return Vec::new() };
-        if !self.can_group_sync || self.waiting.len() + 1 < GROUP_SYNC_MIN {
+        if !self.may_start_syncfs || self.waiting.len() + 1 < SYNCFS_REQUESTS_MIN {
             return vec![callback];
         }
-        self.can_group_sync = false;
+        self.may_start_syncfs = false;
         std::iter::once(callback).chain(std::mem::take(&mut self.waiting).into_values()).collect()
     }
 }
@@ -110,20 +111,20 @@ impl Device {
     fn run_sync(&self, id: u64) {
         let callbacks = self.queue().take(id);
         self.sync_count.fetch_add(u64::from(!callbacks.is_empty()), Ordering::Relaxed);
-        let mut durable = false;
+        let mut is_durable = false;
         if callbacks.len() > 1 {
-            durable = self
+            is_durable = self
                 .volume
                 .sync()
                 .inspect_err(
                     |error| tracing::warn!(%error, "syncfs failed; files on this device will be fsynced individually"),
                 )
                 .is_ok();
-            self.queue().can_group_sync = durable;
+            self.queue().may_start_syncfs = is_durable;
         }
         // A panic in one callback must not keep the other brokers' callbacks from running.
         let panics =
-            callbacks.into_iter().filter_map(|callback| catch_unwind(AssertUnwindSafe(|| callback(durable))).err());
+            callbacks.into_iter().filter_map(|callback| catch_unwind(AssertUnwindSafe(|| callback(is_durable))).err());
         if let Some(panic) = panics.collect::<Vec<_>>().pop() {
             resume_unwind(panic);
         }
@@ -167,7 +168,7 @@ mod tests {
 
     fn device() -> (Arc<CountingVolume>, Arc<Device>) {
         let volume = Arc::new(CountingVolume::default());
-        let queue = Mutex::new(SyncQueue { can_group_sync: true, ..SyncQueue::default() });
+        let queue = Mutex::new(SyncQueue { may_start_syncfs: true, ..SyncQueue::default() });
         (Arc::clone(&volume), Arc::new(Device { id: DeviceId(1), volume, sync_count: Arc::default(), queue }))
     }
 

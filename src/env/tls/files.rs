@@ -74,8 +74,8 @@ impl ChangeDetector {
 }
 
 impl TlsFiles {
-    /// Reads the files and calls `apply`, which each reload calls again. `identity` names this side's certificate and
-    /// key, and `trusted` is the file of trusted issuers.
+    /// Reads the files and passes their contents to `apply`, now and at each reload. `identity` names the server's or
+    /// client's own certificate and key, and `trusted` is the file of trusted issuers.
     pub(super) fn load(
         (identity, trusted): (Option<&TlsIdentity>, Option<&PathBuf>),
         disk: &dyn Disk,
@@ -118,7 +118,7 @@ impl TlsFiles {
             loop {
                 tokio::time::sleep(if is_changing { interval.min(SETTLE_TIME) } else { interval }).await;
                 let (files, disk) = (Arc::clone(&files), Arc::clone(&disk));
-                // If the pool is full, the next interval checks again.
+                // If the I/O pool is full, this check is skipped and the next one follows as usual.
                 is_changing = pool.run(move || files.reload(&*disk)).await.unwrap_or(is_changing);
             }
         };
@@ -169,6 +169,7 @@ mod tests {
     fn a_change_is_loaded_once_and_only_after_it_has_settled() {
         let contents = |text: &str| Ok(Contents([("chain".into(), text.into())].into()));
         let mut change_detector = ChangeDetector { previous: contents("old"), is_load_attempted: true };
+        // The file is rewritten in two steps: first the leaf certificate, then its issuer.
         let reads = ["old", "leaf", "leaf and issuer", "leaf and issuer", "leaf and issuer"];
         assert_eq!(reads.map(|text| change_detector.observe(&contents(text))), [false, false, false, true, false]);
     }

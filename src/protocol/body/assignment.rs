@@ -66,8 +66,8 @@ pub struct SetMessageRequestMode {
     pub consumer_group: String,
     /// Whether the group pulls or pops the topic.
     pub mode: MessageRequestMode,
-    /// In POP mode, a client also pops the queues of this many clients that follow it in the list of client ids. With 0
-    /// or less, every client pops all queues.
+    /// In POP mode, each client pops its own queues and those of the next N clients in the list of client ids, where N
+    /// is this value. With 0 or less, every client pops all queues.
     pub pop_share_queue_num: i32,
     /// Topic.
     pub topic: String,

@@ -76,11 +76,11 @@ pub fn remove(properties: &mut String, name: &str) {
     if get(properties, name).is_none() {
         return;
     }
-    let kept: Vec<&str> = properties
+    let other_pairs: Vec<&str> = properties
         .split_inclusive('\u{2}')
         .filter(|pair| pair.split_once('\u{1}').is_none_or(|(key, _)| key != name))
         .collect();
-    *properties = kept.concat();
+    *properties = other_pairs.concat();
 }
 
 /// Sets `name` to `value` by removing any old pair and appending a new one. Neither may contain a separator byte, which

@@ -25,9 +25,9 @@ pub enum Message {
         term: Term,
         /// The term for which the pre-vote was requested.
         ///
-        /// This field also marks a conditional grant. A member that may have lost acknowledged data cannot compare logs
-        /// reliably, so its grant counts only if all other voters grant too. It sends such a grant as a `PreVoteAnswer`
-        /// even for a real vote, and sets this field:
+        /// Two special values instead mark a conditional grant, which the candidate counts only if all other voters
+        /// grant too. A member grants conditionally if it may have lost acknowledged data, because it then cannot
+        /// compare logs reliably. It sends such a grant as a `PreVoteAnswer` even for a real vote, and sets this field:
         ///
         /// - to 0, if it responds to a pre-vote;
         /// - to its own term ([`Message::PreVoteAnswer::term`]), if it responds to a real vote.
@@ -37,8 +37,8 @@ pub enum Message {
         /// Whether the responder would grant its vote.
         granted: bool,
         /// The membership known to the responder. A candidate with an older membership learns the newer one from it.
-        /// Without that, a member with the longer log and one with the newer membership could reject each other
-        /// forever.
+        /// Otherwise, if one member had the longer log and another the newer membership, each could refuse to vote for
+        /// the other forever.
         membership: Membership,
     },
     /// Raft's RequestVote.

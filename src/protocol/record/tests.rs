@@ -30,7 +30,7 @@ fn encoded(record: &NewRecord<'_>) -> BytesMut {
 
 /// Checks that `record` is unchanged by encoding and parsing, with both the full parser (`RecordView`) and the minimal
 /// one (`RecordFrame`).
-fn check(record: &NewRecord<'_>) {
+fn assert_round_trip(record: &NewRecord<'_>) {
     let bytes = encoded(record);
     let view = RecordView::parse(&bytes, BodyCrc::Check).unwrap();
     let read = NewRecord { sys_flag: view.sys_flag & !(BORN_HOST_V6 | STORE_HOST_V6), ..view.to_new() };
@@ -50,14 +50,14 @@ fn check(record: &NewRecord<'_>) {
 #[test]
 fn records_of_every_shape_round_trip() {
     let v6: SocketAddr = "[::1]:1".parse().unwrap();
-    check(&sample());
-    check(&NewRecord { born_host: v6, ..sample() });
-    check(&NewRecord { store_host: v6, ..sample() });
-    check(&NewRecord { born_host: v6, store_host: v6, ..sample() });
-    check(&NewRecord { body: b"", properties: b"", ..sample() });
-    check(&NewRecord { topic: &"t".repeat(127), ..sample() });
-    check(&NewRecord { topic: &"t".repeat(128), ..sample() });
-    check(&NewRecord { topic: &"t".repeat(255), ..sample() });
+    assert_round_trip(&sample());
+    assert_round_trip(&NewRecord { born_host: v6, ..sample() });
+    assert_round_trip(&NewRecord { store_host: v6, ..sample() });
+    assert_round_trip(&NewRecord { born_host: v6, store_host: v6, ..sample() });
+    assert_round_trip(&NewRecord { body: b"", properties: b"", ..sample() });
+    assert_round_trip(&NewRecord { topic: &"t".repeat(127), ..sample() });
+    assert_round_trip(&NewRecord { topic: &"t".repeat(128), ..sample() });
+    assert_round_trip(&NewRecord { topic: &"t".repeat(255), ..sample() });
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn the_layout_matches_java() {
     assert_eq!(view.message_id(), "7F00000100002A9F00000000000003E8");
 }
 
-fn check_error(bytes: &[u8], expected: RecordError) {
+fn assert_parse_error(bytes: &[u8], expected: RecordError) {
     assert_eq!(RecordView::parse(bytes, BodyCrc::Check), Err(expected));
 }
 
@@ -90,20 +90,20 @@ fn malformed_records_give_specific_errors() {
         bad
     };
     let mismatch = |stated, needed| RecordError::LengthMismatch { stated, needed };
-    check_error(&[], RecordError::NeedMore { needed: 8, available: 0 });
-    check_error(&good[..119], RecordError::NeedMore { needed: 120, available: 119 });
-    check_error(&blank(123), RecordError::Blank { remaining: 123 });
-    check_error(&[0; 100], RecordError::BadMagic { magic: 0 });
-    check_error(&corrupted(0, &[0xFF; 4]), mismatch(-1, 91));
-    check_error(&corrupted(0, &[0, 0, 0, 119]), mismatch(119, 120));
-    check_error(&corrupted(84, &[0x7F, 0xFF, 0xFF, 0xFF]), mismatch(120, 88 + i64::from(i32::MAX)));
-    check_error(&corrupted(84, &[0xFF; 4]), mismatch(120, 87));
-    check_error(&corrupted(93, &[0xFF]), mismatch(120, 94 + 255));
-    check_error(&corrupted(100, &[0, 17]), mismatch(120, 119));
-    check_error(&corrupted(52, &[0, 1, 0, 0]), RecordError::Malformed { field: "born host" });
-    check_error(&corrupted(94, &[0xFF]), RecordError::Malformed { field: "topic" });
+    assert_parse_error(&[], RecordError::NeedMore { needed: 8, available: 0 });
+    assert_parse_error(&good[..119], RecordError::NeedMore { needed: 120, available: 119 });
+    assert_parse_error(&blank(123), RecordError::Blank { remaining: 123 });
+    assert_parse_error(&[0; 100], RecordError::BadMagic { magic: 0 });
+    assert_parse_error(&corrupted(0, &[0xFF; 4]), mismatch(-1, 91));
+    assert_parse_error(&corrupted(0, &[0, 0, 0, 119]), mismatch(119, 120));
+    assert_parse_error(&corrupted(84, &[0x7F, 0xFF, 0xFF, 0xFF]), mismatch(120, 88 + i64::from(i32::MAX)));
+    assert_parse_error(&corrupted(84, &[0xFF; 4]), mismatch(120, 87));
+    assert_parse_error(&corrupted(93, &[0xFF]), mismatch(120, 94 + 255));
+    assert_parse_error(&corrupted(100, &[0, 17]), mismatch(120, 119));
+    assert_parse_error(&corrupted(52, &[0, 1, 0, 0]), RecordError::Malformed { field: "born host" });
+    assert_parse_error(&corrupted(94, &[0xFF]), RecordError::Malformed { field: "topic" });
     let (stored, computed) = (body_crc(b"hello"), body_crc(b"hellO"));
-    check_error(&corrupted(92, b"O"), RecordError::BadCrc { stored, computed });
+    assert_parse_error(&corrupted(92, b"O"), RecordError::BadCrc { stored, computed });
     assert!(RecordView::parse(&corrupted(92, b"O"), BodyCrc::Trust).is_ok());
 }
 
@@ -135,8 +135,8 @@ fn consecutive_records_are_iterated() {
     bytes.unsplit(encoded(&NewRecord { body: b"second", ..sample() }));
     let bodies: Vec<_> = records(&bytes, BodyCrc::Check).map(|record| record.map(|view| view.body)).collect();
     assert_eq!(bodies, [Ok(&b"hello"[..]), Ok(b"second")]);
-    let count = records(&bytes[..bytes.len() - 1], BodyCrc::Check).filter(Result::is_err).count();
-    assert_eq!(count, 1);
+    let error_count = records(&bytes[..bytes.len() - 1], BodyCrc::Check).filter(Result::is_err).count();
+    assert_eq!(error_count, 1);
 }
 
 proptest! {
@@ -144,19 +144,19 @@ proptest! {
     #[test]
     fn every_record_round_trips(
         (topic, queue_id, flag, sys_flag) in ("[a-z%_]{0,200}", any::<i32>(), any::<i32>(), any::<i32>()),
-        (born_host, store_host, times) in (any::<SocketAddr>(), any::<SocketAddr>(), any::<i32>()),
+        (born_host, store_host, reconsume_times) in (any::<SocketAddr>(), any::<SocketAddr>(), any::<i32>()),
         (body, properties) in (any::<Vec<u8>>(), any::<Vec<u8>>()),
     ) {
         // A record does not store the scope id or flow label of an IPv6 address.
-        let plain = |host: SocketAddr| SocketAddr::new(host.ip(), host.port());
-        check(&NewRecord {
+        let ip_and_port_only = |host: SocketAddr| SocketAddr::new(host.ip(), host.port());
+        assert_round_trip(&NewRecord {
             topic: &topic,
             queue_id: QueueId(queue_id),
             flag,
             sys_flag: sys_flag & !(BORN_HOST_V6 | STORE_HOST_V6),
-            born_host: plain(born_host),
-            store_host: plain(store_host),
-            reconsume_times: times,
+            born_host: ip_and_port_only(born_host),
+            store_host: ip_and_port_only(store_host),
+            reconsume_times,
             body: &body,
             properties: &properties,
             ..sample()

@@ -19,14 +19,15 @@ const FORWARDED_ADDRESS: &[u8] = b"rpc-remote-address";
 
 /// The maximum number of streams whose extracted headers are queued. The headers of further streams are left for `h2`
 /// to decode.
-const PENDING_MAX: usize = 64;
+const PENDING_STREAMS_MAX: usize = 64;
 
 /// The header values of one call. If a header occurs twice, the first value is used.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct CallMetadata {
     /// How long the client waits for the call to complete.
     pub timeout: Option<Duration>,
-    /// The client id. It is copied, because a long-lived stream would otherwise keep the whole receive buffer alive.
+    /// The client id. It is a copy, because a slice of the receive buffer would keep that whole buffer allocated for as
+    /// long as the stream lasts.
     pub client_id: Option<Box<str>>,
     /// The client's language, as a code of the remoting protocol.
     pub language: Option<u8>,
@@ -85,7 +86,7 @@ impl PendingMetadata {
     pub(super) fn begin(&mut self, stream: u32) -> Option<&mut CallMetadata> {
         let is_new = stream > self.highest_stream_id;
         self.highest_stream_id = self.highest_stream_id.max(stream);
-        if !is_new || self.waiting.len() == PENDING_MAX {
+        if !is_new || self.waiting.len() == PENDING_STREAMS_MAX {
             return None;
         }
         self.waiting.push_back((stream, CallMetadata::default()));

@@ -1,5 +1,5 @@
-//! The queue of outgoing commands for a telemetry stream. It is not a channel because an empty channel takes 1 KiB, and
-//! nearly all of these queues stay empty.
+//! The queue of outgoing commands for a gRPC client's telemetry stream. Each command is one encoded frame. The queue is
+//! not a channel because an empty channel takes 1 KiB, and nearly all of these queues stay empty.
 //!
 //! A `Session` is the Proxy's state for one gRPC client. Queued frames are charged to the connection's `Account`, its
 //! part of the Proxy's memory budget.

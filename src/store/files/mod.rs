@@ -1,5 +1,5 @@
-//! The store's files and directories: their names (`layout`), the cache of open files (`open_files`) and the marker
-//! that ties a directory to one broker (`owner`). Java has the names in `StorePathConfigHelper`.
+//! The store's files and directories: their names (`layout`; Java: `StorePathConfigHelper`), the cache of open files
+//! (`open_files`) and the ownership marker, a file that ties a directory to one broker (`owner`).
 //!
 //! Invariants:
 //!

@@ -28,7 +28,8 @@ impl View {
     ) -> Result<QueueOffset, ReadError> {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(QueueOffset(0)) };
         let range = queue.range();
-        // A deleted message (`None`) counts as older than all remaining ones.
+        // A `Unit` is a consume queue entry. If its message was deleted, it has no store time and counts as older than
+        // all remaining messages.
         let is_before = |unit: Unit| -> Result<bool, ReadError> {
             Ok(self.unit_store_time(&unit, read_mode)?.is_none_or(|store_time| match boundary {
                 Boundary::Lower => store_time < time,
@@ -36,12 +37,12 @@ impl View {
             }))
         };
         let mut reader = UnitReader::new(&self.shared.queues, &queue);
-        // The range starts after the last message for which `is_before` holds, and ends at the next message. It is
-        // empty unless blank entries (placeholders without a message) lie between the two.
-        let between = Search::Binary.boundary(range.min.0..range.max.0, |at| reader.read(at, read_mode), is_before)?;
+        // `gap` is the range of offsets between the last message for which `is_before` holds and the next message. It
+        // is empty unless blank entries (placeholders without a message) lie between the two.
+        let gap = Search::Binary.boundary(range.min.0..range.max.0, |offset| reader.read(offset, read_mode), is_before)?;
         let found = match boundary {
-            Boundary::Lower => between.end,
-            Boundary::Upper => (between.start - 1).max(range.min.0),
+            Boundary::Lower => gap.end,
+            Boundary::Upper => (gap.start - 1).max(range.min.0),
         };
         Ok(QueueOffset(found))
     }

@@ -8,9 +8,9 @@
 //!     --> the next check deletes the file
 //! ```
 //!
-//! `disk_limits.rs` reserves space for the copies. Pending work is dropped only as a last resort: by a leader (master)
-//! whose full disk has allowed no progress for ten minutes, and by a follower (slave) that has no space left for its
-//! leader's copies.
+//! `disk_limits.rs` reserves space for the copies. Only a leader (master) makes copies, and its followers (slaves)
+//! replicate them. Pending work is dropped only as a last resort. A leader drops it when its disk is full and copying
+//! has made no progress for ten minutes. A follower drops it when it has no space left for the copies.
 
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
@@ -56,8 +56,8 @@ struct Stall {
 enum CopyPass {
     /// The pass covers the files up to `until`, the end of the log when it began.
     Running { until: PhysicalOffset },
-    /// The pass finished at the time `since`, when the log ended at position `at`.
-    Finished { at: PhysicalOffset, since: Moment },
+    /// The pass finished at the time `finished_at`, when the log ended at `log_end`.
+    Finished { log_end: PhysicalOffset, finished_at: Moment },
 }
 
 impl RetentionPins {
@@ -69,8 +69,10 @@ impl RetentionPins {
 
     /// Starts, continues or ends the copy pass, and returns whether the pinned file should be copied forward now.
     /// `pinned_file_end` is the end of the first pinned file that is due for deletion, as
-    /// [`RetentionPins::exclude_pinned`] returns it. After a full pass, copying pauses for `pause_millis` or until the
-    /// log has grown by one file. A pause ends the `Stall`, so it does not count towards dropping pending work.
+    /// [`RetentionPins::exclude_pinned`] returns it.
+    ///
+    /// After a full pass, copying pauses for `pause_millis` or until the log has grown by one file. The pause resets
+    /// the timeout after which pending work is dropped (`STALL_MILLIS_MAX`).
     pub(super) fn advance_copy_pass(
         &mut self,
         pinned_file_end: Option<PhysicalOffset>,
@@ -80,9 +82,9 @@ impl RetentionPins {
     ) -> bool {
         self.copy_pass = pinned_file_end.map(|pinned_file_end| match self.copy_pass {
             Some(CopyPass::Running { until }) if pinned_file_end <= until => CopyPass::Running { until },
-            Some(CopyPass::Running { .. }) => CopyPass::Finished { at: log_end, since: now },
-            Some(finished @ CopyPass::Finished { at, since })
-                if now.since(since) <= pause_millis && log_end - at < file_bytes =>
+            Some(CopyPass::Running { .. }) => CopyPass::Finished { log_end, finished_at: now },
+            Some(finished @ CopyPass::Finished { log_end: end_at_finish, finished_at })
+                if now.since(finished_at) <= pause_millis && log_end - end_at_finish < file_bytes =>
             {
                 finished
             }
@@ -107,20 +109,19 @@ impl RetentionPins {
         pressure: DiskPressure,
         now: Moment,
     ) -> Option<PhysicalOffset> {
-        // `from` is the log position at which the pending work begins.
-        let from = self.oldest_pinned?;
-        let unpinned_count = to_delete.iter().position(|base| from.0 < base + file_bytes)?;
+        let oldest_pinned = self.oldest_pinned?;
+        let unpinned_count = to_delete.iter().position(|base| oldest_pinned.0 < base + file_bytes)?;
         // If this follower has already deleted the pinned record, waiting for its copy would only fill the disk again.
         if pressure == DiskPressure::FollowerExhausted
-            || pressure == DiskPressure::FollowerLow && from < self.abandoned_until
+            || pressure == DiskPressure::FollowerLow && oldest_pinned < self.abandoned_until
         {
-            tracing::error!(%from, "short of disk space: this replica deletes pending messages that its leader has not copied forward; \
+            tracing::error!(from = %oldest_pinned, "short of disk space: this replica deletes pending messages that its leader has not copied forward; \
                  give it a disk as large as the leader's");
             self.abandoned_until = PhysicalOffset(to_delete.last()? + file_bytes);
             return None;
         }
-        if self.track_stall_and_check_timeout(from, pressure, now) {
-            tracing::error!(%from, "the disk is still full: a file is deleted with pending messages that could not be copied forward");
+        if self.track_stall_and_check_timeout(oldest_pinned, pressure, now) {
+            tracing::error!(from = %oldest_pinned, "the disk is still full: a file is deleted with pending messages that could not be copied forward");
             to_delete.truncate(unpinned_count + 1);
             return None;
         }
@@ -129,9 +130,9 @@ impl RetentionPins {
         Some(end)
     }
 
-    /// Tracks how long the pinned record at position `from` has prevented deletion on a full disk. Returns `true` once
-    /// that has lasted `STALL_MILLIS_MAX`, so that its file must be deleted.
-    fn track_stall_and_check_timeout(&mut self, from: PhysicalOffset, pressure: DiskPressure, now: Moment) -> bool {
+    /// Tracks how long the record at `oldest_pinned` has prevented deletion on a full disk. Returns `true` once that
+    /// has lasted `STALL_MILLIS_MAX`, so that its file must be deleted.
+    fn track_stall_and_check_timeout(&mut self, oldest_pinned: PhysicalOffset, pressure: DiskPressure, now: Moment) -> bool {
         if pressure != DiskPressure::Full {
             self.stall = None;
             return false;
@@ -140,7 +141,7 @@ impl RetentionPins {
         let stalled_millis = now.since(stall.since);
         if stalled_millis >= STALL_REPORT_MILLIS && !std::mem::replace(&mut stall.is_reported, true) {
             let seconds_left = (STALL_MILLIS_MAX - stalled_millis).max(0) / 1_000;
-            tracing::error!(%from, seconds_left, "the disk is full and pending messages are not being copied forward; free some space, or their file \
+            tracing::error!(from = %oldest_pinned, seconds_left, "the disk is full and pending messages are not being copied forward; free some space, or their file \
                  will be deleted");
         }
         self.stall.take_if(|_| stalled_millis >= STALL_MILLIS_MAX).is_some()

@@ -21,7 +21,7 @@ const TOPICS_MAX: usize = 4_096;
 /// Timer counts, either for one topic or totaled over all topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimerCounts {
-    /// Number of waiting timers minus waiting recalls.
+    /// Number of timers in the wheel, minus the number of recalls in it, since each recall cancels one timer.
     pub waiting: i64,
     /// Number of records that have entered the wheel since the broker started.
     pub enqueued: u64,
@@ -99,19 +99,19 @@ impl WheelMetrics {
     /// Counts a unit added to the wheel. `is_new` is false for a unit reloaded from the timer log at startup.
     pub(super) fn on_enqueued(&mut self, unit: &TimerUnit, is_new: bool) {
         for counts in [&mut self.totals, self.topics.entry(unit.topic_hash).or_default()] {
-            counts.waiting += waiting_weight(unit);
+            counts.waiting += waiting_count_delta(unit);
             if is_new {
-                let seconds = unit.tick.slot().since(unit.store_time).max(0).unsigned_abs() / 1_000;
+                let delay_seconds = unit.tick.slot().since(unit.store_time).max(0).unsigned_abs() / 1_000;
                 counts.enqueued += 1;
-                counts.delay_buckets[DELAY_BOUNDS_SECONDS.partition_point(|bound| *bound < seconds)] += 1;
-                counts.delay_sum_seconds += seconds;
+                counts.delay_buckets[DELAY_BOUNDS_SECONDS.partition_point(|bound| *bound < delay_seconds)] += 1;
+                counts.delay_sum_seconds += delay_seconds;
             }
         }
     }
 
     pub(super) fn on_dequeued(&mut self, unit: &TimerUnit) {
         for counts in [&mut self.totals, self.topics.entry(unit.topic_hash).or_default()] {
-            counts.waiting -= waiting_weight(unit);
+            counts.waiting -= waiting_count_delta(unit);
             counts.dequeued += 1;
         }
     }
@@ -142,7 +142,7 @@ impl WheelMetrics {
 }
 
 /// Returns a unit's contribution to the number of waiting timers. A recall cancels one.
-fn waiting_weight(unit: &TimerUnit) -> i64 {
+fn waiting_count_delta(unit: &TimerUnit) -> i64 {
     if unit.is_recall { -1 } else { 1 }
 }
 

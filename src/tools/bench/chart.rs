@@ -173,19 +173,19 @@ fn draw_axes(out: &mut String, origin: (f64, f64), (title, unit): (&str, &str), 
     draw_text(out, origin.0 + 16.0, origin.1 + 34.0, "start", 10.0, unit);
     let axis_top = axis_max(highest_value);
     for tick in 0..=Y_AXIS_INTERVALS {
-        let share = f64::from(tick) / f64::from(Y_AXIS_INTERVALS);
-        let y = top + height * (1.0 - share);
+        let fraction = f64::from(tick) / f64::from(Y_AXIS_INTERVALS);
+        let y = top + height * (1.0 - fraction);
         let _ = writeln!(out, "<line x1=\"{left}\" x2=\"{}\" y1=\"{y}\" y2=\"{y}\" stroke=\"#ddd\"/>", left + width);
-        draw_text(out, left - 6.0, y + 4.0, "end", 10.0, &axis_label(axis_top * share));
+        draw_text(out, left - 6.0, y + 4.0, "end", 10.0, &axis_label(axis_top * fraction));
     }
     axis_top
 }
 
 /// Returns the smallest of 1, 2, 4, 5 or 8 times a power of ten that leaves space above the highest bar.
 fn axis_max(highest: f64) -> f64 {
-    let wanted = (highest * 1.1).max(1e-6);
-    let power = 10f64.powf(wanted.log10().floor());
-    let step = [1.0, 2.0, 4.0, 5.0, 8.0, 10.0].into_iter().find(|step| step * power >= wanted);
+    let min_axis_top = (highest * 1.1).max(1e-6);
+    let power = 10f64.powf(min_axis_top.log10().floor());
+    let step = [1.0, 2.0, 4.0, 5.0, 8.0, 10.0].into_iter().find(|step| step * power >= min_axis_top);
     step.unwrap_or(10.0) * power
 }
 

@@ -27,10 +27,10 @@ impl SteadyStateDetector {
         let Some(&(messages, _)) = self.0.last() else { return false };
         // Computes the CPU seconds per message in the window that ends with the sample at index `end`.
         let cpu_per_message = |end: usize| {
-            let ((from, cpu_from), (to, cpu_to)) = (self.0.get(end.checked_sub(WINDOW_SECONDS)?)?, self.0.get(end)?);
+            let ((start_count, start_cpu), (end_count, end_cpu)) = (self.0.get(end.checked_sub(WINDOW_SECONDS)?)?, self.0.get(end)?);
             #[expect(clippy::cast_precision_loss, reason = "the count covers only a few seconds of messages")]
-            let messages = to.checked_sub(*from).filter(|messages| *messages > 0)? as f64;
-            Some(cpu_to.saturating_sub(*cpu_from).as_secs_f64() / messages)
+            let messages = end_count.checked_sub(*start_count).filter(|messages| *messages > 0)? as f64;
+            Some(end_cpu.saturating_sub(*start_cpu).as_secs_f64() / messages)
         };
         let last = self.0.len() - 1;
         let (current, previous) = (cpu_per_message(last), last.checked_sub(WINDOW_SECONDS).and_then(cpu_per_message));
@@ -43,8 +43,8 @@ impl SteadyStateDetector {
 mod tests {
     use super::*;
 
-    /// Returns the seconds until steady state for a server that handles `per_second` messages, each costing
-    /// `cpu_us(second)`.
+    /// Returns the seconds until steady state for a server that handles `per_second` messages per second. `cpu_us`
+    /// gives the CPU microseconds that one message costs in a given second.
     fn seconds_until_steady(per_second: u64, cpu_us: impl Fn(u64) -> f64) -> Option<u64> {
         let (mut detector, mut cpu) = (SteadyStateDetector::default(), Duration::ZERO);
         (1..=1_000).find(|second| {

@@ -135,8 +135,8 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
     let mut resender = out.warn_and_take_value(admin.resender(group, from, id.as_deref(), mode).await?);
     let total = resender.remaining().min(count.unwrap_or(u64::MAX));
     if !dry_run && total > 0 {
-        let letters = id.as_ref().map_or_else(|| format::count(total, "dead letter"), |id| format!("message {id}"));
-        out.confirm(arguments.yes, format_args!("deliver {letters} to group {group} again"))?;
+        let description = id.as_ref().map_or_else(|| format::count(total, "dead letter"), |id| format!("message {id}"));
+        out.confirm(arguments.yes, format_args!("deliver {description} to group {group} again"))?;
         // With JSON output, show the progress bar only if the output goes to a file, because JSON lines on a terminal
         // would garble the bar.
         if !out.is_json() || out.is_file() {
@@ -150,12 +150,12 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
         out.warn(format_args!("a temporary group was not deleted: {error}"));
     }
     let resent = resent?;
-    let letters = format::count(resent, "dead letter");
+    let description = format::count(resent, "dead letter");
     match id {
         Some(id) if resent == 0 => return Err(Error::Failed(format!("no dead letter with the id {id} was resent"))),
-        _ if *dry_run => out.note(format_args!("This would resend {letters} to group {group}. Nothing was changed.")),
+        _ if *dry_run => out.note(format_args!("This would resend {description} to group {group}. Nothing was changed.")),
         _ if out.is_json() => {}
-        _ => out.line(format!("Resent {letters} to group {group}."))?,
+        _ => out.line(format!("Resent {description} to group {group}."))?,
     }
     Ok(())
 }
@@ -164,8 +164,8 @@ async fn resend(arguments: &Resend, admin: &AdminClient, out: &mut Output) -> Re
 async fn resend_dead_letters(arguments: &Resend, resender: &mut Resender, out: &mut Output) -> Result<u64, Error> {
     // Tick at most 100 times per second, because tokio's timer has a resolution of one millisecond and shorter
     // intervals would be inaccurate. A higher rate is reached by sending several messages per tick.
-    let per_tick = arguments.rate.div_ceil(100);
-    let mut ticks = tokio::time::interval(Duration::from_secs(per_tick.into()) / arguments.rate);
+    let messages_per_tick = arguments.rate.div_ceil(100);
+    let mut ticks = tokio::time::interval(Duration::from_secs(messages_per_tick.into()) / arguments.rate);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut resent = 0;
     while arguments.count != Some(resent) {
@@ -177,7 +177,7 @@ async fn resend_dead_letters(arguments: &Resend, resender: &mut Resender, out: &
             }
             None => break,
         };
-        if !arguments.dry_run && resent % u64::from(per_tick) == 0 {
+        if !arguments.dry_run && resent % u64::from(messages_per_tick) == 0 {
             ticks.tick().await;
         }
         let result =

@@ -9,9 +9,9 @@
 //!   message before it is confirmed, that is, visible to consumers.
 //!
 //! An elected replica waits until its store knows the next offset of every queue and its log is flushed. It then saves
-//! the new epoch, appends a marker record, and leads until it hands over. If another replica is elected, this one
-//! becomes a slave: it requests the master's HA address (request code 906), truncates whatever the master lacks, and
-//! replicates.
+//! the new epoch, appends the epoch's first record (the marker), and serves as master. If another replica is elected,
+//! this one becomes a slave: it requests the master's HA address (EXCHANGE_BROKER_HA_INFO), truncates the part of its
+//! own log that the master lacks, and replicates.
 //!
 //! `replication/` replicates the log, using the master epoch as its term. Metadata is copied as in master and slave
 //! mode. The role changes in the same way as that of a DLedger member (`ha/dledger/handler/`).
@@ -21,9 +21,9 @@
 //!   names a replica as master after that replica has restarted, the replica requests a new election to get a new
 //!   epoch.
 //! - A master writes only while no other replica can: under a lease from the Controller, or while all electable
-//!   replicas have promised not to lead.
-//! - Every replica that the Controller may consider a member of the SyncStateSet has all confirmed messages, or reports
-//!   suspected log loss.
+//!   replicas have promised it not to become master for a short time.
+//! - Every replica that the Controller may consider a member of the SyncStateSet has all confirmed messages, or tells
+//!   the Controller that it may have lost part of its log.
 //! - A slave is removed from the set only after the master has flushed all confirmed messages to its own disk, because
 //!   the master may then hold the only copy.
 //!
@@ -81,10 +81,11 @@ impl ReplicaCall {
         }
     }
 
-    /// Returns whether a timeout of this request makes the next one use a new connection. After a network partition,
-    /// TCP may take minutes to retransmit on the old one. A connection to a Controller is replaced only after that
-    /// Controller has not responded for longer than the heartbeat timeout, because the Java Controller treats a closed
-    /// connection as a dead broker.
+    /// Returns whether a timeout of this request makes the next request use a new connection. Reconnecting helps after
+    /// a network partition, when TCP may take minutes to retransmit on the old connection.
+    ///
+    /// The Java Controller treats a closed connection as a dead broker. A connection to a Controller is therefore
+    /// replaced only after that Controller has been silent for longer than the heartbeat timeout.
     pub(crate) fn reconnects_on_timeout(self) -> bool {
         matches!(self, ReplicaCall::Heartbeat(.., true) | ReplicaCall::MasterHaAddress(_) | ReplicaCall::Promise(..))
     }
@@ -105,8 +106,8 @@ enum Effect {
     FinalMetadataSync,
     /// Append the first record of the epoch.
     AppendMarker(Term),
-    /// Stop being the master of this epoch, or abandon the promotion if `has_led` is false. `is_handover` is false
-    /// if the replica loses the role without having been asked to hand it over.
+    /// Stop being the master of epoch `term`. `has_led` is false if the replica was elected but has not yet served as
+    /// master, in which case its promotion is abandoned. `is_handover` is true if it was asked to hand over the role.
     StepDown { term: Term, has_led: bool, is_handover: bool },
 }
 

@@ -31,10 +31,10 @@ pub struct DeferredQueries {
 #[derive(Debug)]
 struct DeferredReset {
     /// The lookup that converts the reset's timestamp into queue offsets.
-    search: ResetLookup,
-    /// The commit log offset up to which sends had been acknowledged when the reset arrived. The search starts once the
+    lookup: ResetLookup,
+    /// The commit log offset up to which sends had been acknowledged when the reset arrived. The lookup starts once the
     /// log is dispatched up to this offset.
-    end: PhysicalOffset,
+    acknowledged_end: PhysicalOffset,
     deadline: Moment,
 }
 
@@ -62,7 +62,8 @@ pub(crate) fn defer_query(
     Ok(())
 }
 
-/// Returns the error for a query that cannot be served because the committed offset is still unknown.
+/// Returns the error for a query that cannot be served because the broker does not know yet how much of the log is
+/// committed.
 pub(super) fn unknown_commit_offset_error() -> Error {
     let reason = "this broker does not know yet what its group has committed, try again";
     Error::Busy { reason: reason.to_owned() }
@@ -73,22 +74,22 @@ impl DeferredQueries {
         self.resets.len() >= WAITING_MAX
     }
 
-    /// Holds the search of an offset reset until the log is dispatched up to `end`.
-    pub(super) fn defer_reset(&mut self, search: ResetLookup, end: PhysicalOffset, now: Moment) {
-        self.resets.push_back(DeferredReset { search, end, deadline: now.plus(WAIT_MILLIS) });
+    /// Holds the lookup of an offset reset until the log is dispatched up to `acknowledged_end`.
+    pub(super) fn defer_reset(&mut self, lookup: ResetLookup, acknowledged_end: PhysicalOffset, now: Moment) {
+        self.resets.push_back(DeferredReset { lookup, acknowledged_end, deadline: now.plus(WAIT_MILLIS) });
     }
 
-    /// Removes the oldest reset if it is due. Returns its search with `true` if the search can start, or with `false`
+    /// Removes the oldest reset if it is due. Returns its lookup with `true` if the lookup can start, or with `false`
     /// if the reset has timed out.
     pub(super) fn pop_due_reset(&mut self, turn: &Turn) -> Option<(ResetLookup, bool)> {
         self.next_reset_deadline(turn).filter(|deadline| *deadline <= turn.time.steady)?;
-        self.resets.pop_front().map(|reset| (reset.search, turn.view.dispatched() >= reset.end))
+        self.resets.pop_front().map(|reset| (reset.lookup, turn.view.dispatched() >= reset.acknowledged_end))
     }
 
     /// Returns when the oldest reset must be handled.
     pub(super) fn next_reset_deadline(&self, turn: &Turn) -> Option<Moment> {
         let oldest = self.resets.front()?;
-        Some(if turn.view.dispatched() >= oldest.end { turn.time.steady } else { oldest.deadline })
+        Some(if turn.view.dispatched() >= oldest.acknowledged_end { turn.time.steady } else { oldest.deadline })
     }
 
     pub(super) fn has_queries(&self) -> bool {

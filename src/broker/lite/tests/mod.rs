@@ -72,6 +72,7 @@ fn create_group(broker: &mut TestBroker, name: &str, attributes: &str) {
     assert_eq!(broker.call(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
 }
 
+/// Creates `t`, the parent topic of all lite topics in these tests.
 fn create_parent(broker: &mut TestBroker) {
     let mut fields = topic_fields("t");
     fields.push(("attributes", "+message.type=LITE,+lite.topic.expiration=1"));
@@ -129,6 +130,7 @@ fn take_and_describe_response(fixture: &mut LiteFixture, id: RequestId) -> Strin
     messages
 }
 
+/// Polls once and returns the messages in the notation of `describe_response`.
 fn pop(fixture: &mut LiteFixture, client: &str, extra: &[(&str, &str)]) -> String {
     let id = poll(fixture, client, extra);
     take_and_describe_response(fixture, id)
@@ -206,20 +208,21 @@ fn a_client_gets_its_own_lite_topics_in_order() {
     send(broker, "abac");
     subscribe(broker, "one", "COMPLETE_ADD", "ab", "");
     assert_eq!(pop(broker, "one", &[]), "a0 a1 b0");
-    let waiting = poll(broker, "one", &[("pollTime", "3000")]);
+    let waiting_poll = poll(broker, "one", &[("pollTime", "3000")]);
     send(broker, "ac");
+    // `a9` does not exist. The poll keeps waiting, because `a2` is not delivered while `a0` is unacknowledged.
     assert_eq!(
-        (ack_or_change_time(broker, "a1", &[]), ack_or_change_time(broker, "a9", &[]), broker.take_response(waiting)),
+        (ack_or_change_time(broker, "a1", &[]), ack_or_change_time(broker, "a9", &[]), broker.take_response(waiting_poll)),
         (0, 208, None)
     );
     ack_or_change_time(broker, "a0", &[]);
-    assert_eq!(take_and_describe_response(broker, waiting), "a2");
+    assert_eq!(take_and_describe_response(broker, waiting_poll), "a2");
     subscribe(broker, "one", "COMPLETE_ADD", "c", "");
     broker.advance_millis(5_000);
     assert_eq!(pop(broker, "one", &[]), "c0 c1");
-    let waiting = poll(broker, "one", &[("pollTime", "3000")]);
+    let waiting_poll = poll(broker, "one", &[("pollTime", "3000")]);
     broker.advance_millis(3_000);
-    assert_eq!(take_and_describe_response(broker, waiting), POLLING_TIMEOUT);
+    assert_eq!(take_and_describe_response(broker, waiting_poll), POLLING_TIMEOUT);
 }
 
 #[test]
@@ -229,6 +232,7 @@ fn unacknowledged_messages_are_redelivered() {
         subscribe(broker, client, "PARTIAL_ADD", "a", "");
     }
     send(broker, "aa");
+    // A pop that repeats an attempt id gets the same messages again.
     assert_eq!(["1", "1", "2"].map(|id| pop(broker, "one", &[("attemptId", id)])), ["a0 a1", "a0 a1", POLLING_TIMEOUT]);
     ack_or_change_time(broker, "a0", &[]);
     ack_or_change_time(broker, "a1", &[("invisibleTime", "8000")]);
@@ -237,11 +241,11 @@ fn unacknowledged_messages_are_redelivered() {
         208,
         "exactHandle rejects a receipt handle from before the last change of the invisible time"
     );
-    let waiting = poll(broker, "two", &[("pollTime", "20000")]);
+    let waiting_poll = poll(broker, "two", &[("pollTime", "20000")]);
     broker.advance_millis(7_999);
-    assert_eq!(broker.take_response(waiting), None);
+    assert_eq!(broker.take_response(waiting_poll), None);
     broker.advance_millis(1);
-    assert_eq!(take_and_describe_response(broker, waiting), "a1+");
+    assert_eq!(take_and_describe_response(broker, waiting_poll), "a1+");
     ack_or_change_time(broker, "a1", &[("invisibleTime", "0"), ("suspend", "true")]);
     assert_eq!(pop(broker, "one", &[]), "a1+", "a change with suspend=true does not raise the delivery count");
 }
@@ -279,8 +283,8 @@ fn exceeded_limits_and_invalid_names_are_rejected() {
     assert_eq!(send(broker, "abca/"), [0, 0, 2017, 0, 29]);
     assert_eq!(["ab", "c", "a", "$"].map(|names| subscribe(broker, "one", "PARTIAL_ADD", names, "")), [0, 2018, 0, 29]);
     broker.create_group("unbound");
-    let wrong = [("maxMsgNum", "33"), ("consumerGroup", "unbound"), ("consumerGroup", "none"), ("topic", "TBW102")];
-    assert_eq!(wrong.map(|field| pop(broker, "one", &[field])), ["29", "29", "26", "29"]);
+    let invalid_fields = [("maxMsgNum", "33"), ("consumerGroup", "unbound"), ("consumerGroup", "none"), ("topic", "TBW102")];
+    assert_eq!(invalid_fields.map(|field| pop(broker, "one", &[field])), ["29", "29", "26", "29"]);
     broker.advance_millis(181_000);
     assert_eq!(
         subscribe(broker, "two", "PARTIAL_ADD", "cd", ""),
@@ -343,22 +347,22 @@ fn an_unchanged_subscription_examines_no_queue() {
 fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
     let (lite_fixture, count) = (&mut lite_fixture("", WILDCARD), EXAMINED_PER_TURN_MAX + 100);
     lite_fixture.store_jobs_enabled = false;
-    let send_to = |number| {
+    let send_request = |number| {
         let properties = format!("__LITE_TOPIC\u{1}{number}");
         command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &properties), "x")
     };
-    lite_fixture.send_together(&(0..count).map(send_to).collect::<Vec<_>>(), true);
+    lite_fixture.send_together(&(0..count).map(send_request).collect::<Vec<_>>(), true);
     lite_fixture.replies.clear();
     assert_eq!(reset(lite_fixture, -1, &[]), 0);
     subscribe(lite_fixture, "one", "COMPLETE_ADD", "", "");
-    let first = poll(lite_fixture, "one", &[]);
+    let first_poll = poll(lite_fixture, "one", &[]);
     assert_eq!(
-        (lite_fixture.machine.core.lite.examined_queues, lite_fixture.take_response(first)),
+        (lite_fixture.machine.core.lite.examined_queues, lite_fixture.take_response(first_poll)),
         (EXAMINED_PER_TURN_MAX, None)
     );
     lite_fixture.advance_millis(0);
     assert_eq!(
-        (lite_fixture.machine.core.lite.examined_queues, take_and_describe_response(lite_fixture, first)),
+        (lite_fixture.machine.core.lite.examined_queues, take_and_describe_response(lite_fixture, first_poll)),
         (count, POLLING_TIMEOUT.to_owned())
     );
     assert_eq!(count_examined_queues(lite_fixture, &["one", "two", "three", "one"], ""), 0);

@@ -75,7 +75,7 @@ const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [
 ];
 
 #[test]
-fn a_handle_has_no_effect_once_its_delivery_is_over() {
+fn a_receipt_handle_has_no_effect_once_its_delivery_is_over() {
     for (number, (attributes, end_delivery, next_client)) in DELIVERY_END_CASES.into_iter().enumerate() {
         let broker = &mut lite_fixture(EXPIRING, attributes);
         subscribe(broker, "one", "PARTIAL_ADD", "a", "");
@@ -117,12 +117,15 @@ fn an_ack_from_before_a_restart_counts_only_for_the_same_delivery() {
     };
     let redelivered = (208, "a0".to_owned());
     assert_eq!(run("", |fixture| restart_cleanly(fixture)), (0, POLLING_TIMEOUT.to_owned()));
+    // An exclusive group rejects the handle, because the subscriber may have changed before the restart.
     assert_eq!(run(EXCLUSIVE, |fixture| restart_cleanly(fixture)), redelivered);
+    // An offset reset ends the delivery.
     let restart_and_reset = |broker: &mut LiteFixture| {
         restart_cleanly(broker);
         reset(broker, 0, &[]);
     };
     assert_eq!(run("", restart_and_reset), redelivered);
+    // After the lite topic has expired and been created again, `a0` is a different message.
     let expire_recreate_and_restart = |broker: &mut LiteFixture| {
         broker.advance_millis(61_000);
         send(broker, "a");
@@ -150,7 +153,7 @@ fn an_evicted_client_stays_evicted_until_it_subscribes_with_partial_add() {
     broker.advance_millis(200_000);
     assert!(!resubscribe_and_receive(broker, "one"), "the eviction must outlast the new owner's subscription");
     subscribe(broker, "one", "PARTIAL_ADD", "a", "");
-    assert!(!resubscribe_and_receive(broker, "two"), "COMPLETE_ADD does not take over from PARTIAL_ADD");
+    assert!(!resubscribe_and_receive(broker, "two"), "an evicted client cannot retake `a` with COMPLETE_ADD");
     restart_cleanly(broker);
     assert!(resubscribe_and_receive(broker, "one"));
 }

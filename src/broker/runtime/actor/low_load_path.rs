@@ -26,8 +26,8 @@ use crate::remoting::{ReplySlot, UnsentResponse};
 
 /// The maximum number of requests in a low-load turn when many connections are active.
 const MANY_CONNECTIONS_REQUESTS_MAX: usize = 2;
-/// The maximum number of requests in a low-load turn when few connections are active. It is higher because a few socket
-/// writes carry all responses.
+/// The maximum number of requests in a low-load turn when few connections are active. This limit is higher because the
+/// responses to one connection share a socket write, so the actor makes only a few writes.
 const FEW_CONNECTIONS_REQUESTS_MAX: usize = 32;
 /// A turn leaves the low-load path when its responses outnumber its requests by more than this.
 const EXTRA_RESPONSES_MAX: usize = 3;

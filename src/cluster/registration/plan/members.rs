@@ -10,10 +10,10 @@ use crate::broker::Members;
 #[derive(Debug)]
 pub(super) struct MemberPoll {
     /// When to send the next query.
-    due: Duration,
+    due_at: Duration,
     in_flight: bool,
     /// Whether the latest query failed.
-    failing: bool,
+    is_failing: bool,
     /// Whether at least one query has succeeded or failed.
     has_completed: bool,
     /// The latest response; `None` if the latest query failed.
@@ -22,20 +22,20 @@ pub(super) struct MemberPoll {
 
 impl MemberPoll {
     pub fn new(now: Duration) -> MemberPoll {
-        MemberPoll { due: now, in_flight: false, failing: false, has_completed: false, response: None }
+        MemberPoll { due_at: now, in_flight: false, is_failing: false, has_completed: false, response: None }
     }
 
     /// Returns when the next query is due, or `None` while one is in flight.
     pub fn next_due(&self) -> Option<Duration> {
-        (!self.in_flight).then_some(self.due)
+        (!self.in_flight).then_some(self.due_at)
     }
 
     /// Returns whether a query is due, and if so marks it as in flight.
     pub fn take_due(&mut self, period: Duration, now: Duration) -> bool {
-        let is_due = !self.in_flight && self.due <= now;
+        let is_due = !self.in_flight && self.due_at <= now;
         if is_due {
             self.in_flight = true;
-            self.due = now + period;
+            self.due_at = now + period;
         }
         is_due
     }
@@ -43,15 +43,15 @@ impl MemberPoll {
     /// Makes a query due now. If a query is in flight, its response may already be stale, so another query is sent when
     /// it completes.
     pub fn schedule_now(&mut self, now: Duration) {
-        self.due = now;
+        self.due_at = now;
     }
 
     /// Records a response, or a failure as `None`. Returns true for a failure that does not follow another failure, so
     /// that the caller logs it once.
     pub fn complete(&mut self, response: Option<Members>) -> bool {
-        let first_failure = response.is_none() && !self.failing;
+        let first_failure = response.is_none() && !self.is_failing;
         self.in_flight = false;
-        self.failing = response.is_none();
+        self.is_failing = response.is_none();
         self.has_completed = true;
         self.response = response;
         first_failure

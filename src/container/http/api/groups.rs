@@ -24,7 +24,7 @@ const BEHIND_AFTER_MILLIS: i64 = 60_000;
 
 /// A group without consumers counts as behind only above this lag, so that an abandoned test group raises no warning.
 /// The alert `LagGrowing` in examples/prometheus/alerts.yml has the same threshold.
-const OFFLINE_LAG_TOLERATED: i64 = 1_000;
+const OFFLINE_GROUP_LAG_THRESHOLD: i64 = 1_000;
 
 #[derive(Default, Serialize)]
 pub(super) struct GroupRow {
@@ -141,7 +141,7 @@ impl GroupSum<'_> {
 
 impl GroupRow {
     fn is_behind(&self) -> bool {
-        self.lag_ms >= Some(BEHIND_AFTER_MILLIS) && (self.consumers > 0 || self.lag_messages > OFFLINE_LAG_TOLERATED)
+        self.lag_ms >= Some(BEHIND_AFTER_MILLIS) && (self.consumers > 0 || self.lag_messages > OFFLINE_GROUP_LAG_THRESHOLD)
     }
 }
 

@@ -31,7 +31,8 @@ impl Sample {
         let (mut snapshots, mut is_complete, mut cost) = (BTreeMap::new(), true, CollectionCost::default());
         for (broker, snapshot) in collect_snapshots(&components.supervisor, &components.env).await {
             cost.brokers += 1;
-            // Skip a hung broker. Only its snapshot from before the hang is available, with outdated rates and lags.
+            // Skip a broker that has no snapshot or is hung. A hung broker's snapshot dates from before the hang, so
+            // its rates and lags are outdated.
             let Some(snapshot) = snapshot.filter(|_| !broker.state.is_stalled(components.env.clock.monotonic())) else {
                 is_complete &= !matches!(broker.state, State::Serving(_));
                 continue;

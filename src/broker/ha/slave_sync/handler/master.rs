@@ -1,5 +1,5 @@
-//! The master side of metadata sync with mqcontainer slaves: tracks which revisions each slave has, and releases the
-//! responses that wait for them.
+//! The master side of metadata sync with mqcontainer slaves. It tracks which revisions each slave has. The response to
+//! a metadata change, such as a new topic, may be held until the slaves have that change, and is released here.
 //!
 //! A revision is a table's change count since the broker started. A watch is a slave's long poll for a newer revision.
 
@@ -28,14 +28,14 @@ impl Core {
         // `life` is the master's start time as the slave knows it. If it differs, this broker has restarted and counts
         // its revisions afresh, so the slave's revisions are ignored.
         let slave_revisions =
-            if header.life == self.turn.started.wall { revisions_in(&header) } else { Revisions::default() };
-        let until = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
+            if header.life == self.turn.started.wall { revisions_from_header(&header) } else { Revisions::default() };
+        let deadline = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));
         if !self.responses.slave_sync.add_watch(
             self.turn.time.steady,
             request_id,
             header.broker_id,
             slave_revisions,
-            until,
+            deadline,
         ) {
             // There are too many watches to hold another, so respond at once.
             actions.push(Action::Reply { to: request_id, response: self.revisions_response() });
@@ -69,7 +69,7 @@ impl Core {
     }
 }
 
-fn revisions_in(header: &WatchTablesRequest) -> Revisions {
+fn revisions_from_header(header: &WatchTablesRequest) -> Revisions {
     Revisions {
         topics: header.topics.cast_unsigned(),
         groups: header.groups.cast_unsigned(),

@@ -21,8 +21,8 @@ fn send_timer(broker: &mut TestBroker, body: &str, millis: &str) -> Command {
 }
 
 /// Sends the requests so that the broker handles them in one batch, and returns their response codes.
-fn response_codes(broker: &mut TestBroker, requests: &[&Command]) -> Vec<i32> {
-    // The last argument allows sends to take the fast path.
+fn send_and_get_codes(broker: &mut TestBroker, requests: &[&Command]) -> Vec<i32> {
+    // The last argument, `use_fast_path`, concerns only message sends and makes no difference to recalls.
     broker.send_together(&requests.iter().copied().cloned().collect::<Vec<_>>(), true);
     broker.replies.drain(..).map(|(_, response)| response.code).collect()
 }
@@ -31,13 +31,13 @@ fn response_codes(broker: &mut TestBroker, requests: &[&Command]) -> Vec<i32> {
 fn a_repeated_recall_is_not_stored_or_counted_again() {
     let mut broker = broker_with_topic(ENABLE_RECALL);
     let [recall, ..] = ["a", "b", "c"].map(|body| send_timer(&mut broker, body, "20000"));
-    assert_eq!(response_codes(&mut broker, &[&recall, &recall]), [0, 0]);
+    assert_eq!(send_and_get_codes(&mut broker, &[&recall, &recall]), [0, 0]);
     let log_end = broker.machine.store.written();
-    for restarts in [false, true] {
-        if restarts {
+    for should_restart in [false, true] {
+        if should_restart {
             broker = broker.crash_and_reopen();
         }
-        assert_eq!(response_codes(&mut broker, &[&recall]), [0]);
+        assert_eq!(send_and_get_codes(&mut broker, &[&recall]), [0]);
         advance_seconds(&mut broker, 3);
         assert_eq!(
             (broker.machine.store.view().timer_metrics().unwrap().totals.waiting, broker.machine.store.written()),
@@ -54,7 +54,7 @@ fn a_recall_finds_its_timer_after_the_precision_has_changed() {
     let [recall, _] = ["a", "b"].map(|body| send_timer(&mut broker, body, "5350"));
     Arc::make_mut(&mut broker.machine.core.turn.config).timers.precision_millis = 1_000;
     let mut broker = broker.crash_and_reopen();
-    assert_eq!(response_codes(&mut broker, &[&recall]), [0]);
+    assert_eq!(send_and_get_codes(&mut broker, &[&recall]), [0]);
     advance_seconds(&mut broker, 8);
     assert_eq!(bodies(&broker, "t"), "b");
 }
@@ -66,7 +66,7 @@ fn delivered_timer_cannot_be_recalled_after_the_clock_steps_back() {
     advance_seconds(&mut broker, 4);
     broker.now.wall = broker.now.wall.plus(-4_000);
     assert_eq!(
-        (response_codes(&mut broker, &[&recall]), &*bodies(&broker, "t")),
+        (send_and_get_codes(&mut broker, &[&recall]), &*bodies(&broker, "t")),
         (vec![response::ILLEGAL_OPERATION], "a")
     );
 }
