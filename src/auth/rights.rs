@@ -138,8 +138,8 @@ fn light_queue_rights(header: &send::SendRequest<'_>, command: &Command) -> Vec<
     };
     add(header.properties.unwrap_or_default());
     if header.batch {
-        // This sees the same queues as the handler, which converts the properties to text in the same way. It is safe
-        // to stop at a malformed message, because the handler then rejects the batch.
+        // The send handler uses the same lossy UTF-8 conversion, so the queues that are authorized here are those that
+        // receive the message. It is safe to stop at a malformed message, because the handler then rejects the batch.
         for message in batch::messages(&command.body.to_bytes()).map_while(Result::ok) {
             add(&String::from_utf8_lossy(message.properties));
         }
@@ -159,7 +159,7 @@ macro_rules! from_header {
 }
 
 /// Returns the topics and groups that a request names. This function handles the requests of consumers, and passes
-/// other codes down a chain: topic administration, group administration, and requests with a JSON body.
+/// other codes on to `topic_admin_resources`, which falls back on `group_admin_resources` and then `body_resources`.
 fn request_resources(command: &Command) -> Result<Resources<'_>, RightsError> {
     let (topic, group) = (Resource::topic, Resource::group);
     Ok(match command.code {
@@ -168,7 +168,7 @@ fn request_resources(command: &Command) -> Result<Resources<'_>, RightsError> {
         }
         CONSUMER_SEND_MSG_BACK => {
             from_header!(command, send::SendBackRequest, |h| {
-                [group(h.group), topic_of_record(h.origin_topic.map(|topic| popped_topic(topic, h.group)))]
+                [group(h.group), named_topic_or_all(h.origin_topic.map(|topic| original_topic(topic, h.group)))]
             })
         }
         QUERY_CONSUMER_OFFSET => {
@@ -188,12 +188,12 @@ fn request_resources(command: &Command) -> Result<Resources<'_>, RightsError> {
         NOTIFICATION => from_header!(command, pop::NotificationRequest, |h| topic_and_group(h.topic, h.consumer_group)),
         POLLING_INFO => from_header!(command, pop::PollingInfoRequest, |h| topic_and_group(h.topic, h.consumer_group)),
         POP_LITE_MESSAGE => from_header!(command, lite::PopLiteRequest, |h| topic_and_group(h.topic, h.consumer_group)),
-        ACK_MESSAGE => from_header!(command, pop::AckRequest, |h| popped_topic_and_group(h.topic, h.consumer_group)),
+        ACK_MESSAGE => from_header!(command, pop::AckRequest, |h| original_topic_and_group(h.topic, h.consumer_group)),
         CHANGE_MESSAGE_INVISIBLETIME => {
-            from_header!(command, pop::ChangeInvisibleRequest, |h| popped_topic_and_group(h.topic, h.consumer_group))
+            from_header!(command, pop::ChangeInvisibleRequest, |h| original_topic_and_group(h.topic, h.consumer_group))
         }
         QUERY_MESSAGE => from_header!(command, query::QueryMessageRequest, |h| [topic(h.topic)]),
-        VIEW_MESSAGE_BY_ID => from_header!(command, query::ViewMessageRequest, |h| [topic_of_record(h.topic)]),
+        VIEW_MESSAGE_BY_ID => from_header!(command, query::ViewMessageRequest, |h| [named_topic_or_all(h.topic)]),
         SEARCH_OFFSET_BY_TIMESTAMP => from_header!(command, offset::SearchOffsetRequest, |h| [topic(h.topic)]),
         GET_MAX_OFFSET => from_header!(command, offset::MaxOffsetRequest, |h| [topic(h.topic)]),
         GET_MIN_OFFSET | GET_EARLIEST_MSG_STORETIME => {
@@ -217,7 +217,7 @@ fn topic_admin_resources(command: &Command) -> Result<Resources<'_>, RightsError
         QUERY_CONSUME_QUEUE => from_header!(command, stats_admin::ConsumeQueueRequest, |h| {
             [Some(topic(h.topic)), non_blank(h.consumer_group).map(group)].into_iter().flatten()
         }),
-        RESUME_CHECK_HALF_MESSAGE => from_header!(command, transaction::ResumeCheck, |h| [topic_of_record(h.topic)]),
+        RESUME_CHECK_HALF_MESSAGE => from_header!(command, transaction::ResumeCheck, |h| [named_topic_or_all(h.topic)]),
         GET_PARENT_TOPIC_INFO | GET_LITE_TOPIC_INFO => {
             from_header!(command, lite::LiteInfoRequest, |h| [topic(h.topic)])
         }
@@ -268,7 +268,7 @@ fn group_admin_resources(command: &Command) -> Result<Resources<'_>, RightsError
             from_header!(command, client::ConsumerStatusRequest, |h| topic_and_group(h.topic, h.group))
         }
         CONSUME_MESSAGE_DIRECTLY => from_header!(command, client::ConsumeDirectlyRequest, |h| {
-            [topic_of_record(h.topic), group(h.consumer_group)]
+            [named_topic_or_all(h.topic), group(h.consumer_group)]
         }),
         _ => return body_resources(command),
     })
@@ -300,7 +300,7 @@ fn body_resources<'a>(command: &Command) -> Result<Resources<'a>, RightsError> {
         }
         BATCH_ACK_MESSAGE => {
             let body: BatchAckRequest = decode_body(command)?;
-            body.acks.iter().flat_map(|ack| popped_topic_and_group(&ack.topic, &ack.group)).for_each(add);
+            body.acks.iter().flat_map(|ack| original_topic_and_group(&ack.topic, &ack.group)).for_each(add);
         }
         LITE_SUBSCRIPTION_CTL => {
             let body: LiteSubscriptions = decode_body(command)?;
@@ -337,17 +337,17 @@ fn topic_and_group<'a>(topic: &'a str, group: &'a str) -> [Resource<'a>; 2] {
 
 /// Returns the topic and group of a request about a popped message. Such a request names the topic that stores the
 /// message. If that is the group's POP retry topic, the right on the original topic is checked instead.
-fn popped_topic_and_group<'a>(stored_in: &'a str, group: &'a str) -> [Resource<'a>; 2] {
-    topic_and_group(popped_topic(stored_in, group), group)
+fn original_topic_and_group<'a>(stored_topic: &'a str, group: &'a str) -> [Resource<'a>; 2] {
+    topic_and_group(original_topic(stored_topic, group), group)
 }
 
-/// Returns the original topic if `stored_in` is a POP retry topic of `group`, and otherwise `stored_in`.
-fn popped_topic<'a>(stored_in: &'a str, group: &str) -> &'a str {
-    non_blank(Some(Source::popped_topic(stored_in, group))).unwrap_or(stored_in)
+/// Returns the original topic if `stored_topic` is a POP retry topic of `group`, and otherwise `stored_topic`.
+fn original_topic<'a>(stored_topic: &'a str, group: &str) -> &'a str {
+    non_blank(Some(Source::popped_topic(stored_topic, group))).unwrap_or(stored_topic)
 }
 
 /// Returns the resource for a request that addresses a message by commit log offset: the topic that it names, or all
 /// topics if it names none, because the offset may then point into any topic.
-fn topic_of_record(topic: Option<&str>) -> Resource<'_> {
+fn named_topic_or_all(topic: Option<&str>) -> Resource<'_> {
     non_blank(topic).map_or(Resource::all(ResourceKind::Topic), Resource::topic)
 }

@@ -12,7 +12,8 @@ const ZONE_DIRS: [&str; 4] = ["/usr/share/zoneinfo", "/share/zoneinfo", "/etc/zo
 /// Names of UTC itself, for which the fallback is correct.
 const UTC_NAMES: [&str; 5] = ["", "UTC", "GMT", "Etc/UTC", "Etc/GMT"];
 
-/// Warns once if the brokers' `deleteWhen` will not be in the time zone that the operator has chosen.
+/// Warns if the time zone is not installed, because the hour in `deleteWhen` is then taken as UTC. All brokers share
+/// the time zone, so only the first one gets the warning.
 pub(super) fn warn_missing_zone(brokers: &[Broker], host_env: &HostEnv, warnings: &mut Warnings) {
     const WARNING: &str = "the time zone named by TZ or /etc/timezone is not installed, so this hour may be taken as \
                            UTC; install the tzdata package, or set TZ to a rule such as CST-8";
@@ -32,7 +33,7 @@ fn is_zone_missing(host_env: &HostEnv) -> bool {
     // A POSIX rule, such as `CET-1CEST,M3.5.0,M10.5.0/3`, starts with a name and an offset and needs no file.
     let first_part = zone.split(',').next().unwrap_or_default();
     let is_rule = !first_part.contains('/') && first_part.contains(|c: char| c.is_ascii_digit());
-    // Joining an absolute path yields that path.
+    // This also works if `zone` is an absolute path, because `join` then ignores `dir`.
     let is_installed = || ZONE_DIRS.iter().any(|dir| read(&Path::new(dir).join(zone)).is_some());
     !UTC_NAMES.contains(&zone) && !is_rule && !is_installed()
 }

@@ -2,8 +2,8 @@
 //!
 //! Operators send the same requests as to a Java broker, which accepts every key. To accept as many of them as
 //! possible, each key is either applied at once, saved for the next start, or skipped because it has no effect here.
-//! The whole request is refused if a key is blacklisted or invalid, or if it cannot be applied at once and may be
-//! neither saved nor skipped.
+//! The whole request is refused if a key is blacklisted or invalid, or if none of these three treatments is allowed for
+//! it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -46,10 +46,11 @@ const PROTECTED_NAME_PARTS: [&str; 7] = ["path", "auth", "acl", "tls", "secret",
 /// Java's keys that contain one of those substrings only across two words, as `DataClean` contains `acl`.
 const ACCIDENTAL_MATCHES: [&str; 1] = ["filterDataCleanTimeSpan"];
 
-/// Keys with which a standalone broker's file opens the HTTP endpoint of the process.
+/// Keys in a standalone broker's file that configure the HTTP metrics endpoint of the whole process.
 const METRICS_KEYS: [&str; 3] = ["metricsExporterType", "metricsPromExporterHost", "metricsPromExporterPort"];
 
-/// Keys whose saved value could conflict with the rest of the process at the next start.
+/// Keys whose saved value could conflict with another setting of the process at the next start, as when two ports are
+/// equal.
 const MAY_CONFLICT_KEYS: [&str; 3] = ["listenPort", "haListenPort", "namesrvAddr"];
 
 /// Maximum number of skipped keys that a response names.
@@ -136,13 +137,13 @@ impl Broker {
         let entries = read_properties(&Path::new("request").into(), text).entries;
         // As in a file, the last line of a key counts.
         let request: BTreeMap<&str, &RawEntry> = entries.iter().map(|entry| (entry.key.as_str(), entry)).collect();
-        let has_known_key = request.keys().any(|name| Section::Broker.knows(name));
+        let request_has_known_key = request.keys().any(|name| Section::Broker.knows(name));
         let (mut immediate, mut after_restart, mut skipped) = (BTreeMap::new(), Vec::new(), Vec::new());
         let mut saved_for_restart = self.values.saved_for_restart.clone();
         let mut errors = Errors::default();
         for (name, entry) in &request {
             let RawValue::Text(value) = &entry.value else { continue };
-            match self.treatment(name, value, has_known_key) {
+            match self.treatment(name, value, request_has_known_key) {
                 Treatment::ApplyOrRefuse => drop(immediate.insert((*name).to_owned(), value.clone())),
                 Treatment::SaveForRestart(change, entry) => {
                     saved_for_restart.insert(change.key, entry);
@@ -215,7 +216,7 @@ impl Broker {
         is_blacklisted(&self.values, name) || (has_protected_part && !ACCIDENTAL_MATCHES.contains(&name))
     }
 
-    fn treatment(&self, name: &str, value: &str, has_known_key: bool) -> Treatment {
+    fn treatment(&self, name: &str, value: &str, request_has_known_key: bool) -> Treatment {
         if self.is_protected(name) {
             return Treatment::ApplyOrRefuse;
         }
@@ -231,7 +232,7 @@ impl Broker {
             Some(_) => Treatment::ApplyOrRefuse,
             // Java's mqadmin does not print the remark of a successful response, so the operator would not see that a
             // misspelled key was skipped. A request without any known key therefore has to fail.
-            None if !has_known_key => Treatment::ApplyOrRefuse,
+            None if !request_has_known_key => Treatment::ApplyOrRefuse,
             None => Treatment::Skip,
         }
     }
@@ -240,9 +241,9 @@ impl Broker {
     /// at once or refuses it.
     fn treatment_of_implemented(&self, key: &'static Key, text: &str) -> Option<Treatment> {
         let value = Section::Broker.parse_value(key.name, text)?;
-        let running = self.values.entries.get(key.name);
-        let saved = self.values.saved_for_restart.get(key.name);
-        if saved.is_none() && running.is_some_and(|running| running.value == value) {
+        let active_entry = self.values.entries.get(key.name);
+        let saved_entry = self.values.saved_for_restart.get(key.name);
+        if saved_entry.is_none() && active_entry.is_some_and(|entry| entry.value == value) {
             return None;
         }
         // `idle` marks a key that Java uses but that has no effect in mqcontainer.
@@ -250,8 +251,8 @@ impl Broker {
             return Some(Treatment::Skip);
         }
         let file = self.file_to_save(key, text)?.to_owned();
-        let location = running.and_then(|running| running.location.clone());
-        let from = saved.or(running).map_or_else(String::new, |old| old.value.to_string());
+        let location = active_entry.and_then(|entry| entry.location.clone());
+        let from = saved_entry.or(active_entry).map_or_else(String::new, |old| old.value.to_string());
         let change = Change { key: key.name, from, to: value.to_string(), file: Some(file) };
         (!is_reloadable(&self.values, key)).then_some(Treatment::SaveForRestart(change, Entry { value, location }))
     }

@@ -1,9 +1,9 @@
 //! Replay of the log left by a Java Controller, so that brokers keep their ids and master epochs keep increasing.
 //!
 //! The log is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. The constants
-//! below are the values of `kind` (Java: `EventType`). Uncommitted entries are replayed too. That is safe: the first
-//! Raft election then compares the same log ends as the Java Controllers' next election would have, so the same entries
-//! survive.
+//! below are the values of `kind` (Java: `EventType`). Uncommitted entries are replayed too. That is safe because each
+//! Controller keeps the last term and index of its Java log. The first Raft election compares those, as the Java
+//! Controllers' next election would have, so the same entries survive.
 
 use std::io;
 use std::path::Path;
@@ -80,8 +80,8 @@ pub(super) fn replay(disk: &dyn Disk, data_dir: &Path) -> io::Result<Snapshot> {
     Ok(Snapshot::new(LogEnd { epoch: term, end: PhysicalOffset(last_entry_id.index + 1) }, &groups))
 }
 
-/// Applies one event. Epochs must come out as in Java's `ReplicasInfoManager.applyEvent`, because the brokers already
-/// know them.
+/// Applies one event. `clear_master` increments the master epoch, and `set_in_sync` the SyncStateSet epoch. Both epochs
+/// must get the same values as in Java's `ReplicasInfoManager.applyEvent`, because the brokers already know them.
 fn apply(groups: &mut Groups, kind: u16, mut event: Event) {
     let name = event.broker_name;
     if kind == APPLY_BROKER_ID {

@@ -6,8 +6,8 @@
 //!                     tests/simulation/brokers replaces env, never the state machines
 //! ```
 //!
-//! Everything here can be replaced: [`Clock`], [`Disk`] and [`Entropy`] are traits, and the simulator itself runs the
-//! closures and futures that would go to [`IoPool`] and [`Tasks`]. Code outside this directory may not call the
+//! Everything here can be replaced: [`Clock`], [`Disk`] and [`Entropy`] are traits, and a simulation runs the jobs and
+//! futures itself instead of passing them to [`IoPool`] and [`Tasks`]. Code outside this directory may not call the
 //! functions banned in clippy.toml. This module knows nothing about RocketMQ.
 
 use std::sync::Arc;

@@ -48,6 +48,7 @@ pub(super) fn run(server: JavaServer, words: &[String], log_filter: Option<&str>
     if options.server == JavaServer::Proxy && !config.brokers.is_empty() {
         roles.push(names(JavaServer::Broker).role);
     }
+    // Boot lines are the messages that Java's servers print once they have started.
     let (mut boot_lines, clock) = (BootLines::new(options.server, &config), SystemClock::new());
     let announcer: container::Announcer = Box::new(move |running| {
         let lines = boot_lines.take_due(running, clock.now_millis());
@@ -64,6 +65,7 @@ pub(super) fn run(server: JavaServer, words: &[String], log_filter: Option<&str>
 fn load(options: &JavaOptions, host_env: &HostEnv, warnings: &mut Vec<String>) -> Result<(Config, Warnings), Error> {
     let loaded = Config::load_java(options, host_env).map_err(Error::Config)?;
     let [broker] = loaded.0.brokers.as_slice() else { return Ok(loaded) };
+    // The ownership marker is a file in the store that names the broker to which the store belongs.
     let marker = owner::read_marker(&SystemDisk, &broker.store.root);
     let Some(marker) = marker.filter(|marker| marker.broker != broker.identity.name) else { return Ok(loaded) };
     // Load again with the stored broker name in place of the host name. This changes nothing if the file sets

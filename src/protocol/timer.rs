@@ -17,7 +17,8 @@ pub struct Properties<'p> {
     pub topic: Option<&'p str>,
     /// `UNIQ_KEY`.
     pub unique_key: Option<&'p str>,
-    /// `TIMER_DEL_UNIQKEY`: on a recall record, the unique key of the message that it cancels in the same slot.
+    /// `TIMER_DEL_UNIQKEY`: on a recall record, the unique key of the timer message to cancel. A recall record is
+    /// itself a timer, in the same slot as that message.
     pub recalls: Option<&'p str>,
     /// `TIMER_ROLL_TIMES`: how often a Java broker has stored the message again ("rolled" it) because its delivery time
     /// was beyond the range of the timer wheel.

@@ -14,9 +14,9 @@
 //! `session/leases.rs`. `receipts` has the broker requests that ack a message or change its invisible time.
 //!
 //! Invariants:
-//! - A restart loses nothing that a client needs. Settings come from the consumer group, and receipt handles and
-//!   transaction ids carry everything needed to ack the message or end the transaction, so any Proxy can serve any
-//!   call.
+//! - A restart loses nothing that a client needs. A consumer's settings come from its group's configuration. Receipt
+//!   handles and transaction ids carry everything needed to ack the message or end the transaction. Any Proxy can
+//!   therefore serve any call.
 //! - Sends, long polls and all other requests reach a broker over separate connections, so an ack never waits behind a
 //!   send or a poll.
 //! - A message group or lite topic keeps its queue while its broker is temporarily without a writable master (see
@@ -77,8 +77,7 @@ pub struct Proxy {
     remoting: Option<OpenPort>,
 }
 
-/// The state shared by all calls. `placements` holds the queue lists from which a message group or lite topic gets its
-/// queue by hash.
+/// The state shared by all calls.
 struct Shared {
     options: config::Proxy,
     proxy_name: Arc<str>,
@@ -90,6 +89,7 @@ struct Shared {
     access: Arc<access::Access>,
     brokers: brokers::Brokers,
     metadata: metadata::MetadataCache,
+    /// The queue list of each topic. A message group or lite topic is hashed to one queue of that list.
     placements: placement::Placements,
     sessions: session::Sessions,
     /// One permit for each long poll that may wait at a time, across all clients.
@@ -128,22 +128,22 @@ impl Proxy {
             source,
         })?;
         let outgoing_tasks = env.tasks.child();
-        let client = || {
+        let new_client = || {
             Client::new(&proxy_name, dispatch.transport(), Arc::clone(&env.clock), &outgoing_tasks, None).for_proxy()
         };
         let namesrv_client =
-            client().with_credentials(container_access.security().credentials_for_servers(&options.access));
+            new_client().with_credentials(container_access.security().credentials_for_servers(&options.access));
         let routes =
             Arc::new(routes::Routes::new(&options.namesrv_addrs, container_name_servers, &namesrv_client, &env.clock));
         let env = Env { tasks: env.tasks.child(), ..env.clone() };
-        let access = Arc::new(access::Access::start(options, container_access, &routes, &client(), &env).await?);
+        let access = Arc::new(access::Access::start(options, container_access, &routes, &new_client(), &env).await?);
         let shared = Arc::new(Shared {
             options: options.clone(),
             env: env.clone(),
             transport: Arc::clone(dispatch.transport()),
             tls,
             grpc_address: listener.local_addr(),
-            brokers: brokers::Brokers::new(&client, &routes, &access, &env.clock),
+            brokers: brokers::Brokers::new(&new_client, &routes, &access, &env.clock),
             access,
             routes,
             metadata: metadata::MetadataCache::default(),
@@ -160,7 +160,7 @@ impl Proxy {
             metrics: metrics::CallMetrics::new(recorder.clone()),
             proxy_name: Arc::clone(&proxy_name),
         });
-        let remoting = (options.remoting_port != 0).then(|| remoting::open(&shared, client(), dispatch)).transpose()?;
+        let remoting = (options.remoting_port != 0).then(|| remoting::open(&shared, new_client(), dispatch)).transpose()?;
         // Reload the certificate and key files periodically.
         shared.tls.files().iter().for_each(|files| files.watch(options.certificate_interval, &shared.env));
         shared.spawn(TaskKind::Access, follow_access_changes(Arc::clone(&shared)));

@@ -77,22 +77,22 @@ impl HardState {
             return Err(error("the CRC does not match"));
         }
         let mut lines = lines.lines();
-        let mut value = |key: &'static str| {
+        let mut next_value = |key: &'static str| {
             lines.next().and_then(|line| line.strip_prefix(key)?.strip_prefix('=')).ok_or(error("a line is missing"))
         };
-        let term = parse_term(value("term")?)?;
-        let voted_for = match value("votedFor")? {
+        let term = parse_term(next_value("term")?)?;
+        let voted_for = match next_value("votedFor")? {
             "" => None,
             text => Some(parse_member(text)?),
         };
-        let id = value("membership")?.split_once('-').ok_or(error("membership is not term-version"))?;
+        let id = next_value("membership")?.split_once('-').ok_or(error("membership is not term-version"))?;
         let version = id.1.parse().map_err(|_| error("a version is not a number"))?;
         let id = MembershipId { term: parse_term(id.0)?, version };
-        let (voters, learners) = (parse_members(value("voters")?)?, parse_members(value("learners")?)?);
+        let (voters, learners) = (parse_members(next_value("voters")?)?, parse_members(next_value("learners")?)?);
         if voters.len() + learners.len() > MEMBERS_MAX || !voters.is_disjoint(&learners) {
             return Err(error("too many members, or a member is listed twice"));
         }
-        let suspected_log_loss = match value("doubt") {
+        let suspected_log_loss = match next_value("doubt") {
             Ok("tail") => Some(SuspectedLogLoss::Tail),
             Ok("log") => Some(SuspectedLogLoss::WholeLog),
             Ok(_) => Some(SuspectedLogLoss::Unknown),

@@ -1,7 +1,8 @@
 //! Raft consensus over byte offsets: decides a group's leader, term and commit offset. This module does no I/O.
 //!
 //! Log bytes do not travel in Raft messages, but over a separate replication connection, the HA link. An epoch is the
-//! range of the log written in one term. The marker is the first record of a term.
+//! range of the log written in one term. The marker is the first record of a term. The diagram shows a member's roles
+//! and, below them, the `Event`s that `Raft` takes and the `Action`s that it returns.
 //!
 //! ```text
 //!                      no heartbeat for an election timeout
@@ -43,15 +44,16 @@
 //! a Logless Dynamic Reconfiguration Protocol, 2021):
 //! - A voter votes only for a candidate whose membership is at least as new as its own.
 //! - A new leader saves its membership again with its own term.
-//! - A change requires that a majority has the current membership on disk and holds everything that is committed,
-//!   including a record of the leader's term.
+//! - A membership change requires that a majority has the current membership on disk and holds everything that is
+//!   committed, including a record of the leader's term.
 //!
 //! Invariants:
 //! - A term has one leader.
 //! - A vote or other promise is sent only after it is on disk.
-//! - A leader commits older bytes only by committing bytes of its own term.
+//! - A leader commits bytes of earlier terms only by committing bytes of its own term.
 //! - The commit offset never decreases.
-//! - The vote of a member that may have lost data counts only if all voters vote for the same candidate.
+//! - The vote of a member that may have lost data counts only if all voters vote for the same candidate. If
+//!   the member can have lost only the tail of its log, this restriction ends after a timeout (`log_loss.rs`).
 //! - No two members may accept writes at the same time, provided that each clock drifts by less than 5 %.
 //!
 //! This module must not depend on brokers, stores or sockets. The caller supplies the time and the random seed.

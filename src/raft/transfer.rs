@@ -60,7 +60,7 @@ impl Raft {
     }
 
     fn is_responsive(&self, now: Moment, progress: Progress) -> bool {
-        progress.acked_heartbeat_sent_at.is_some_and(|acked_at| now.since(acked_at) < self.options.lease_millis())
+        progress.acked_heartbeat_sent_at.is_some_and(|sent_at| now.since(sent_at) < self.options.lease_millis())
     }
 
     /// Returns whether a responsive follower lacks data below `end`. A leader that is shutting down waits for such a
@@ -73,11 +73,11 @@ impl Raft {
     /// Handles [`super::Event::TransferLeadership`].
     pub(super) fn begin_transfer_if_allowed(&mut self, now: Moment, to: MemberId) {
         if self.check_transfer(now, to).is_ok() {
-            self.set_transfer(now, to);
+            self.begin_transfer(now, to);
         }
     }
 
-    fn set_transfer(&mut self, now: Moment, to: MemberId) {
+    fn begin_transfer(&mut self, now: Moment, to: MemberId) {
         let deadline = now.plus(self.options.transfer_timeout_millis);
         if let State::Leader(leader_state) = &mut self.state {
             leader_state.transfer = Some(Transfer { to, deadline, is_take_over_sent: false });
@@ -90,7 +90,7 @@ impl Raft {
         let State::Leader(leader_state) = &self.state else { return };
         if leader_state.transfer.is_none() && !self.is_voter() && self.is_membership_saved_by_majority(leader_state) {
             match self.most_advanced_voter() {
-                Some(to) => self.set_transfer(now, to),
+                Some(to) => self.begin_transfer(now, to),
                 None => return self.step_down(now),
             }
         }
@@ -103,9 +103,9 @@ impl Raft {
         }
     }
 
-    /// Enforces the transfer's deadline. The leader steps down if it is no longer a voter or has already sent
-    /// `TakeOver`, after which the successor may still win its election. Otherwise the leader abandons the transfer and
-    /// keeps leading.
+    /// Enforces the transfer's deadline. If the leader has already sent `TakeOver`, it steps down, because the
+    /// successor may still win its election. It also steps down if it is no longer a voter. Otherwise the leader
+    /// abandons the transfer and keeps leading.
     pub(super) fn tick_transfer(&mut self, now: Moment) {
         let is_voter = self.is_voter();
         let State::Leader(leader_state) = &mut self.state else { return };

@@ -1,5 +1,7 @@
 //! The send buffer of a connection. Headers and small bodies are coalesced, and large bodies are written without
 //! copying.
+//!
+//! A command counts against the memory limits until it has been written. That amount is called its charged bytes.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -42,7 +44,7 @@ impl BufferedSocket {
         // A no-op waker is enough: if the socket is full, the connection's task retries and registers its own waker.
         let mut noop_context = Context::from_waker(Waker::noop());
         match self.outbound.poll_flush(&mut noop_context, &mut self.stream, connection) {
-            Poll::Ready(written) => written.ok(),
+            Poll::Ready(result) => result.ok(),
             Poll::Pending => None,
         }
     }
@@ -112,10 +114,10 @@ impl Outbound {
     }
 
     fn poll_write(&self, context: &mut Context<'_>, stream: &mut Stream) -> Poll<io::Result<usize>> {
-        if let [one] = self.pieces.as_slices().0
+        if let [only_piece] = self.pieces.as_slices().0
             && self.pieces.len() == 1
         {
-            return Pin::new(stream).poll_write(context, one);
+            return Pin::new(stream).poll_write(context, only_piece);
         }
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut count = 0;

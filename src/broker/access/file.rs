@@ -71,12 +71,12 @@ fn decode(bytes: &[u8]) -> Result<Content, String> {
     struct Versioned {
         version: u32,
     }
-    let malformed = |error: serde_json::Error| format!("malformed at line {}, column {}", error.line(), error.column());
-    let Versioned { version } = serde_json::from_slice(bytes).map_err(malformed)?;
+    let describe_error = |error: serde_json::Error| format!("malformed at line {}, column {}", error.line(), error.column());
+    let Versioned { version } = serde_json::from_slice(bytes).map_err(describe_error)?;
     if version != FORMAT_VERSION {
         return Err(format!("it has format version {version}, and this release reads version {FORMAT_VERSION}"));
     }
-    let Envelope::<Content> { checksum, content, .. } = serde_json::from_slice(bytes).map_err(malformed)?;
+    let Envelope::<Content> { checksum, content, .. } = serde_json::from_slice(bytes).map_err(describe_error)?;
     match crc32fast::hash(&to_json(&content)) == checksum {
         true => Ok(content),
         false => Err("its checksum is wrong".to_owned()),

@@ -26,6 +26,7 @@ pub(super) struct AdminResponses {
     held: Vec<HeldResponse>,
 }
 
+/// The state of a request that is in step 1 or 2.
 #[derive(Debug)]
 pub(super) struct ExpectedResponse {
     /// Identifies the run of the POP service (from one start until it stops) that applies the operation. If that run
@@ -41,7 +42,8 @@ pub(super) struct HeldResponse {
     pub(super) response: Command,
     pub(super) service_id: u64,
     pub(super) held_since: Moment,
-    /// Stands for the consumer offset changes that a DLedger leader must append to its log before it responds.
+    /// The value of `ConsumerOffsets::logging_mark` at `held_since`. A DLedger leader responds only after it has
+    /// appended all consumer offset changes made up to that point to its log.
     pub(super) offsets_mark: u64,
     /// The time at which the response must be checked again even if no event occurs.
     pub(super) recheck_at: Moment,

@@ -68,7 +68,8 @@ impl RequestModes {
     }
 
     /// Replaces the table with the master's. Modes are never deleted, so an empty table is taken to mean that the
-    /// master lost its data, and is ignored. Returns the computation that frees the table that is no longer needed.
+    /// master lost its data, and is ignored. Freeing a large table is slow, so the table that is no longer needed is
+    /// dropped by the returned computation.
     pub fn adopt(&mut self, master: ParsedRequestModes) -> Computation<()> {
         if master.mode_count == 0 || self.content_hash == Some(master.content_hash) {
             return Computation::new(master.mode_count, move || drop(master));
@@ -86,7 +87,7 @@ impl RequestModes {
         self.changes.is_dirty()
     }
 
-    /// Marks the start of a save and returns the computation of the content to write.
+    /// Marks the start of a save and returns the computation that produces the file's content.
     pub fn begin_persist(&mut self) -> Computation<Vec<u8>> {
         self.changes.begin_save();
         self.to_json()

@@ -3,7 +3,7 @@
 //! records. Responses that depend on those changes wait for the append.
 //!
 //! A Java broker may later use this store, and expects checkpoints and acks to reach the revive topic as timer
-//! messages. Those with a long invisible time are therefore also written in that form.
+//! messages. A checkpoint with a long invisible time, and its acks, are therefore also written as timer messages.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -124,8 +124,8 @@ impl PopService {
         checkpoint.leases.iter().for_each(|lease| self.release(&checkpoint.key.queue, lease.offset));
         match self.can_write {
             true => checkpoint.set_revive_position(self.revive_log.next_offset(DEFAULT_REVIVE_QUEUE)),
-            // An acting master is a slave and writes no checkpoint record. The messages are therefore redelivered after
-            // a crash only if the committed consumer offset does not advance past them.
+            // An acting master is a slave and writes no checkpoint record. So that the messages are still redelivered
+            // after a crash, `pins_offset` keeps the committed consumer offset from advancing past them.
             false => checkpoint.pins_offset = true,
         }
         let id = self.leases.insert(checkpoint);
@@ -135,7 +135,7 @@ impl PopService {
     /// Ends the lease of a message.
     pub fn release(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         if let Some(key) = self.leases.release(queue, offset) {
-            // The checkpoint was written before this POP service started, so a timer may still deliver it to the revive
+            // If the checkpoint was written before this POP service started, a timer may still deliver it to the revive
             // topic. Remember that the message is finished, so that the late checkpoint does not put it in flight
             // again.
             if key.pop_time < self.started_at && !key.is_ordered {
@@ -181,6 +181,7 @@ impl PopService {
         self.journal.checkpoints.clear();
         self.journal.acks.clear();
         while let Some(record) = records.next() {
+            // The responses go with the last record, so that they wait for all of the records.
             let responses = if records.len() == 0 { std::mem::take(&mut self.journal.responses) } else { Vec::new() };
             let queue = (record.topic == *self.revive_log.topic()).then_some(record.queue);
             cx.effects.push(self.append_effect(smallvec![record], AppendPurpose::Record { queue, responses }));
@@ -208,7 +209,8 @@ impl PopService {
                 records.extend(to_timer_message(cx.turn, key, builder.timed_ack(key, offsets)));
             }
             records.push(builder.ack(key, offsets));
-            // Leases that end because their topic or group was deleted do not count as acks.
+            // Leases that end because their topic or group was deleted do not count as acks. Their queue no longer has
+            // a cursor (the group's POP position).
             if options.counts_in_metrics && self.leases.cursor(&key.queue).is_some() {
                 cx.stats.record_acks(cx.turn.time.steady, &key.queue.topic_group, offsets.len() as u64);
             }
@@ -216,7 +218,7 @@ impl PopService {
         records
     }
 
-    /// Returns the journal's checkpoints, newest first, as (checkpoint, is new, resume offset).
+    /// Returns the journal's checkpoints, newest first, as (checkpoint, is its first write, resume offset).
     ///
     /// The resume offset is the queue offset from which the group pops if a crash loses all records after that
     /// checkpoint. It must not lie beyond any message of the later, lost checkpoints, or that message would never be

@@ -25,8 +25,9 @@ use crate::broker::filter::sql::SqlSearch;
 /// Maximum number of held pulls per broker.
 pub const HELD_PULLS_MAX: usize = 100_000;
 
-/// Limits the pulls that are released for another read in one turn (one batch of events in the broker's actor), since
-/// each read starts a task. The limit applies separately to new arrivals, to postponed wake-ups and to timeouts.
+/// Maximum number of pulls that are released in one turn, because each released pull starts a reader task. The limit
+/// applies separately to pulls that a new message wakes, pulls whose wake-up an earlier turn postponed, and pulls that
+/// time out.
 const RELEASES_PER_TURN_MAX: usize = 256;
 
 /// A pull with more tags than this is not indexed by tag, but checked for each new message in its queue.
@@ -104,7 +105,7 @@ pub struct PendingPulls {
     by_connection: BTreeSet<(ConnectionId, RequestId)>,
     /// Pulls for which a message has arrived, but whose release was postponed to a later turn. They are no longer in
     /// `by_queue`.
-    woken: BTreeSet<RequestId>,
+    postponed_wakeups: BTreeSet<RequestId>,
     /// The number of pulls that new messages have released since the last call of `release_due`.
     released_by_arrivals: usize,
 }
@@ -146,7 +147,7 @@ impl PendingPulls {
         self.released_by_arrivals += immediate_count;
         for id in ids.drain(immediate_count..) {
             self.remove_from_queue_index(id);
-            self.woken.insert(id);
+            self.postponed_wakeups.insert(id);
         }
         ids.into_iter().filter_map(|id| self.release_on_arrival(id)).collect()
     }
@@ -162,7 +163,7 @@ impl PendingPulls {
     /// Releases pulls whose wake-up was postponed or whose deadline has passed. Call it once per turn.
     pub fn release_due(&mut self, now: Moment) -> Vec<Pull> {
         self.released_by_arrivals = 0;
-        let woken: Vec<RequestId> = self.woken.iter().take(RELEASES_PER_TURN_MAX).copied().collect();
+        let woken: Vec<RequestId> = self.postponed_wakeups.iter().take(RELEASES_PER_TURN_MAX).copied().collect();
         let mut pulls: Vec<Pull> = woken.into_iter().filter_map(|id| self.release_on_arrival(id)).collect();
         let expired = self.by_deadline.iter().take_while(|(deadline, _)| *deadline <= now);
         let expired: Vec<RequestId> = expired.take(RELEASES_PER_TURN_MAX).map(|(_, id)| *id).collect();
@@ -196,10 +197,11 @@ impl PendingPulls {
         ids.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
-    /// Returns the next time at which [`PendingPulls::release_due`] has a pull to release.
+    /// Returns the next time at which [`PendingPulls::release_due`] has a pull to release. `Moment(0)` means
+    /// immediately.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        if !self.woken.is_empty() {
+        if !self.postponed_wakeups.is_empty() {
             return Some(Moment(0));
         }
         self.by_deadline.first().map(|(deadline, _)| *deadline)
@@ -218,7 +220,7 @@ impl PendingPulls {
     }
 
     fn release(&mut self, id: RequestId) -> Option<Pull> {
-        if !self.woken.remove(&id) {
+        if !self.postponed_wakeups.remove(&id) {
             self.remove_from_queue_index(id);
         }
         let mut pull = self.held.remove(&id)?;

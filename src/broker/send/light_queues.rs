@@ -1,8 +1,9 @@
 //! Validation of the light message queues (LMQs) that a producer lists in `INNER_MULTI_DISPATCH`. The store adds the
 //! message to them (`store/consume_queue/lmq.rs`).
 //!
-//! A delayed or transactional message is validated when it is sent, because no producer is there to receive an error
-//! when it is delivered. `Turn` provides the configuration and a read-only view of the store.
+//! A delayed or transactional message is added to its LMQs only on delivery. It is still validated when it is sent,
+//! because a later error could not be returned to the producer. `Turn` provides the configuration and a read-only view
+//! of the store.
 
 use crate::broker::engine::context::Turn;
 use crate::broker::error::Error;
@@ -18,6 +19,7 @@ const BROKER_PROPERTIES_BYTES: usize = 1_024;
 /// A name is invalid, the limit on LMQs is reached, or the properties have no space for the message's offset in each
 /// LMQ, which the store adds.
 pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) -> Result<(), Error> {
+    // `is_dispatched_from` is false for topics whose messages are never added to LMQs, such as retry topics.
     if !turn.config.store.multi_dispatch || !lmq::is_dispatched_from(topic) {
         return Ok(());
     }
@@ -38,7 +40,7 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
         }
     }
     check_capacity(turn, lmq::elements(list))?;
-    // A "light queue" is any LMQ that is not the queue of a lite topic.
+    // `is_light_queue` is false for the LMQs that store lite topics.
     let has_light_queue = lmq::elements(list).any(lmq::is_light_queue);
     let size = properties.len() + lmq::offsets_bytes_max(list) + BROKER_PROPERTIES_BYTES;
     if has_light_queue && size > properties::LENGTH_MAX {

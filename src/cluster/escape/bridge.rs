@@ -38,8 +38,8 @@ const ROUTES_MAX: usize = 1_024;
 /// The queue id that lets the receiving master choose the queue.
 const ANY_QUEUE: QueueId = QueueId(-1);
 
-/// The services needed to find other masters and send to them. `masters` lists those in this process, and `registrar`
-/// knows the NameServers.
+/// The services needed to find other masters and send to them. `masters` lists the masters in this process, and
+/// `registrar` knows the NameServers.
 #[derive(Clone)]
 pub(crate) struct EscapeContext {
     pub(crate) env: Env,
@@ -118,8 +118,8 @@ impl Bridge {
         }
     }
 
-    async fn handle_message(&self, EscapeRequest { message, write_queues, done }: EscapeRequest) {
-        if done.is_closed() {
+    async fn handle_message(&self, EscapeRequest { message, write_queues, done: result_sender }: EscapeRequest) {
+        if result_sender.is_closed() {
             return;
         }
         let message = EscapeMessage::new(&message, &self.identity, write_queues);
@@ -128,7 +128,7 @@ impl Bridge {
             tracing::debug!(broker = %self.identity, topic = message.topic, reason, "no other master accepted the message");
         }
         // A broker that has stopped needs no result.
-        let _send_result = done.send(outcome);
+        let _send_result = result_sender.send(outcome);
     }
 
     /// Tries the masters in this process, and then those in the topic's route, until one stores the message.
@@ -225,8 +225,8 @@ impl Bridge {
     }
 
     /// Fetches a topic's route from the NameServers one by one, beginning with those that responded to their last
-    /// request. Returns the masters in the route. `is_message_topic` is false when `topic` is the auto-create topic
-    /// rather than the message's topic, so that the route's queue counts do not apply to the message.
+    /// request. Returns the masters in the route. `is_message_topic` is false if `topic` is the auto-create topic
+    /// (TBW102). The route's queue counts are then ignored, because they are not those of the message's topic.
     async fn fetch_route(&self, topic: &str, is_message_topic: bool) -> Result<Vec<Candidate>, String> {
         let mut servers = self.context.registrar.status();
         servers.sort_by_key(|server| server.reachable != Some(true));

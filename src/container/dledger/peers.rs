@@ -47,7 +47,7 @@ pub(super) async fn save(env: &Env, root: &Path, peers: &[Peer]) {
 
 fn write_peers_file(disk: &dyn Disk, root: &Path, text: &str) {
     let path = root.join(PEERS_FILE);
-    if disk.read(&path).is_ok_and(|before| before == text.as_bytes()) {
+    if disk.read(&path).is_ok_and(|content| content == text.as_bytes()) {
         return;
     }
     // A failed write is not fatal: the next start uses the previously saved list or, if there is none, only the
@@ -116,18 +116,18 @@ fn describe_mismatch(configured: &Dledger, group: &Membership) -> Option<String>
     }
     let list = |members: &BTreeSet<MemberId>| members.iter().map(ToString::to_string).collect::<Vec<_>>().join(";");
     let difference = |one: &BTreeSet<MemberId>, other: &BTreeSet<MemberId>| -> BTreeSet<MemberId> { one - other };
-    let (added, removed) =
+    let (only_in_file, only_in_group) =
         (difference(&configured_voters, &group.voters), difference(&group.voters, &configured_voters));
     let mut text = format!(
         "dLegerPeers of the file has the voters {}, but the group has {}, which takes precedence.",
         list(&configured_voters),
         list(&group.voters)
     );
-    if !added.is_empty() {
-        text += &format!(" {} only in the file: not voting.", list(&added));
+    if !only_in_file.is_empty() {
+        text += &format!(" {} only in the file: not voting.", list(&only_in_file));
     }
-    if !removed.is_empty() {
-        text += &format!(" {} only in the group: still voting.", list(&removed));
+    if !only_in_group.is_empty() {
+        text += &format!(" {} only in the group: still voting.", list(&only_in_group));
     }
     text += " If the file is right, change the group: run mqadmin updateBrokerConfig -k dLegerPeers on its leader, \
          adding or removing one voter at a time. If the group is right, write its members into dLegerPeers of the \

@@ -88,6 +88,7 @@ impl Watcher {
             config: Arc::new(config.clone()),
             published: Arc::clone(published),
             disk: Arc::clone(&env.disk),
+            // A share of the I/O pool with weight 1 and room for one job.
             pool: env.pool.share(1, 1),
             last_handled: Ok(Vec::new()),
         };

@@ -100,7 +100,7 @@ impl<T> FairScheduler<T> {
     /// actual time.
     pub(super) fn pop(&mut self) -> Option<(ShareId, T)> {
         let is_eligible =
-            |(_, id): &&(u64, ShareId)| self.queues.get(id).is_some_and(|queue| self.has_thread_quota(queue));
+            |(_, id): &&(u64, ShareId)| self.queues.get(id).is_some_and(|queue| self.may_use_another_thread(queue));
         let (virtual_time, id) = self.ready.iter().find(is_eligible).copied()?;
         let queue = self.queues.get_mut(&id)?;
         let job = queue.jobs.pop_front()?;
@@ -116,8 +116,8 @@ impl<T> FairScheduler<T> {
     /// If other shares exist, one share may not occupy all threads, because jobs cannot be preempted. If other disks
     /// are in use, the shares of one disk may not occupy all threads together, because that disk may hang. A pool of
     /// one or two threads has neither restriction.
-    fn has_thread_quota(&self, queue: &ShareQueue<T>) -> bool {
-        let thread_limit = |is_competing: bool| self.threads - usize::from(is_competing && self.threads > 2);
+    fn may_use_another_thread(&self, queue: &ShareQueue<T>) -> bool {
+        let thread_limit = |has_competitors: bool| self.threads - usize::from(has_competitors && self.threads > 2);
         let is_on_other_disk =
             |other: &ShareQueue<T>| queue.device.is_some() && other.device.is_some() && other.device != queue.device;
         let running_on_disk =
@@ -161,7 +161,7 @@ mod tests {
 
     /// Runs `jobs_to_run` jobs on one thread. Each share is given as (weight, number of queued jobs), and `expected` is
     /// the number of jobs that each must have run.
-    fn check(shares: &[(usize, usize)], jobs_to_run: usize, expected: &[usize]) {
+    fn assert_jobs_run_per_share(shares: &[(usize, usize)], jobs_to_run: usize, expected: &[usize]) {
         let mut scheduler = FairScheduler::new(1);
         let ids: Vec<ShareId> = shares.iter().map(|(weight, _)| scheduler.add_share(*weight)).collect();
         for (id, (_, jobs)) in ids.iter().zip(shares) {
@@ -180,11 +180,11 @@ mod tests {
 
     #[test]
     fn threads_are_shared_by_weight() {
-        check(&[(1, 100), (1, 100)], 40, &[20, 20]);
-        check(&[(3, 100), (1, 100)], 40, &[30, 10]);
-        check(&[(1, 100), (2, 100), (5, 100)], 80, &[10, 20, 50]);
+        assert_jobs_run_per_share(&[(1, 100), (1, 100)], 40, &[20, 20]);
+        assert_jobs_run_per_share(&[(3, 100), (1, 100)], 40, &[30, 10]);
+        assert_jobs_run_per_share(&[(1, 100), (2, 100), (5, 100)], 80, &[10, 20, 50]);
         // Time that one share does not use goes to the others.
-        check(&[(5, 2), (1, 100)], 40, &[2, 38]);
+        assert_jobs_run_per_share(&[(5, 2), (1, 100)], 40, &[2, 38]);
     }
 
     #[test]
@@ -232,8 +232,8 @@ mod tests {
         let mut scheduler = FairScheduler::new(3);
         let busy = scheduler.add_share(1);
         (0..10).for_each(|number| scheduler.push(busy, number));
-        let mut started = || std::iter::from_fn(|| scheduler.pop()).count();
-        assert_eq!(started(), 3);
+        let mut start_jobs = || std::iter::from_fn(|| scheduler.pop()).count();
+        assert_eq!(start_jobs(), 3);
         let other = scheduler.add_share(1);
         (0..3).for_each(|_| scheduler.finish_job(busy, 1));
         let started = std::iter::from_fn(|| scheduler.pop()).count();

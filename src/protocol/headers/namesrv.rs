@@ -67,7 +67,7 @@ header! {
 header! {
     /// Extra field in the response to a registration with [`NetworkAddressesRequest`].
     KnownNetworksResponse<'a> = "RegisterBrokerResponseHeader" {
-        /// The names of the NameServer's networks, separated by `;`.
+        /// The names of the client networks that are configured on the NameServer, separated by `;`.
         names: Option<&'a str> => "knownNetworks",
     }
 }

@@ -50,27 +50,27 @@ pub(super) fn resolve(command: &Command) -> Result<Destination, Box<Command>> {
     use request::*;
     let field = |name| command.ext.get(name).filter(|value| !value.is_empty()).map(str::to_owned);
     // Takes the names of two header fields: the one with the broker name, and the one with the topic to fall back on.
-    let broker_or_topic_in =
-        |broker, topic| field(broker).map(Destination::Broker).or_else(|| field(topic).map(Destination::OnlyBrokerOf));
+    let from_header_fields =
+        |broker_field, topic_field| field(broker_field).map(Destination::Broker).or_else(|| field(topic_field).map(Destination::OnlyBrokerOf));
     let body = || {
         json::from_request::<RoutingFields>(&command.body.to_bytes())
             .map_err(|error| Box::new(error_response(response::SYSTEM_ERROR, error)))
     };
-    let found = match command.code {
+    let destination = match command.code {
         GET_ROUTEINFO_BY_TOPIC => Some(Destination::Route),
         HEART_BEAT => Some(Destination::Heartbeat),
         UNREGISTER_CLIENT => Some(Destination::Unregister),
         // Version 2 headers have one-letter field names: `n` is the broker name and `b` the topic.
-        SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE | SEND_REPLY_MESSAGE_V2 => broker_or_topic_in("n", "b"),
-        CONSUMER_SEND_MSG_BACK => broker_or_topic_in("bname", "originTopic"),
-        SEND_MESSAGE | SEND_REPLY_MESSAGE | END_TRANSACTION | RECALL_MESSAGE => broker_or_topic_in("bname", "topic"),
+        SEND_MESSAGE_V2 | SEND_BATCH_MESSAGE | SEND_REPLY_MESSAGE_V2 => from_header_fields("n", "b"),
+        CONSUMER_SEND_MSG_BACK => from_header_fields("bname", "originTopic"),
+        SEND_MESSAGE | SEND_REPLY_MESSAGE | END_TRANSACTION | RECALL_MESSAGE => from_header_fields("bname", "topic"),
         PULL_MESSAGE | LITE_PULL_MESSAGE | QUERY_CONSUMER_OFFSET | UPDATE_CONSUMER_OFFSET => {
-            broker_or_topic_in("bname", "topic")
+            from_header_fields("bname", "topic")
         }
-        SEARCH_OFFSET_BY_TIMESTAMP | GET_EARLIEST_MSG_STORETIME => broker_or_topic_in("bname", "topic"),
-        GET_MAX_OFFSET | GET_MIN_OFFSET | VIEW_MESSAGE_BY_ID => broker_or_topic_in("bname", "topic"),
-        POP_MESSAGE | ACK_MESSAGE | CHANGE_MESSAGE_INVISIBLETIME => broker_or_topic_in("bname", "topic"),
-        PEEK_MESSAGE | NOTIFICATION | POLLING_INFO => broker_or_topic_in("bname", "topic"),
+        SEARCH_OFFSET_BY_TIMESTAMP | GET_EARLIEST_MSG_STORETIME => from_header_fields("bname", "topic"),
+        GET_MAX_OFFSET | GET_MIN_OFFSET | VIEW_MESSAGE_BY_ID => from_header_fields("bname", "topic"),
+        POP_MESSAGE | ACK_MESSAGE | CHANGE_MESSAGE_INVISIBLETIME => from_header_fields("bname", "topic"),
+        PEEK_MESSAGE | NOTIFICATION | POLLING_INFO => from_header_fields("bname", "topic"),
         BATCH_ACK_MESSAGE => body()?.broker_name.map(Destination::Broker),
         LOCK_BATCH_MQ | UNLOCK_BATCH_MQ => {
             body()?.mq_set.pop().and_then(|queue| queue.broker_name).map(Destination::Broker)
@@ -86,7 +86,7 @@ pub(super) fn resolve(command: &Command) -> Result<Destination, Box<Command>> {
             return Err(Box::new(error_response(response::REQUEST_CODE_NOT_SUPPORTED, remark)));
         }
     };
-    found.ok_or_else(|| Box::new(broker_not_named()))
+    destination.ok_or_else(|| Box::new(broker_not_named()))
 }
 
 /// Returns the error response for a request that does not say which of several brokers it is for.

@@ -101,12 +101,12 @@ impl Leases {
     /// Stops renewing the messages that may have been in transit when the client's connection broke at `now`.
     ///
     /// A message counts as received only if its connection still worked `TRANSIT_TIME_MAX` after it was sent. The
-    /// broken connection, from `peer`, is known to have worked until `last_call`, the start of its last call. The
-    /// client's other connections are assumed to have worked until `now` and no longer: a load balancer may spread a
-    /// single connection from the client over several connections to the Proxy.
-    pub(super) fn on_connection_lost(&mut self, peer: SocketAddr, last_call: Duration, now: Duration) {
+    /// broken connection, from `peer`, is known to have worked until `last_call_at`, the start of its last call. The
+    /// client's other connections are treated as broken at `now` too. A load balancer may spread one connection from
+    /// the client over several connections to the Proxy, so the same failure may have affected them all.
+    pub(super) fn on_connection_lost(&mut self, peer: SocketAddr, last_call_at: Duration, now: Duration) {
         for lease in self.0.values_mut() {
-            let alive_until = if lease.delivered_via == peer { last_call } else { now };
+            let alive_until = if lease.delivered_via == peer { last_call_at } else { now };
             lease.may_be_lost |= alive_until < lease.started_at + TRANSIT_TIME_MAX;
         }
     }
@@ -132,8 +132,8 @@ impl Leases {
         self.begin_changes(&|lease| lease.is_renewable_at(now, max_age) && lease.expires_at <= now + lease_time / 2)
     }
 
-    /// Marks the leases selected by `is_chosen` as changing and returns copies of them. They are grouped by broker, so
-    /// that a hung broker does not delay the others.
+    /// Marks the leases selected by `is_chosen` as having a change of invisible time in progress, and returns copies of
+    /// them. They are grouped by broker, so that a hung broker does not delay the others.
     pub(super) fn begin_changes(&mut self, is_chosen: &dyn Fn(&Lease) -> bool) -> Vec<Vec<Lease>> {
         let mut by_broker: HashMap<&str, Vec<Lease>> = HashMap::new();
         for ((broker, _), lease) in self.0.iter_mut().filter(|(_, lease)| is_chosen(lease)) {

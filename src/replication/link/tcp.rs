@@ -1,6 +1,6 @@
 //! Replication link over a TCP connection to or from an HA port.
 //!
-//! The hello is the handshake of the follower (slave), and the welcome is the response of the leader (master). In
+//! In the handshake, the follower (slave) sends a `Hello`, and the leader (master) responds with a `Welcome`. In
 //! mqcontainer's native protocol both start with the magic number `GREETING`. `Dialect` selects the native or the Java
 //! wire format. A frame is a chunk of the leader's log, and a report gives the offset that the follower has reached.
 
@@ -31,8 +31,8 @@ const FIRST_READ_BYTES: usize = 8;
 pub enum Listener {
     /// A port that only this broker's replication uses.
     Port(TcpListener),
-    /// A shared port. Another task accepts the connections, keeps those for other protocols, and forwards the rest
-    /// after their TLS handshake and authentication.
+    /// A shared port. Another task accepts the connections and handles those of other protocols itself. It forwards the
+    /// replication connections after their TLS handshake and authentication.
     Forwarded(Receiver<Stream>),
 }
 
@@ -41,9 +41,9 @@ pub enum Listener {
 pub enum FollowerHello {
     /// The first offset report of a Java slave.
     Java(Report),
-    /// The hello of a mqcontainer broker.
+    /// The hello of an mqcontainer broker.
     Native(Hello),
-    /// The hello of a mqcontainer learner, which is never elected.
+    /// The hello of an mqcontainer learner, which is never elected.
     Learner(Hello),
 }
 
@@ -72,7 +72,7 @@ pub async fn read_hello(reader: &mut ReadHalf) -> Result<FollowerHello, LinkErro
 pub enum HandshakeResponse {
     /// A Java master treated the hello as an offset report. The bytes are the start of its first frame.
     Java(BytesMut),
-    /// The welcome of a mqcontainer broker.
+    /// The welcome of an mqcontainer broker.
     Native(Welcome),
 }
 
@@ -87,8 +87,8 @@ pub async fn read_handshake_response(stream: &mut Stream) -> Result<HandshakeRes
         return Ok(HandshakeResponse::Java(BytesMut::from(&header[..4])));
     }
     stream.read_exact(&mut header[4..]).await.map_err(to_link_error)?;
-    let (epoch_count, has_term) = Welcome::epochs_in(&header)?;
-    let leader_info = match has_term {
+    let (epoch_count, has_leader_info) = Welcome::epochs_in(&header)?;
+    let leader_info = match has_leader_info {
         false => None,
         true => Some(read_array::<WELCOME_TERM_BYTES>(stream).await?),
     };

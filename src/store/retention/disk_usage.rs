@@ -29,8 +29,9 @@ pub(crate) struct DiskCheckInput {
     pub(crate) started_at: Moment,
     /// The write position of the commit log.
     pub(crate) written: PhysicalOffset,
-    /// How many of the queues that were loaded or created since the store was opened have files on disk. The others get
-    /// their files at the next checkpoint, so the measured inode usage does not include them yet.
+    /// The number of consume queues that have files on disk, among all that were loaded or created since the store was
+    /// opened. A queue without files gets them at the next checkpoint, so the measured inode usage does not include
+    /// that queue yet.
     pub(super) queues_with_files: u64,
     pub(super) backlog: Backlog,
 }
@@ -103,6 +104,7 @@ fn oldest_pending_position(
         return Some(dispatched);
     }
     let mut reader = UnitReader::new(&shared.queues, &queue);
+    // A unit is a consume queue entry. The closure skips no message, so this finds the first one in the range.
     match reader.first_message(Search::Exponential, oldest.0..range.max.0, |_| false) {
         Ok((_, unit)) => Some(unit.map_or(dispatched, |unit| unit.physical)),
         Err(error) => {

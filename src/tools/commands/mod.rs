@@ -110,7 +110,7 @@ pub enum Error {
     Output(#[source] io::Error),
 }
 
-/// What the commands need from the program that runs them.
+/// The parts of the `mqcontainer` executable that the commands need: its environment, configuration and command line.
 pub struct Program<'a> {
     /// Access to the environment variables and files from which connection settings are read.
     pub host: &'a HostEnv,

@@ -103,13 +103,13 @@ impl Relocator {
             update_property_crc(moved);
         }
         if record.topic == topic_name::TRANSACTION_HALF {
-            self.record_half_message(record.physical_offset, at);
+            self.track_half_message(record.physical_offset, at);
         }
         self.end = at + size;
         Relocation { blank_marker_at, at }
     }
 
-    fn record_half_message(&mut self, old: PhysicalOffset, new: PhysicalOffset) {
+    fn track_half_message(&mut self, old: PhysicalOffset, new: PhysicalOffset) {
         self.half_offsets.insert(old, new);
         if self.half_offsets.len() > HALF_MESSAGES_MAX {
             self.half_offsets.pop_first();
@@ -152,7 +152,7 @@ mod tests {
 
     // In these tests, 48 is the size of a DLedger entry header and 8 that of a blank marker. `record(offset, message)`
     // encodes a message as a record with that PHYSICALOFFSET.
-    const SEGMENT: i64 = 1024;
+    const SEGMENT_BYTES: i64 = 1024;
 
     fn view(bytes: &[u8]) -> RecordView<'_> {
         RecordView::parse(bytes, BodyCrc::Check).unwrap()
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn relocation_changes_only_the_physical_offset_field() {
-        let mut relocator = Relocator::new(PhysicalOffset(2048), SEGMENT);
+        let mut relocator = Relocator::new(PhysicalOffset(2048), SEGMENT_BYTES);
         let message = Message { properties: "a\u{1}b\u{2}", ..Message::default() };
         let first = record(2048 + 48, &message);
         let size = first.len() as i64;
@@ -182,25 +182,25 @@ mod tests {
     #[test]
     fn a_record_moves_to_the_next_file_unless_a_blank_marker_fits_after_it() {
         let empty_record_bytes = record(0, &Message { body: b"", ..Message::default() }).len();
-        for (body, blank) in
-            [(SEGMENT as usize - 8 - empty_record_bytes, false), (SEGMENT as usize - 7 - empty_record_bytes, true)]
+        for (body_bytes, starts_next_file) in
+            [(SEGMENT_BYTES as usize - 8 - empty_record_bytes, false), (SEGMENT_BYTES as usize - 7 - empty_record_bytes, true)]
         {
-            let mut relocator = Relocator::new(PhysicalOffset(0), SEGMENT);
+            let mut relocator = Relocator::new(PhysicalOffset(0), SEGMENT_BYTES);
             // Place the record at the start of the second file, so that a whole file is free for it and the blank.
-            relocator.end = PhysicalOffset(SEGMENT);
-            let body = vec![b'x'; body];
+            relocator.end = PhysicalOffset(SEGMENT_BYTES);
+            let body = vec![b'x'; body_bytes];
             let (relocation, _) =
                 relocate(&mut relocator, &record(9999, &Message { body: &body, ..Message::default() }));
-            let at = if blank { 2 * SEGMENT } else { SEGMENT };
+            let at = if starts_next_file { 2 * SEGMENT_BYTES } else { SEGMENT_BYTES };
             let expected =
-                Relocation { blank_marker_at: blank.then_some(PhysicalOffset(SEGMENT)), at: PhysicalOffset(at) };
+                Relocation { blank_marker_at: starts_next_file.then_some(PhysicalOffset(SEGMENT_BYTES)), at: PhysicalOffset(at) };
             assert_eq!(relocation, expected);
         }
     }
 
     #[test]
     fn a_committed_transaction_points_to_its_half_message() {
-        let mut relocator = Relocator::new(PhysicalOffset(0), SEGMENT);
+        let mut relocator = Relocator::new(PhysicalOffset(0), SEGMENT_BYTES);
         let half = Message { topic: topic_name::TRANSACTION_HALF, ..Message::default() };
         let commit = |prepared| Message {
             prepared_transaction_offset: prepared,
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn offsets_into_the_copied_commit_log_are_unchanged() {
-        let mut relocator = Relocator::new(PhysicalOffset(1024), SEGMENT);
+        let mut relocator = Relocator::new(PhysicalOffset(1024), SEGMENT_BYTES);
         relocator.mark_copied_up_to(PhysicalOffset(3072));
         let commit =
             Message { prepared_transaction_offset: 1500, sys_flag: sys_flag::TRANSACTION_COMMIT, ..Message::default() };
@@ -238,20 +238,21 @@ mod tests {
         /// higher offset.
         #[test]
         fn the_new_log_is_contiguous_and_valid(bodies in proptest::collection::vec(0usize..900, 1..40)) {
-            let mut relocator = Relocator::new(PhysicalOffset(SEGMENT), SEGMENT);
-            let (mut old_end, mut new_end) = (SEGMENT, SEGMENT);
+            let mut relocator = Relocator::new(PhysicalOffset(SEGMENT_BYTES), SEGMENT_BYTES);
+            let (mut old_end, mut new_end) = (SEGMENT_BYTES, SEGMENT_BYTES);
             for body in bodies {
                 let body = vec![b'b'; body];
                 let message = Message { body: &body, ..Message::default() };
                 let size = record(0, &message).len() as i64;
-                if old_end.rem_euclid(SEGMENT) + 48 + size + 8 > SEGMENT {
-                    old_end = old_end - old_end.rem_euclid(SEGMENT) + SEGMENT;
+                if old_end.rem_euclid(SEGMENT_BYTES) + 48 + size + 8 > SEGMENT_BYTES {
+                    old_end = old_end - old_end.rem_euclid(SEGMENT_BYTES) + SEGMENT_BYTES;
                 }
                 let (relocation, bytes) = relocate(&mut relocator, &record(old_end + 48, &message));
                 prop_assert!(matches!(parse_at(&bytes, relocation.at, BodyCrc::Check), RecordParseResult::Record(_)));
                 prop_assert!(relocation.at.0 < old_end + 48);
-                let (remaining, needed_in_file) = (SEGMENT - new_end.rem_euclid(SEGMENT), relocation.at.0.rem_euclid(SEGMENT) + size + 8);
-                prop_assert!(needed_in_file <= SEGMENT, "a blank marker fits after the record");
+                let remaining = SEGMENT_BYTES - new_end.rem_euclid(SEGMENT_BYTES);
+                let needed_in_file = relocation.at.0.rem_euclid(SEGMENT_BYTES) + size + 8;
+                prop_assert!(needed_in_file <= SEGMENT_BYTES, "a blank marker fits after the record");
                 match relocation.blank_marker_at {
                     None => prop_assert_eq!(relocation.at.0, new_end),
                     Some(blank) => prop_assert_eq!((blank.0, relocation.at.0), (new_end, new_end + remaining)),

@@ -44,21 +44,21 @@ pub(super) fn members_table(lines: &[MemberLine<'_>], chosen: usize) -> String {
         [_] => "it is the only one given. It is certain to contain all acknowledged messages only if no other member \
              has a later term, or a higher index in the same term: compare them, or name all members with --from"
             .to_owned(),
-        _ => format!("{}. An election also decides by term and index", reason(lines, chosen)),
+        _ => format!("{}. An election also decides by term and index", selection_reason(lines, chosen)),
     };
     let _ = writeln!(text, "importing {imported}: {explanation}");
     text
 }
 
 /// Explains why the member at index `chosen` was preferred to the others.
-fn reason(lines: &[MemberLine<'_>], chosen: usize) -> &'static str {
+fn selection_reason(lines: &[MemberLine<'_>], chosen: usize) -> &'static str {
     let candidate = |line: &MemberLine<'_>| line.candidate;
     let Some(chosen_candidate) = lines.get(chosen).map(candidate) else { return "" };
     let others = || lines.iter().enumerate().filter(|(number, _)| *number != chosen).map(|(_, line)| line.candidate);
     let term = chosen_candidate.last_entry.map(|last| last.term);
-    let equal_logs = || others().filter(|other| other.last_entry == chosen_candidate.last_entry);
-    if equal_logs().next().is_some() {
-        match equal_logs().all(|other| {
+    let others_with_equal_log = || others().filter(|other| other.last_entry == chosen_candidate.last_entry);
+    if others_with_equal_log().next().is_some() {
+        match others_with_equal_log().all(|other| {
             (other.votes, other.self_vote_term) < (chosen_candidate.votes, chosen_candidate.self_vote_term)
         }) {
             true => "no other log is newer, and it led the group last, so its topics and offsets are the newest",
@@ -211,7 +211,7 @@ mod tests {
         let reason = |others: &[(i64, i64)]| {
             let others = others.iter().map(|other| line("/n1", Some(*other), false));
             let lines: Vec<MemberLine<'_>> = others.chain([line("/n0", Some((2, 12)), false)]).collect();
-            super::reason(&lines, lines.len() - 1)
+            selection_reason(&lines, lines.len() - 1)
         };
         assert_eq!(reason(&[(2, 11), (1, 90)]), "it has the highest index among the logs with the latest term");
         assert_eq!(reason(&[(2, 12), (1, 90)]), "no other log is newer, and it was named first");

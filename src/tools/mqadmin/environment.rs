@@ -32,8 +32,9 @@ pub(super) fn connection(
     // The tool keeps only the warnings about client options. When it runs in a broker's environment, such as its Docker
     // container, JAVA_OPT and JAVA_OPT_EXT also hold the broker's TLS options.
     warnings.0.retain(|warning| warning.key.starts_with("tls.client."));
-    // Without trusted certificates, `-Dtls.enable=true` accepts any server. It must then not replace the TLS settings
-    // of the connection file (`MQCONTAINER_CONNECTION` or `conf/tools.yml`), which may verify the server.
+    // If Java's TLS options name no trusted certificates, the client accepts any server. Such options must not replace
+    // the TLS settings of the connection file (`MQCONTAINER_CONNECTION` or `conf/tools.yml`), which may verify the
+    // server.
     if connection.tls.is_none() || tls.client.trusted.is_some() {
         let client =
             TlsClient::new(&tls.client).map_err(|error| Error::Failed(format!("cannot set up TLS: {error}")))?;

@@ -39,7 +39,7 @@ impl UserService {
         if (request.cluster_name, request.broker_name) != (identity.cluster.as_str(), identity.name.as_str()) {
             return Err(Error::Failed { reason: format!("this is {identity}, which belongs to another group") });
         }
-        let session = self.serving_session()?;
+        let session = self.session_id_if_serving()?;
         if !command.body.is_empty() {
             self.storage.merge(command.body.to_bytes()).await?;
         }
@@ -48,6 +48,8 @@ impl UserService {
         let (mut snapshots, mut sessions) = (self.storage.subscribe(), self.session.subscribe());
         let snapshot = self.storage.snapshot();
         let (has_same_ledger, knows_session) = (request.digest == snapshot.digest, request.session == Some(session));
+        // The revision that the replica is known to have saved. If the ledgers differ, that is the revision in the
+        // request, which is meaningful only if it is from this session.
         let saved_revision =
             if has_same_ledger { Some(snapshot.revision) } else { knows_session.then_some(request.revision) };
         self.session.send_modify(|current| {
@@ -56,6 +58,7 @@ impl UserService {
             }
         });
         if has_same_ledger && knows_session {
+            // Mark the request as a long poll, so that its latency is recorded separately.
             reply.suspend();
             tokio::select! {
                 _ = snapshots.changed() => {}
@@ -69,12 +72,13 @@ impl UserService {
         let snapshot = self.storage.snapshot();
         // The change that ended the wait may have revoked the credentials that signed this request.
         self.replica_credentials(command)?;
-        self.serving_session()?;
+        self.session_id_if_serving()?;
         let mut response = ok();
         SyncUsersResponse { session, revision: snapshot.revision, digest: &snapshot.digest }.encode(&mut response.ext);
         if request.digest != snapshot.digest {
             response.body = snapshot.json.clone().into();
         }
+        // The signature proves to the replica that this broker knows the same secret key.
         response_credentials(&credentials, request.nonce).sign(&mut response);
         Ok(response)
     }
@@ -88,7 +92,7 @@ impl UserService {
     }
 
     /// Returns the id of the session, if replicas may fetch users from this broker.
-    fn serving_session(&self) -> Result<i64, Error> {
+    fn session_id_if_serving(&self) -> Result<i64, Error> {
         let session = self.session.borrow();
         match session.role {
             SyncRole::Master { .. } => Ok(session.id),
@@ -98,7 +102,7 @@ impl UserService {
     }
 
     /// Waits until enough replicas have saved `revision`, which was created in `session`, so that the change can be
-    /// acknowledged.
+    /// acknowledged. It also waits for all other connected replicas, but succeeds without them after `CONFIRM_TIMEOUT`.
     pub(super) async fn await_replicas(&self, session: i64, revision: i64) -> Result<(), Error> {
         let deadline = self.env.clock.monotonic() + CONFIRM_TIMEOUT;
         let mut sessions = self.session.subscribe();

@@ -137,8 +137,8 @@ fn time_span(
         min_time_stamp,
     };
     if committed.0 < range.max_offset {
-        let next = store_time_at(view, queue, committed.0.max(range.min_offset), read_mode)?;
-        span.delay_time = next.map_or(0, |next| now.0.saturating_sub(next));
+        let oldest_unconsumed_time = store_time_at(view, queue, committed.0.max(range.min_offset), read_mode)?;
+        span.delay_time = oldest_unconsumed_time.map_or(0, |stored_at| now.0.saturating_sub(stored_at));
     }
     Ok(span)
 }

@@ -1,10 +1,10 @@
 //! The list of a master's slaves, saved in `<storePathRootDir>/slaves`. After an unclean shutdown, the master queries
 //! these slaves before it goes online, because they may have messages that it has lost.
 //!
-//! The file has one broker id per line. A leading line `*` means that a resync is pending: the master has discarded its
-//! log because an operator had created the file `give-way` in the store, and must copy one slave's complete log before
-//! it accepts writes. Any slave with a log can be the source. A line such as `*1` means that the master has begun to
-//! copy from broker 1 and must finish with that slave.
+//! The file has one broker id per line. A leading line `*` means that a resync is pending. An operator requests a
+//! resync by creating the file `give-way` in the store. The master then discards its log, and must copy one slave's
+//! complete log before it accepts writes. Any slave with a log can be the source. A line such as `*1` means that the
+//! master has begun to copy from broker 1 and must finish with that slave.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

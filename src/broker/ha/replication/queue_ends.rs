@@ -31,7 +31,7 @@ use crate::broker::engine::effects::Effects;
 
 /// After this time, a slave accepts a log that starts at a nonzero offset even without the queue ends.
 const WAIT_TIMEOUT_MILLIS: i64 = 30_000;
-/// The delay after a failed query, and before a completed fetch is repeated.
+/// The minimum delay before a new fetch, whether the previous one failed or completed.
 const RETRY_MILLIS: i64 = 1_000;
 
 /// Tracks whether a replica needs the queue ends, and fetches them.
@@ -57,12 +57,13 @@ enum FetchStage {
     FirstPage,
     /// The page that follows the topic `after`. `ends` holds the earlier pages.
     NextPage { after: String, ends: QueueEnds },
-    /// The dispatched commit log offset of a Java master, which is recorded as the `position` of the queue ends.
+    /// The dispatched commit log offset of a Java master. It becomes `QueueEnds::position`: the queue ends account for
+    /// every message before that offset.
     DispatchedOffset,
     /// The topics of a Java master.
     Topics { position: i64 },
     /// The max offset of one queue of a Java master. `topics` lists each topic with the number of its queues that are
-    /// still to be queried. The last topic and its highest queue id come first.
+    /// still to be queried. The next query is for the highest remaining queue id of the last topic.
     Queue { topics: Vec<(String, i32)>, ends: QueueEnds },
 }
 
@@ -150,46 +151,47 @@ impl FetchStage {
 }
 
 impl QueueEndsFetcher {
-    /// Returns whether an empty log may start at `at`. `known_position` is the commit log offset that the leader had
-    /// reached when it reported its queue ends. If it is before `at`, the messages in between are covered neither by
-    /// that report nor by replication. Outside DLedger mode, the log may also start once the wait has timed out.
+    /// Returns whether an empty log may start at `log_start`. `ends_position` is the commit log offset that the leader
+    /// had reached when it reported its queue ends. If that offset is before `log_start`, the messages in between are
+    /// covered neither by that report nor by replication. Outside DLedger mode, the log may also start once the wait
+    /// has timed out.
     pub(super) fn may_start_log_at(
         &self,
         turn: &Turn,
-        at: PhysicalOffset,
-        known_position: Option<PhysicalOffset>,
+        log_start: PhysicalOffset,
+        ends_position: Option<PhysicalOffset>,
         in_dledger: bool,
     ) -> bool {
         let waited = self.waiting_since.map_or(0, |since| turn.time.steady.since(since));
-        known_position.is_some_and(|known_position| at <= known_position)
+        ends_position.is_some_and(|ends_position| log_start <= ends_position)
             || !in_dledger && waited >= WAIT_TIMEOUT_MILLIS
     }
 
-    /// Records that the empty log is about to start at the nonzero offset `at`, and schedules a fetch if the known
-    /// queue ends are missing or too old.
+    /// Records that the empty log is about to start at the nonzero offset `log_start`, and schedules a fetch if the
+    /// known queue ends are missing or too old.
     pub(super) fn require_ends(
         &mut self,
         turn: &Turn,
         now: Moment,
-        at: PhysicalOffset,
-        known_position: Option<PhysicalOffset>,
+        log_start: PhysicalOffset,
+        ends_position: Option<PhysicalOffset>,
         in_dledger: bool,
     ) {
-        self.is_needed = known_position.is_none_or(|known_position| at > known_position);
+        self.is_needed = ends_position.is_none_or(|ends_position| log_start > ends_position);
         if !self.is_needed {
             self.waiting_since = None;
         } else if self.waiting_since.is_none() {
             self.waiting_since = Some(now);
-        } else if self.may_start_log_at(turn, at, known_position, in_dledger) {
-            tracing::warn!(broker = %turn.identity, %at,
+        } else if self.may_start_log_at(turn, log_start, ends_position, in_dledger) {
+            tracing::warn!(broker = %turn.identity, at = %log_start,
                 "starting replication although the master has not reported the max offsets of its queues; if this \
                  broker becomes master before it does, idle queues restart at offset 0");
         }
     }
 
     /// Schedules a fetch at startup, for a log that starts at a nonzero offset and whose queue ends were never fetched.
-    /// An earlier run may have started that log without them. The log's oldest files may also just have expired, but
-    /// the two cases cannot be distinguished.
+    /// An earlier run may have started that log after its wait for them timed out. The fetch is unnecessary if the log
+    /// started at 0 and its oldest files have expired, but the broker cannot distinguish the two cases.
     pub(crate) fn mark_missing(&mut self) {
         self.is_needed = true;
     }
@@ -199,12 +201,12 @@ impl QueueEndsFetcher {
     pub(super) fn on_epochs_adopted(
         &mut self,
         turn: &Turn,
-        current: &Epochs,
-        epochs: &Epochs,
+        old_epochs: &Epochs,
+        new_epochs: &Epochs,
         effects: &mut dyn Effects<QueueEndsEffect>,
     ) {
         let is_log_empty = turn.view.log_range().1.0 == 0;
-        if is_log_empty && current != epochs {
+        if is_log_empty && old_epochs != new_epochs {
             self.is_query_stale = self.is_query_in_flight;
             self.stage = FetchStage::FirstPage;
             effects.push(QueueEndsEffect::Clear);
@@ -319,13 +321,13 @@ mod tests {
         assert_eq!(take_request(&mut restarted).map(|command| command.code), Some(own::QUEUE_ENDS));
 
         // Queue ends that were reported before the master's log reached `LOG_START` are too old.
-        let known = |known: i64| Some(PhysicalOffset(known));
-        broker.machine.core.ha.queue_ends.require_ends(&broker.machine.core.turn, now, LOG_START, known(500), false);
+        let ends_position = |offset: i64| Some(PhysicalOffset(offset));
+        broker.machine.core.ha.queue_ends.require_ends(&broker.machine.core.turn, now, LOG_START, ends_position(500), false);
         assert_eq!(
             [499, 500].map(|end| broker.machine.core.ha.queue_ends.may_start_log_at(
                 &broker.machine.core.turn,
                 LOG_START,
-                known(end),
+                ends_position(end),
                 false
             )),
             [false, true]

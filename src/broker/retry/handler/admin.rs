@@ -73,32 +73,28 @@ impl<'a> RetryTopics<'a> {
         target: ResetTarget,
         offsets: &[(QueueId, QueueOffset)],
     ) {
-        let moves = offsets.iter().map(|&(queue, to)| QueueReset {
+        let resets = offsets.iter().map(|&(queue, to)| QueueReset {
             queue,
             from: self.consumer_offset(topic_group, queue).unwrap_or(to),
             to,
             max_offset: self.turn.view.queue_range(&topic_group.topic, queue).max,
         });
-        let skipped = reset_plan::skipped_queues(target, &moves.collect::<Vec<_>>(), self.turn.time.wall);
+        let skipped = reset_plan::skipped_queues(target, &resets.collect::<Vec<_>>(), self.turn.time.wall);
         for &(queue, to) in offsets {
             let is_skipped = skipped.iter().any(|queues| queues.contains(&queue.0));
             // A skip cancels every in-flight message of the queue. Any other reset keeps those before the new offset.
-            self.pop.on_offset_reset(
-                &topic_group.topic,
-                &topic_group.group,
-                queue,
-                if is_skipped { QueueOffset(0) } else { to },
-            );
+            let keep_before = if is_skipped { QueueOffset(0) } else { to };
+            self.pop.on_offset_reset(&topic_group.topic, &topic_group.group, queue, keep_before);
         }
         if !topic_name::is_retry(&topic_group.topic) {
             skipped.into_iter().for_each(|queues| self.discard_skipped(topic_group, queues));
         }
     }
 
-    /// Returns a group's actual position in a queue, which its committed offset may lag behind. Uses the POP cursor
-    /// (the group's POP position in the queue) if there is one and the committed offset is still the one that POP last
-    /// saw. Otherwise uses the group's pull offset. Returns `None` until POP has rebuilt its state from the revive
-    /// topic.
+    /// Returns a group's actual position in a queue, which its committed offset may lag behind. For a group that pops,
+    /// the position comes from POP's cursor for the queue. If there is no cursor, or if the committed offset has been
+    /// changed outside POP, the position is the group's pull offset. Returns `None` until POP has rebuilt its state
+    /// from the revive topic.
     fn consumer_offset(&self, topic_group: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
         let cursor = self.pop.leases()?.cursor(&GroupQueue { topic_group: topic_group.clone(), id });
         match cursor.filter(|cursor| cursor.committed == self.offsets.committed(topic_group, id)) {
@@ -111,7 +107,7 @@ impl<'a> RetryTopics<'a> {
     fn discard_skipped(&mut self, topic_group: &TopicGroup, queues: Range<i32>) {
         // A discard without a queue range applies to every queue, including any that were removed when the topic's
         // queue count was lowered. The reset does not cover removed queues, so their retries must survive. The range is
-        // therefore dropped only if all current queues are skipped and the group has no offset in a removed queue.
+        // therefore omitted only if all current queues are skipped and the group has no offset in a removed queue.
         let read_queue_count =
             self.catalogue.topics.get(&topic_group.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
         let covers_all_queues = queues == (0..read_queue_count)
@@ -153,6 +149,8 @@ impl<'a> RetryTopics<'a> {
     pub fn before_group_deletion(&mut self, group: &Arc<str>, keeps_offsets: bool) -> Vec<Arc<str>> {
         self.pop.on_group_deleted(group, keeps_offsets);
         let pull_retry_topic: Arc<str> = topic_name::retry_topic(group).into();
+        // `mqadmin deleteSubGroup` deletes `%RETRY%group` next. If another group has POP retries in that topic, this
+        // attribute makes `before_topic_deletion` keep it.
         if self.has_pop_consumers(&pull_retry_topic) {
             self.update_topic(&pull_retry_topic, |config| {
                 drop(config.attributes.insert(PULL_GROUP_DELETED.to_owned(), "true".to_owned()))
@@ -178,8 +176,8 @@ impl<'a> RetryTopics<'a> {
         is_wanted: impl Fn((&str, &str)) -> bool,
     ) -> BTreeSet<TopicGroup> {
         let names = self.catalogue.topics.names_from(prefix.into()).take_while(|name| name.starts_with(prefix));
-        let all = names.flat_map(|name| possible_owners(name));
-        all.filter(|owner| is_wanted(*owner)).map(to_topic_group).collect()
+        let owners = names.flat_map(|name| possible_owners(name));
+        owners.filter(|owner| is_wanted(*owner)).map(to_topic_group).collect()
     }
 
     /// Returns the retry topics that only these pairs of topic and group use, for the caller to delete. In shared retry

@@ -23,21 +23,22 @@ fn sends_create_no_topics_or_light_queues() {
     let mut broker = TestBroker::with_config("enableLmq = true\nenableMultiDispatch = true");
     broker.create_topic("t");
     update_topic(&mut broker, "parent", &[("attributes", "+message.type=LITE")]);
+    // Sends to a topic, directly to an LMQ, to an LMQ that a property lists, and to a lite topic.
     let send_to_each_kind = |broker: &mut TestBroker, name: &str| {
-        let listed = format!("%LMQ%listed-{name}");
+        let dispatch_list = format!("%LMQ%listed-{name}");
         [
             broker.produce(name, 0, "a", ""),
             broker.produce(&format!("%LMQ%{name}"), 0, "a", ""),
-            broker.produce("t", 0, "a", &properties::from_pairs([(key::INNER_MULTI_DISPATCH, listed.as_str())])),
+            broker.produce("t", 0, "a", &properties::from_pairs([(key::INNER_MULTI_DISPATCH, dispatch_list.as_str())])),
             broker.produce("parent", 0, "a", &properties::from_pairs([(key::LITE_TOPIC, name)])),
         ]
     };
-    assert_eq!(send_to_each_kind(&mut broker, "old").map(|sent| sent.code), [0; 4]);
+    assert_eq!(send_to_each_kind(&mut broker, "old").map(|response| response.code), [0; 4]);
     set_used_mib(&mut broker, 513);
     send_to_each_kind(&mut broker, "new").iter().for_each(assert_refused);
-    assert_eq!(send_to_each_kind(&mut broker, "old").map(|sent| sent.code), [0; 4]);
+    assert_eq!(send_to_each_kind(&mut broker, "old").map(|response| response.code), [0; 4]);
     set_used_mib(&mut broker, 512);
-    assert_eq!(send_to_each_kind(&mut broker, "new").map(|sent| sent.code), [0; 4]);
+    assert_eq!(send_to_each_kind(&mut broker, "new").map(|response| response.code), [0; 4]);
 }
 
 #[test]
@@ -47,15 +48,15 @@ fn consumers_create_no_groups() {
     set_used_mib(&mut broker, 513);
     let commit = [("consumerGroup", "new"), ("topic", "t"), ("queueId", "0"), ("commitOffset", "0")];
     assert_refused(&broker.call(request::UPDATE_CONSUMER_OFFSET, &commit, ""));
-    let joins = |broker: &mut TestBroker, group: &str| {
+    let can_join = |broker: &mut TestBroker, group: &str| {
         assert_eq!(broker.heartbeat(1, group, &["t"]).code, 0);
         broker.machine.core.clients.consumers.get(group).is_some()
     };
-    assert!(joins(&mut broker, "old") && !joins(&mut broker, "new"));
+    assert!(can_join(&mut broker, "old") && !can_join(&mut broker, "new"));
     let tables = &broker.machine.core.metadata;
     assert!(tables.groups.get("new").is_none() && tables.topics.get("%RETRY%new").is_none());
     set_used_mib(&mut broker, 512);
-    assert!(joins(&mut broker, "new"));
+    assert!(can_join(&mut broker, "new"));
 }
 
 #[test]

@@ -35,8 +35,8 @@ const MASTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct RegistrationState {
-    /// The revision (the sequence number of an update to the registration) that the NameServer is known to have, if
-    /// any.
+    /// The revision that the NameServer is known to have, if any. Each update of the broker's registration data gets a
+    /// new revision number.
     pub registered_revision: Option<u64>,
     /// Whether the NameServer accepted a registration on the current connection. The NameServer may still hold that
     /// registration even if a later one failed.
@@ -90,10 +90,11 @@ impl RegistrationState {
 
     /// Returns the calls to send now and marks them as in flight. `broker` is `None` if it was removed.
     pub fn take_due(&mut self, broker: Option<&BrokerEntry>, now: Duration) -> impl Iterator<Item = CallKind> + use<> {
-        let call = self.next_call(broker, now);
-        if let Some(kind) = call {
+        let registration_call = self.next_registration_call(broker, now);
+        if let Some(kind) = registration_call {
             self.in_flight = Some((kind, broker.map_or(0, |broker| broker.revision)));
         }
+        // Only a broker that has acting master options sends heartbeats.
         let options = broker.and_then(BrokerEntry::acting_master);
         let heartbeat =
             options.filter(|options| self.next_heartbeat(options).is_some_and(|due| due <= now)).map(|options| {
@@ -104,10 +105,10 @@ impl RegistrationState {
         let polls_members = broker
             .and_then(BrokerEntry::member_poll_interval)
             .is_some_and(|period| self.member_poll.take_due(period, now));
-        [call, heartbeat, polls_members.then_some(CallKind::Members)].into_iter().flatten()
+        [registration_call, heartbeat, polls_members.then_some(CallKind::Members)].into_iter().flatten()
     }
 
-    fn next_call(&self, broker: Option<&BrokerEntry>, now: Duration) -> Option<CallKind> {
+    fn next_registration_call(&self, broker: Option<&BrokerEntry>, now: Duration) -> Option<CallKind> {
         if self.in_flight.is_some() {
             return None;
         }
@@ -133,10 +134,10 @@ impl RegistrationState {
     /// Returns when the next call is due.
     pub fn next_due(&self, broker: &BrokerEntry) -> Option<Duration> {
         let options = broker.acting_master();
-        let call = (self.in_flight.is_none() && !broker.is_pre_online()).then_some(self.due);
-        let heartbeat = options.and_then(|options| self.next_heartbeat(options));
-        let member_query = broker.member_poll_interval().and_then(|_| self.member_poll.next_due());
-        [call, heartbeat, member_query].into_iter().flatten().min()
+        let registration_due = (self.in_flight.is_none() && !broker.is_pre_online()).then_some(self.due);
+        let heartbeat_due = options.and_then(|options| self.next_heartbeat(options));
+        let member_query_due = broker.member_poll_interval().and_then(|_| self.member_poll.next_due());
+        [registration_due, heartbeat_due, member_query_due].into_iter().flatten().min()
     }
 
     /// Marks a request as completed and returns its revision (0 for kinds without one). Returns `None` if it was not in

@@ -1,9 +1,9 @@
-//! Handling of queries for the max offsets of queues that arrive before a DLedger member knows those offsets.
+//! Defers offset queries and offset resets while the max offsets of this broker's queues are too low.
 //!
-//! Right after startup, a member has not dispatched everything that its group has committed. Its max offsets are too
-//! low, and a new consumer group would start there. Clients can reach the member in this state, because the NameServers
-//! may still list it as the leader from before the restart. Such queries therefore wait until the member has dispatched
-//! everything committed before the current term.
+//! Right after startup, a DLedger member has not dispatched everything that its group has committed. Its max offsets
+//! are too low, and a new consumer group would start from them and receive old messages. Clients can reach the member
+//! in this state, because the NameServers may still list it as the leader from before the restart. Such queries
+//! therefore wait until the member has dispatched everything committed before the current term.
 //!
 //! In DLedger and Controller mode, a master may also acknowledge a send before it is dispatched. An offset reset waits
 //! for that dispatch. Otherwise, a reset to the end of the queue would land before the message, and the group would
@@ -23,34 +23,34 @@ use crate::protocol::headers::offset::QueryConsumerOffsetRequest;
 use crate::protocol::ids::{Millis, Moment, PhysicalOffset};
 use crate::protocol::requests::Requirement;
 
-fn reject_reset(search: &ResetLookup) -> Action {
+fn reject_reset(lookup: &ResetLookup) -> Action {
     let reason = "this broker's queues are behind its log, or it no longer leads; try again".to_owned();
-    Action::Reply { to: search.request_id, response: Error::Busy { reason }.to_response() }
+    Action::Reply { to: lookup.request_id, response: Error::Busy { reason }.to_response() }
 }
 
 impl Core {
     /// Looks up the target offsets of a reset, as soon as all messages acknowledged so far are in their queues.
-    pub(in crate::broker) fn search_reset_offsets(&mut self, search: ResetLookup, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn search_reset_offsets(&mut self, lookup: ResetLookup, actions: &mut Vec<Action>) {
         match self.ha.acknowledged_end(&self.turn).filter(|end| self.turn.view.dispatched() < *end) {
-            Some(_) if self.deferred_queries.is_reset_queue_full() => actions.push(reject_reset(&search)),
-            Some(end) => self.deferred_queries.defer_reset(search, end, self.turn.time.steady),
-            None => actions.push(self.search_action(search)),
+            Some(_) if self.deferred_queries.is_reset_queue_full() => actions.push(reject_reset(&lookup)),
+            Some(end) => self.deferred_queries.defer_reset(lookup, end, self.turn.time.steady),
+            None => actions.push(self.reset_lookup_action(lookup)),
         }
     }
 
-    fn search_action(&self, search: ResetLookup) -> Action {
-        match lite::handler::admin::consumes_lite_topics(&self.metadata, &search.group, &search.topic) {
-            true => lite::handler::admin::reset_scan(search),
-            false => Action::FindOffsets { search: Box::new(search) },
+    fn reset_lookup_action(&self, lookup: ResetLookup) -> Action {
+        match lite::handler::admin::consumes_lite_topics(&self.metadata, &lookup.group, &lookup.topic) {
+            true => lite::handler::admin::reset_scan(lookup),
+            false => Action::FindOffsets { search: Box::new(lookup) },
         }
     }
 
     fn process_deferred_resets(&mut self, actions: &mut Vec<Action>) {
-        while let Some((search, is_dispatched)) = self.deferred_queries.pop_due_reset(&self.turn) {
+        while let Some((lookup, is_dispatched)) = self.deferred_queries.pop_due_reset(&self.turn) {
             actions.push(if is_dispatched && !self.turn.is_slave() {
-                self.search_action(search)
+                self.reset_lookup_action(lookup)
             } else {
-                reject_reset(&search)
+                reject_reset(&lookup)
             });
         }
     }
@@ -123,14 +123,14 @@ pub(crate) fn must_defer_query(
     needs_max_offset && !ha.knows_max_offsets(turn)
 }
 
-/// Returns when [`Core::process_deferred_queries`] must next run.
+/// Returns when [`Core::process_deferred_queries`] must next run. `Moment(0)` means immediately.
 pub(in crate::broker) fn deferred_queries_deadline(
     ha: &HaState,
     deferred_queries: &DeferredQueries,
     turn: &Turn,
 ) -> Option<Moment> {
-    let queries = deferred_queries
+    let query_deadline = deferred_queries
         .next_query_deadline()
         .map(|deadline| if ha.knows_max_offsets(turn) { Moment(0) } else { deadline });
-    queries.into_iter().chain(deferred_queries.next_reset_deadline(turn)).min()
+    query_deadline.into_iter().chain(deferred_queries.next_reset_deadline(turn)).min()
 }

@@ -19,15 +19,15 @@ const UNVERSIONED: DataVersion = DataVersion { counter: 0, state_version: -1, ti
 
 /// Handles GET_TIMER_CHECK_POINT.
 ///
-/// A returning Java master queries every member and stays offline until all respond with success, including members
-/// without a timer wheel. Such a member responds with a placeholder checkpoint at the current time. Adopting that
-/// checkpoint would make the master skip its undelivered timers. The version `UNVERSIONED` prevents this, because the
-/// master never adopts an older version than its own.
+/// A Java master that has restarted queries every member and stays offline until all respond with success, including
+/// members without a timer wheel. A member without a wheel responds with a placeholder checkpoint at the current time.
+/// Adopting that checkpoint would make the master skip its undelivered timers. The version `UNVERSIONED` prevents this,
+/// because the master never adopts an older version than its own.
 pub(crate) fn checkpoint(turn: &Turn) -> Command {
-    let without_wheel =
+    let placeholder_checkpoint =
         || TimerCheckpoint { last_read: turn.time.wall, version: UNVERSIONED, ..TimerCheckpoint::default() }.encode();
     Command {
-        body: turn.view.timer_metrics().map_or_else(without_wheel, |wheel| wheel.checkpoint.clone()).into(),
+        body: turn.view.timer_metrics().map_or_else(placeholder_checkpoint, |wheel| wheel.checkpoint.clone()).into(),
         ..ok()
     }
 }

@@ -67,7 +67,8 @@ pub enum TimerStatus {
 }
 
 /// Returns the recall handle for a timer in the timer wheel slot that starts at `slot`. The handle's time is `slot`
-/// plus 1 ms. Returns `None` for a retry topic, whose messages come from consumers and get no handle.
+/// plus 1 ms, the earliest time that belongs to the slot. Returns `None` for a retry topic, whose messages come from
+/// consumers and get no handle.
 pub(crate) fn encode_handle(turn: &Turn, topic: &str, slot: Millis, unique_key: &str) -> Option<Box<str>> {
     let (broker, time) = (turn.identity.name.clone(), slot.plus(1));
     let handle = RecallHandle { topic: topic.to_owned(), broker, time, unique_key: unique_key.to_owned() };
@@ -234,6 +235,7 @@ impl Recall {
 
 impl Scan for Recall {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
+        // An index lookup may block on the disk, so ask to be run on the I/O pool.
         if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
