@@ -147,19 +147,19 @@ pub fn warn_broker(values: &Values, warnings: &mut Warnings) {
     if values.bool("enableDLegerCommitLog") {
         warn_dledger(values, warnings);
     }
-    const KEY: &str = "enableSlaveActingMaster";
-    if values.bool(KEY) && values.text("brokerRole") == "SLAVE" && !values.bool("slaveReadEnable") {
+    const ACTING_MASTER_KEY: &str = "enableSlaveActingMaster";
+    if values.bool(ACTING_MASTER_KEY) && values.text("brokerRole") == "SLAVE" && !values.bool("slaveReadEnable") {
         warnings.push(
-            &values.location(KEY),
-            KEY,
+            &values.location(ACTING_MASTER_KEY),
+            ACTING_MASTER_KEY,
             "without slaveReadEnable an acting slave refuses the consumers sent to it",
         );
     }
     let is_single_replica = values.number::<u64>("totalReplicas") == 1 && !values.bool("enableDLegerCommitLog");
-    if values.bool(KEY) && is_single_replica && !values.bool("skipPreOnline") {
+    if values.bool(ACTING_MASTER_KEY) && is_single_replica && !values.bool("skipPreOnline") {
         const WARNING: &str = "gives no protection with totalReplicas = 1: a restarted broker does not catch up with the others; set \
              totalReplicas to the size of the group";
-        warnings.push(&values.location(KEY), KEY, WARNING);
+        warnings.push(&values.location(ACTING_MASTER_KEY), ACTING_MASTER_KEY, WARNING);
     }
 }
 
@@ -206,17 +206,17 @@ pub fn check_client_networks(values: &Values, errors: &mut Errors) {
     }
 }
 
-/// Warns about brokers that advertise a non-loopback address while the container listens only on loopback, and about
-/// brokers that advertise loopback only because the host has no other address.
+/// Warns about brokers that remote clients cannot reach. Either the broker advertises a non-loopback address while the
+/// container listens only on loopback, or it advertises loopback because the host has no other address.
 pub fn warn_unreachable(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
     const WARNING: &str = "this address is advertised to remote clients, but bindAddress of [container] is loopback";
     const NO_ADDRESS: &str = "this host has no address other than loopback, so only local clients can connect; set this \
                               key, or start the broker after the network is up";
     for broker in brokers {
-        let is_local = broker.values.host("brokerIP1").map_or_else(|name| name == "localhost", |ip| ip.is_loopback());
-        if container.bind.is_loopback() && !is_local {
+        let advertises_loopback = broker.values.host("brokerIP1").map_or_else(|name| name == "localhost", |ip| ip.is_loopback());
+        if container.bind.is_loopback() && !advertises_loopback {
             warnings.push(&broker.values.location("brokerIP1"), "brokerIP1", WARNING);
-        } else if is_local && !container.bind.is_loopback() && !broker.values.is_set("brokerIP1") {
+        } else if advertises_loopback && !container.bind.is_loopback() && !broker.values.is_set("brokerIP1") {
             warnings.push(&broker.values.location("brokerIP1"), "brokerIP1", NO_ADDRESS);
         }
     }
@@ -261,7 +261,7 @@ pub fn check_neighbours<'a>(
     let mut ports = process_ports(config);
     for other in others {
         if other.identity == new.identity {
-            errors.push(duplicate_identity(other, new));
+            errors.push(duplicate_identity_error(other, new));
             // Their ports and directories most likely collide too; one error is enough.
             continue;
         }
@@ -281,7 +281,7 @@ pub fn check_neighbours<'a>(
     }
 }
 
-fn duplicate_identity(other: &Broker, new: &Broker) -> Error {
+fn duplicate_identity_error(other: &Broker, new: &Broker) -> Error {
     let (place, first) = (new.values.location("brokerName"), other.values.location("brokerName"));
     let identity = new.identity.to_string();
     if other.controller_mode.is_none() || new.controller_mode.is_none() {
@@ -362,11 +362,11 @@ fn process_ports(config: &Config) -> Vec<PortClaim> {
     let container = &config.container;
     let claim = |ip, port, owner: &str, location| PortClaim { ip, port, owner: owner.to_owned(), location };
     let location = container.values.location("listenPort");
-    let (main, fast) = (container.ports.main, container.ports.fast);
+    let (main_port, vip_port) = (container.ports.main, container.ports.fast);
     let mut ports = Vec::new();
     if container.ports.are_enabled() {
-        ports.push(claim(container.bind, main, "listenPort of [container]", location.clone()));
-        ports.push(claim(container.bind, fast, "listenPort - 2 of [container]", location));
+        ports.push(claim(container.bind, main_port, "listenPort of [container]", location.clone()));
+        ports.push(claim(container.bind, vip_port, "listenPort - 2 of [container]", location));
     }
     if let Some(namesrv) = &config.namesrv {
         let location = namesrv.values.location("listenPort");

@@ -1,13 +1,13 @@
 //! Configuration changes at run time: UPDATE_BROKER_CONFIG (25) and UPDATE_NAMESRV_CONFIG (318).
 //!
-//! Java accepts any key that has a setter, although most are read only at startup, and rewrites the whole file. The
-//! functions here reject the whole request unless every key in it takes effect immediately. For a request to a broker,
-//! `update_request.rs` has already separated the keys that need a restart or have no effect.
+//! Java accepts any key that has a setter, although it reads most keys only at startup. It then rewrites the whole
+//! configuration file. The functions here reject the whole request unless every key in it takes effect immediately. For
+//! a request to a broker, `update_request.rs` has already separated the keys that need a restart or have no effect.
 //!
 //! If a broker's key comes from its `.conf` file or is unset, the change is written to that file, and other lines are
-//! preserved. A change to a key set in `container.toml` is not saved, so it lasts only until the process exits. That
-//! file belongs to the operator and is never rewritten, and saving the change in a separate file would silently
-//! override the operator's value.
+//! preserved. A change to a key set in `container.toml` is not saved, so it lasts only until the process exits.
+//! `container.toml` belongs to the operator and is never rewritten. Saving the change in a separate file instead would
+//! silently override the operator's value.
 
 use std::path::{Path, PathBuf};
 
@@ -26,10 +26,9 @@ use super::values::{Entry, Values};
 const ALWAYS_BLACKLISTED: [&str; 6] =
     ["configBlackList", "brokerConfigPath", "brokerConfigPaths", "rocketmqHome", "configStorePath", "kvConfigPath"];
 
-/// Broker keys that need a restart in DLedger and Controller mode. From `flushDiskType`, a replica records at startup
-/// whether a power failure can lose its acknowledged data; a later change would make that record wrong.
-/// `minInSyncReplicas` is the minimum size with which the master has negotiated its current SyncStateSet with the
-/// Controller.
+/// Broker keys that need a restart in DLedger and Controller mode. At startup, a replica records whether a power
+/// failure can lose its acknowledged data, and a later change of `flushDiskType` would make that record wrong. The
+/// master's current SyncStateSet was agreed with the Controller on the basis of `minInSyncReplicas`.
 const FIXED_IN_FAILOVER_MODES: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
 
 /// The start of the remark that lists the changes that last only until the process exits.
@@ -54,7 +53,7 @@ impl Broker {
     /// # Errors
     /// Returns every problem with the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Broker, Vec<Change>), Errors> {
-        let (values, mut changes) = update(&self.values, text, self.own_file())?;
+        let (values, mut changes) = update_values(&self.values, text, self.own_file())?;
         let mut errors = Errors::default();
         check_broker(&values, &mut errors);
         // `origin` is the path of the broker's `.conf` file.
@@ -77,9 +76,9 @@ impl Broker {
 }
 
 impl Container {
-    /// Returns a response remark that warns that `changes` are not saved, as is always the case for container keys.
-    /// Returns `None` unless the container was started from a properties file, because only then does an operator
-    /// expect the file to be rewritten, as in Java.
+    /// Changes of container keys are never saved. Returns a response remark that warns of this. Returns `None` unless
+    /// the container was started from a properties file, because only then does an operator expect the file to be
+    /// rewritten, as in Java.
     pub(crate) fn not_saved_remark(&self, changes: &[Change]) -> Option<String> {
         let file = &self.values.location.file;
         let is_properties_file = file.as_os_str() != NO_FILE && file.extension().is_none_or(|it| it != "toml");
@@ -92,7 +91,7 @@ impl Container {
     /// # Errors
     /// Returns every problem with the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Container, Vec<Change>), Errors> {
-        let (values, changes) = update(&self.values, text, None)?;
+        let (values, changes) = update_values(&self.values, text, None)?;
         Ok((Container::from_values(values), changes))
     }
 }
@@ -103,7 +102,7 @@ impl Controller {
     /// # Errors
     /// Returns every problem with the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Controller, Vec<Change>), Errors> {
-        let (values, mut changes) = update(&self.values, text, None)?;
+        let (values, mut changes) = update_values(&self.values, text, None)?;
         changes.iter_mut().for_each(|change| change.file.clone_from(&self.changes_file));
         Ok((Controller::from_values(values), changes))
     }
@@ -115,7 +114,7 @@ impl Namesrv {
     /// # Errors
     /// Returns every problem with the request. In that case nothing changes.
     pub fn update(&self, text: &str) -> Result<(Namesrv, Vec<Change>), Errors> {
-        let (values, changes) = update(&self.values, text, None)?;
+        let (values, changes) = update_values(&self.values, text, None)?;
         Ok((Namesrv::from_values(values), changes))
     }
 }
@@ -163,7 +162,7 @@ pub(super) fn needs_restart(key: &str, file: &Path) -> Error {
     Error::NotReloadable { key: key.to_owned(), file }
 }
 
-fn update(values: &Values, text: &str, conf_file: Option<&Path>) -> Result<(Values, Vec<Change>), Errors> {
+fn update_values(values: &Values, text: &str, conf_file: Option<&Path>) -> Result<(Values, Vec<Change>), Errors> {
     let request = read_properties(&Path::new("request").into(), text).entries;
     if let Some(entry) = request.iter().find(|entry| is_blacklisted(values, &entry.key)) {
         let key = entry.key.clone();
@@ -194,9 +193,9 @@ fn validate_change(
     let section = values.section;
     let name = request.key.as_str();
     let Some(key) = section.key(name) else {
-        let known = section.unimplemented_java_keys().any(|known| known == name)
+        let is_java_key = section.unimplemented_java_keys().any(|known| known == name)
             || section.refused().iter().any(|refused| refused.name == name);
-        return Err(if known {
+        return Err(if is_java_key {
             Error::NotImplemented { key: name.to_owned() }
         } else {
             Error::UnknownKey {
@@ -228,17 +227,17 @@ fn validate_change(
     if !is_reloadable(values, key) {
         return Err(needs_restart(name, conf_file.unwrap_or(&location.file)));
     }
-    let set_at = old.and_then(|old| old.location.clone());
-    // A key that is set in container.toml is not written to the .conf file. If it is set in a `[[broker]]` table, that
-    // would override the written value at the next start. If it is set in `[defaults]`, the written value would
-    // silently override the operator's default.
+    let old_location = old.and_then(|old| old.location.clone());
+    // A key that is set in container.toml is not written to the `.conf` file. At the next start, a value in
+    // `[[broker]]` would override the one in the `.conf` file, which would in turn silently override the operator's
+    // value in `[defaults]`.
     let is_unset_or_set_in_conf =
-        |conf_file: &&Path| set_at.as_ref().is_none_or(|location| *location.file == **conf_file);
+        |conf_file: &&Path| old_location.as_ref().is_none_or(|location| *location.file == **conf_file);
     let change = Change {
         key: key.name,
         from: old.map_or_else(String::new, |old| old.value.to_string()),
         to: value.to_string(),
         file: conf_file.filter(is_unset_or_set_in_conf).map(Path::to_owned),
     };
-    Ok(Some((change, Entry { value, location: set_at })))
+    Ok(Some((change, Entry { value, location: old_location })))
 }

@@ -32,9 +32,9 @@ const FIRST_ELECTION_WAIT_MILLIS: i64 = 3_000;
 /// How long an election waits for the slaves of a killed master to report their current log ends.
 const FRESH_HEARTBEAT_WAIT_MILLIS: i64 = 100;
 
-/// If a replica has used a higher epoch than the Controller knows, for example before it joined this Controller, the
-/// next epoch is the replica's epoch plus this margin, because an offline replica may have used even later epochs.
-const EPOCHS_SKIPPED: i32 = 1_000;
+/// A replica may have used a higher epoch than the Controller knows, for example before it joined this Controller. An
+/// offline replica may then have used even higher ones, so the next epoch is the highest reported one plus this margin.
+const EPOCH_SAFETY_MARGIN: i32 = 1_000;
 
 /// Inputs of the leader's election decisions other than the group's own state.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,7 @@ pub(super) struct ElectionContext {
     pub(super) inherited_lease_start: Moment,
     /// Time at which a replica that has never sent a heartbeat is considered timed out.
     pub(super) first_heartbeat_deadline: Moment,
-    /// `enableElectUncleanMaster`.
+    /// `enableElectUncleanMaster`: whether a replica that may lack acknowledged messages can be elected.
     pub(super) elects_unclean: bool,
     /// `election.rebalance_delay`, or `None` if masters are not moved to preferred replicas.
     pub(super) rebalance_delay_millis: Option<i64>,
@@ -70,24 +70,25 @@ impl Election<'_> {
         let is_unfit = |id| {
             self.liveness.heartbeats.get(&id).is_some_and(|heartbeat| heartbeat.report_satisfies(|report| report.unfit))
         };
-        let has_fit_successor = is_unfit(master.id) && self.best_in_sync().is_some_and(|other| !is_unfit(other));
-        // A lease is tied to the elected incarnation, which a Java Controller does not record. An mqcontainer master
-        // that a Java Controller elected therefore gets no lease, and must hand over to trigger a new election.
+        let has_fit_successor = is_unfit(master.id) && self.best_in_sync_candidate().is_some_and(|other| !is_unfit(other));
+        // A lease is granted only to the incarnation that was elected, and a Java Controller does not record
+        // incarnations. A native master that a Java Controller elected therefore gets no lease. It must hand over, so
+        // that a new election records an incarnation.
         let lacks_lease = master.incarnation.is_none()
             && self.liveness.heartbeats.get(&master.id).is_some_and(|heartbeat| heartbeat.report.is_some());
         self.liveness.master_state.is_handing_over =
             self.liveness.master_state.is_handover_requested || has_fit_successor || lacks_lease || preferred.is_some();
-        let (due, reason) = match self.departure_reason(master) {
+        let (elect_at, reason) = match self.stopped_writing_reason(master) {
             Some(reason) => (self.request_fresh_heartbeats(master), reason),
             None if self.liveness.master_state.is_handing_over => {
                 (self.lease_end(master), "the master had to hand over")
             }
             None => (self.lease_end(master).max(self.heartbeat_deadline(master)), "the master's heartbeats timed out"),
         };
-        if self.context.now < due {
-            return Some(due);
+        if self.context.now < elect_at {
+            return Some(elect_at);
         }
-        if let Some(successor) = preferred.or_else(|| self.best_in_sync()).or_else(|| self.best_unclean_candidate()) {
+        if let Some(successor) = preferred.or_else(|| self.best_in_sync_candidate()).or_else(|| self.best_unclean_candidate()) {
             self.elect(successor, if preferred.is_some() { "the replica has a better priority" } else { reason });
             return self.group.master.map(|master| self.heartbeat_deadline(master));
         }
@@ -133,8 +134,8 @@ impl Election<'_> {
     }
 
     /// Requests fresh heartbeats from the slaves of a killed master if they are needed, and returns the time until
-    /// which the election waits for them. While messages are being written, older heartbeats report outdated log ends,
-    /// so the replica that happened to report last would appear to have the longest log.
+    /// which the election waits for them. The slaves sent their last heartbeats at different times while their logs
+    /// were still growing, so the slave that happened to report last would appear to have the longest log.
     fn request_fresh_heartbeats(&mut self, master: Master) -> Moment {
         let was_killed = self
             .liveness
@@ -166,7 +167,7 @@ impl Election<'_> {
             return self.run_first_election();
         }
         let successor =
-            self.best_in_sync().or_else(|| self.longest_log_in_sync()).or_else(|| self.best_unclean_candidate())?;
+            self.best_in_sync_candidate().or_else(|| self.in_sync_candidate_with_longest_log()).or_else(|| self.best_unclean_candidate())?;
         self.elect(successor, "there was no master");
         self.group.master.map(|master| self.heartbeat_deadline(master))
     }
@@ -178,9 +179,9 @@ impl Election<'_> {
         let is_heartbeat_missing = self.group.ids().any(|id| !self.liveness.heartbeats.contains_key(&id));
         let (_epoch, end_offset) = heartbeat.log_end;
         let wait = if end_offset.0 > 0 || is_heartbeat_missing { FIRST_ELECTION_WAIT_MILLIS } else { 0 };
-        let due = self.liveness.master_state.first_election_since.get_or_insert(self.context.now).plus(wait);
-        if self.context.now < due {
-            return Some(due);
+        let elect_at = self.liveness.master_state.first_election_since.get_or_insert(self.context.now).plus(wait);
+        if self.context.now < elect_at {
+            return Some(elect_at);
         }
         self.elect(best_id, "the first election");
         self.group.master.map(|master| self.heartbeat_deadline(master))
@@ -206,7 +207,7 @@ impl Election<'_> {
         }
         let may_write = |master: Master| {
             master.incarnation.is_some()
-                && self.departure_reason(master).is_none()
+                && self.stopped_writing_reason(master).is_none()
                 && self.context.now < self.lease_end(master)
         };
         if self.group.master.is_some_and(may_write) {
@@ -250,7 +251,7 @@ impl Election<'_> {
     }
 
     /// Returns the reason why the master has certainly stopped writing, or `None` if it may still write.
-    fn departure_reason(&self, master: Master) -> Option<&'static str> {
+    fn stopped_writing_reason(&self, master: Master) -> Option<&'static str> {
         let heartbeat = self.liveness.heartbeats.get(&master.id)?;
         // `spent_epoch` is the highest epoch that the replica has given up and will never write in again.
         if heartbeat.report_satisfies(|report| report.spent_epoch >= self.group.master_epoch) {
@@ -287,7 +288,7 @@ impl Election<'_> {
     }
 
     /// Returns the best candidate among the replicas known to have every acknowledged message.
-    fn best_in_sync(&self) -> Option<i64> {
+    fn best_in_sync_candidate(&self) -> Option<i64> {
         let complete_replicas = self.candidates().filter(|(id, heartbeat)| {
             self.group.in_sync.contains(id) && !heartbeat.report_satisfies(|report| report.in_doubt)
         });
@@ -299,7 +300,7 @@ impl Election<'_> {
     /// Returns the SyncStateSet member with the longest log, for the case that no member is known to have every
     /// acknowledged message. Returns `None` until all members are alive and know the current epoch, so that no log can
     /// still grow.
-    fn longest_log_in_sync(&self) -> Option<i64> {
+    fn in_sync_candidate_with_longest_log(&self) -> Option<i64> {
         let has_stopped_writing =
             |heartbeat: &Heartbeat| !heartbeat.report_satisfies(|report| report.known_epoch != self.group.master_epoch);
         let all_stopped_writing = self
@@ -330,8 +331,8 @@ impl Election<'_> {
         }
         self.group.master_epoch = self.next_epoch();
         self.group.master = Some(Master { id, incarnation, lease_millis });
-        // If the new master is an in-sync mqcontainer broker, the SyncStateSet stays as it is: the master asks to
-        // shrink the set only after it has fsynced its own log. Any other new master becomes the only member.
+        // If the new master is an in-sync mqcontainer broker, the SyncStateSet stays as it is. That master later asks
+        // to shrink the set, once it has fsynced its own log. Any other new master becomes the only member of the set.
         self.group.set_in_sync(if was_in_sync && incarnation.is_some() {
             self.group.in_sync.clone()
         } else {
@@ -354,7 +355,7 @@ impl Election<'_> {
             .map(|heartbeat| heartbeat.report.as_ref().map_or(heartbeat.log_end.0, |report| report.spent_epoch))
             .max();
         match highest_used.filter(|highest_used| *highest_used > self.group.master_epoch) {
-            Some(highest_used) => highest_used.saturating_add(EPOCHS_SKIPPED),
+            Some(highest_used) => highest_used.saturating_add(EPOCH_SAFETY_MARGIN),
             None => self.group.master_epoch.saturating_add(1),
         }
     }

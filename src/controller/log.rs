@@ -7,10 +7,10 @@
 //! A `LogEnd` is an entry's position: its term (`epoch`) and its index (`end`).
 //!
 //! The leader grants leases to master brokers: periods during which a master may accept writes and no other master is
-//! elected. A lease stays valid after a change of leader, so a new leader must know how late its predecessors' leases
-//! can have started. Each lease starts at the last Raft heartbeat that a majority acknowledged, and every vote reports
-//! when the voter last had contact with a leader. Any two majorities overlap, so at least one of the new leader's
-//! voters received that heartbeat. No earlier lease therefore started after the latest contact that the voters report.
+//! elected. A lease stays valid after a change of leader, so a new leader needs an upper bound on the start times of
+//! earlier leases. It gets that bound from its voters, each of which reports when it last had contact with a leader. A
+//! lease starts at the time of the last Raft heartbeat that a majority acknowledged. Any two majorities overlap, so at
+//! least one voter received that heartbeat. No earlier lease therefore started after the latest reported contact.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ const RETRY_MILLIS: i64 = 300;
 
 /// What a leader knows of a follower's log.
 #[derive(Clone, Copy, Debug, Default)]
-struct Follower {
+struct FollowerProgress {
     /// The newest entry that is on the follower's disk.
     saved: LogEnd,
     /// The entry that was last sent to the follower, and the time of sending.
@@ -56,14 +56,14 @@ pub(super) struct Log {
     /// Actions that `replicated_log` has requested and that `apply_effects` has not carried out yet.
     effects: Vec<Effect>,
     now: Moment,
-    newest: Snapshot,
+    newest_entry: Snapshot,
     /// Raft's persistent state: term, vote and membership.
     hard_state: HardState,
     /// The hard state and the entry position that are being written to the state file.
     being_saved: Option<(HardState, LogEnd)>,
     /// The hard state and the entry position that the state file holds.
     saved: (HardState, LogEnd),
-    followers: BTreeMap<MemberId, Follower>,
+    followers: BTreeMap<MemberId, FollowerProgress>,
     /// Index and append time of each uncommitted entry that this Controller appended.
     uncommitted: Vec<(PhysicalOffset, Moment)>,
     /// When this Controller last had contact with a leader or was the leader. Initially the start time, because the
@@ -83,7 +83,7 @@ impl Log {
         seed: u64,
     ) -> Result<Log, OpenError> {
         let initial = initial_hard_state(config);
-        let (hard_state, newest, groups) = match file {
+        let (hard_state, newest_entry, groups) = match file {
             Some(file) => {
                 Snapshot::from_file(file).map_err(|reason| OpenError::Corrupt { path: config.file(), reason })?
             }
@@ -95,7 +95,7 @@ impl Log {
         }
         let me = MemberId(config.me);
         let raft = Raft::new(Options::default(), me, hard_state.clone(), PhysicalOffset(0), now, seed);
-        let mut replicated_log = ReplicatedLog::new(epoch_log_for(newest.position));
+        let mut replicated_log = ReplicatedLog::new(epoch_log_for(newest_entry.position));
         replicated_log.raft_member = Some(Member::new(raft, me, &config.group, now));
         Ok(Log {
             groups,
@@ -106,8 +106,8 @@ impl Log {
             replicated_log,
             effects: Vec::new(),
             now,
-            saved: (hard_state.clone(), newest.position),
-            newest,
+            saved: (hard_state.clone(), newest_entry.position),
+            newest_entry,
             hard_state,
             being_saved: None,
             followers: BTreeMap::new(),
@@ -132,11 +132,11 @@ impl Log {
 
     /// Index of the newest entry.
     pub(super) fn end(&self) -> PhysicalOffset {
-        self.newest.position.end
+        self.newest_entry.position.end
     }
 
     pub(super) fn entry_bytes(&self) -> usize {
-        self.newest.bytes.len()
+        self.newest_entry.bytes.len()
     }
 
     /// Returns the latest time at which a lease granted by an earlier leader can have started.
@@ -179,7 +179,7 @@ impl Log {
     /// Appends the current state of the groups as a new entry.
     pub(super) fn append(&mut self) {
         let position = LogEnd { epoch: self.member().term(), end: self.end() + 1 };
-        self.set_newest(Snapshot::new(position, &self.groups));
+        self.set_newest_entry(Snapshot::new(position, &self.groups));
         self.uncommitted.push((position.end, self.now));
         for follower in self.followers.keys().copied().collect::<Vec<_>>() {
             self.replicate(follower);
@@ -203,9 +203,9 @@ impl Log {
                 // need not be on disk yet, because the write that saves the entry also saves `hard_state`.
                 let raft = self.member().raft();
                 let is_from_leader = raft.leader() == Some(from) && raft.term() == snapshot.position.epoch;
-                if is_from_leader && self.hard_state.term == raft.term() && snapshot.position > self.newest.position {
+                if is_from_leader && self.hard_state.term == raft.term() && snapshot.position > self.newest_entry.position {
                     self.groups = groups;
-                    self.set_newest(snapshot);
+                    self.set_newest_entry(snapshot);
                 }
             }
             Payload::Saved => {}
@@ -225,12 +225,12 @@ impl Log {
     /// Returns the content to write if the state file is out of date, and records that the write is in progress. Only
     /// one write is in progress at a time.
     pub(super) fn take_unsaved(&mut self) -> Option<Vec<u8>> {
-        let is_saved = self.saved.0 == self.hard_state && self.saved.1 == self.newest.position;
+        let is_saved = self.saved.0 == self.hard_state && self.saved.1 == self.newest_entry.position;
         if is_saved || self.being_saved.is_some() || self.disk_error.as_ref().is_some_and(|(_, at)| self.now < *at) {
             return None;
         }
-        self.being_saved = Some((self.hard_state.clone(), self.newest.position));
-        let content = self.newest.to_file(&self.hard_state);
+        self.being_saved = Some((self.hard_state.clone(), self.newest_entry.position));
+        let content = self.newest_entry.to_file(&self.hard_state);
         self.file_bytes = content.len();
         Some(content)
     }
@@ -253,13 +253,13 @@ impl Log {
     }
 
     fn on_follower_saved(&mut self, member: MemberId, term: Term, saved: LogEnd) {
-        let before = std::mem::replace(&mut self.followers.entry(member).or_default().saved, saved);
-        if saved < before {
+        let previously_saved = std::mem::replace(&mut self.followers.entry(member).or_default().saved, saved);
+        if saved < previously_saved {
             // The follower's log went backwards, so it may have lost its disk. `LinkOpened` makes Raft forget the
             // position that the follower reported earlier.
             self.handle_event(Event::LinkOpened { member, term });
         }
-        if saved.epoch == term && saved <= self.newest.position {
+        if saved.epoch == term && saved <= self.newest_entry.position {
             self.handle_event(Event::Matched { member, term, end: saved.end });
         }
         self.replicate(member);
@@ -272,9 +272,9 @@ impl Log {
         let is_awaiting_ack = follower
             .in_flight
             .is_some_and(|(in_flight, at)| follower.saved < in_flight && self.now.since(at) < RETRY_MILLIS);
-        if follower.saved < self.newest.position && !is_awaiting_ack {
-            follower.in_flight = Some((self.newest.position, self.now));
-            self.send(member, Payload::Snapshot(self.newest.bytes.clone()));
+        if follower.saved < self.newest_entry.position && !is_awaiting_ack {
+            follower.in_flight = Some((self.newest_entry.position, self.now));
+            self.send(member, Payload::Snapshot(self.newest_entry.bytes.clone()));
         }
     }
 
@@ -298,7 +298,7 @@ impl Log {
                     self.inherited_lease_start = self.last_leader_contact.max(self.peers_last_leader_contact);
                     self.last_leader_contact = self.now;
                     self.replicated_log.on_promoted(self.end());
-                    self.replicated_log.epoch_log = epoch_log_for(self.newest.position);
+                    self.replicated_log.epoch_log = epoch_log_for(self.newest_entry.position);
                     self.replicated_log.tick(self.extent(), &mut self.effects);
                 }
                 // A new leader appends a marker entry as the first entry of its term.
@@ -327,9 +327,9 @@ impl Log {
         }
     }
 
-    fn set_newest(&mut self, snapshot: Snapshot) {
+    fn set_newest_entry(&mut self, snapshot: Snapshot) {
         self.replicated_log.epoch_log = epoch_log_for(snapshot.position);
-        self.newest = snapshot;
+        self.newest_entry = snapshot;
     }
 
     fn send(&mut self, to: MemberId, payload: Payload) {
@@ -341,13 +341,13 @@ impl Log {
     fn extent(&self) -> LogExtent {
         // A saved entry of another term may belong to a divergent history, so its index does not count as durable.
         let durable =
-            if self.saved.1.epoch == self.newest.position.epoch { self.saved.1.end } else { PhysicalOffset(0) };
+            if self.saved.1.epoch == self.newest_entry.position.epoch { self.saved.1.end } else { PhysicalOffset(0) };
         LogExtent { end: self.end(), durable, has_disk_space: true }
     }
 }
 
-/// Returns the hard state (Raft's persistent state) of a Controller without a state file. The state tells Raft that log
-/// entries may have been lost, because a first start cannot be distinguished from a restart after the disk was
+/// Returns the hard state (Raft's persistent state) of a Controller without a state file. The returned state tells Raft
+/// that log entries may have been lost, because a first start cannot be distinguished from a restart after the disk was
 /// replaced.
 pub(super) fn initial_hard_state(config: &config::Controller) -> HardState {
     let membership = Membership::initial(config.peers.iter().map(|peer| MemberId(peer.member)));

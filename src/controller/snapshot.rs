@@ -1,5 +1,6 @@
 //! Format of an entry in the Controllers' log, and of the state file that holds the newest entry. Each entry is a
-//! snapshot of all broker groups, so older entries are not needed.
+//! snapshot of all broker groups, so older entries are not needed. The state file has these parts, the last of which is
+//! the entry:
 //!
 //! ```text
 //! term=7 ... crc=...          Raft's persistent state (raft::HardState)

@@ -1,8 +1,8 @@
 //! Detects that the process is close to the memory limit of its cgroup.
 //!
-//! The memory budgets for buffers are derived from that limit. The tables of topics and groups have no budget, and the
-//! tables of several brokers together can exceed any limit. Brokers therefore stop adding topics and groups during a
-//! [`MemoryShortage`].
+//! Buffers have memory budgets, which are derived from that limit. The tables of topics and groups have no budget, so
+//! the tables of several brokers together can exceed the limit. Brokers therefore stop adding topics and groups during
+//! a [`MemoryShortage`].
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -69,7 +69,7 @@ impl MemoryGuard {
     pub fn recent_shortage(&self, now: impl FnOnce() -> Duration) -> Option<MemoryShortage> {
         let limit = self.limit?;
         let now = u64::try_from(now().as_millis()).ok()?;
-        // Only one of several concurrent callers advances a deadline.
+        // The update is atomic, so that only one of several concurrent callers measures or logs.
         let advance_if_due = |deadline: &AtomicU64, interval: u64| {
             deadline.fetch_update(Relaxed, Relaxed, |due| (due <= now).then_some(now + interval)).is_ok()
         };

@@ -24,8 +24,8 @@ pub(super) struct ParseQueues {
 }
 
 impl ParseQueues {
-    /// Runs `parse` after all earlier computations for this broker name. If there are none and `parse` is short, it
-    /// runs at once on the calling thread.
+    /// Runs `parse` after all earlier computations for this broker name. If there are none and `parse` is too short to
+    /// need the compute pool, it runs at once on the calling thread.
     pub(super) fn submit(self: &Arc<Self>, tasks: &Tasks, broker_name: String, parse: Computation<()>) {
         let mut queues = self.by_broker_name.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(queue) = queues.get_mut(&broker_name) {
@@ -44,8 +44,9 @@ impl ParseQueues {
     /// Runs the short computation `parse` after all earlier computations of all broker names. Later computations do not
     /// wait for `parse`. If they did, one broker's slow registration would delay the registrations of all others.
     pub(super) fn submit_after_all(&self, parse: Computation<()>) {
-        // Each queue holds a reference, and releasing the last one runs the computation.
-        fn release(shared: Arc<Mutex<Computation<()>>>) {
+        // Every queue gets an entry that holds one reference to `parse`. The entry that runs last releases the last
+        // reference and runs `parse`.
+        fn run_if_last_reference(shared: Arc<Mutex<Computation<()>>>) {
             if let Some(parse) = Arc::into_inner(shared) {
                 parse.into_inner().unwrap_or_else(PoisonError::into_inner).run();
             }
@@ -53,9 +54,9 @@ impl ParseQueues {
         let shared = Arc::new(Mutex::new(parse));
         for queue in self.by_broker_name.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {
             let shared = Arc::clone(&shared);
-            queue.push_back(Computation::new(0, move || release(shared)));
+            queue.push_back(Computation::new(0, move || run_if_last_reference(shared)));
         }
-        release(shared);
+        run_if_last_reference(shared);
     }
 
     async fn run_queue(self: Arc<Self>, pool: ComputePool, broker_name: String) {

@@ -283,8 +283,8 @@ fn parse_key_value(command: &Command) -> Result<Option<KeyValueRequest>, Error> 
 
 fn parse_route(command: &Command) -> Result<Request, Error> {
     let topic = header::RouteRequest::decode(&command.ext)?.topic.to_owned();
-    let zone_mode = command.ext.get(ZONE_MODE).is_some_and(|mode| mode.eq_ignore_ascii_case("true"));
-    let zone = command.ext.get(ZONE_NAME).filter(|name| zone_mode && !name.trim().is_empty());
+    let is_zone_mode = command.ext.get(ZONE_MODE).is_some_and(|mode| mode.eq_ignore_ascii_case("true"));
+    let zone = command.ext.get(ZONE_NAME).filter(|name| is_zone_mode && !name.trim().is_empty());
     Ok(Request::Route { topic, zone: zone.map(str::to_owned) })
 }
 
@@ -322,7 +322,8 @@ fn parse_registration(command: &Command) -> Result<Registration, Error> {
         network_addresses: NetworkAddresses::from_header(network_addresses)?,
         zone: header.zone_name.map(str::to_owned),
         heartbeat_timeout: timeout.map(|millis| Duration::from_millis(u64::try_from(millis).unwrap_or(0))),
-        // Whether acting masters are enabled, not whether this broker is one.
+        // `acting_master` says whether the acting master feature is enabled, not whether this broker is acting as
+        // master.
         acting_master: header.enable_acting_master,
         version: topics.data_version,
         topics: topics.topic_config_table,

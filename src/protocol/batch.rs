@@ -79,15 +79,15 @@ impl<'b> Messages<'b> {
         }
         let (message, rest) = self.rest.split_at(size);
         // Skip the total size, magic and crc.
-        let (flag, after) = message[12..].split_first_chunk().ok_or_else(truncated_error)?;
-        let (body_length, after) = after.split_first_chunk().ok_or_else(truncated_error)?;
+        let (flag, unread) = message[12..].split_first_chunk().ok_or_else(truncated_error)?;
+        let (body_length, unread) = unread.split_first_chunk().ok_or_else(truncated_error)?;
         let body_length = i32::from_be_bytes(*body_length);
-        let (body, after) = usize::try_from(body_length)
+        let (body, unread) = usize::try_from(body_length)
             .ok()
-            .and_then(|length| after.split_at_checked(length))
-            .ok_or_else(|| length_error("body length", i64::from(body_length), after.len()))?;
+            .and_then(|length| unread.split_at_checked(length))
+            .ok_or_else(|| length_error("body length", i64::from(body_length), unread.len()))?;
         let (declared_length, properties) =
-            after.split_first_chunk().ok_or_else(|| length_error("properties length of", 2, after.len()))?;
+            unread.split_first_chunk().ok_or_else(|| length_error("properties length of", 2, unread.len()))?;
         let declared_length = i16::from_be_bytes(*declared_length);
         if usize::try_from(declared_length).ok() != Some(properties.len()) {
             return Err(length_error("properties length", i64::from(declared_length), properties.len()));
@@ -129,6 +129,7 @@ mod tests {
         out
     }
 
+    /// Asserts that decoding `body` yields the expected number of messages, or the expected error.
     fn check(body: &[u8], expected: Result<usize, BatchError>) {
         let read: Result<Vec<_>, _> = messages(body).collect();
         assert_eq!(read.map(|messages| messages.len()), expected);

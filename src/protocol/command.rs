@@ -139,8 +139,8 @@ pub struct ExtFields {
     /// The names and values. After decoding, it also holds the rest of the header text around them.
     text: String,
     spans: Vec<Span>,
-    /// A one-word Bloom filter of the names, see [`name_bit`]. If a name's bit is not set, there is no duplicate to
-    /// search for.
+    /// A one-word Bloom filter of the names, see [`name_bit`]. If a name's bit is not set, no field has that name, so
+    /// `spans` need not be searched.
     name_bits: u64,
 }
 
@@ -170,8 +170,8 @@ impl ExtFields {
     }
 
     /// Creates an empty set that holds a copy of the whole header, so that `set_span` can refer to names and values
-    /// without copying each. It reserves capacity for `fields` fields, and twice the header's length of text, because
-    /// unescaped values are appended after the header.
+    /// without copying each. It reserves capacity for `fields` fields. The text buffer gets twice the header's length,
+    /// because the parser appends unescaped values after the header.
     pub(super) fn with_header_text(header: &str, fields: usize) -> Self {
         let mut ext = ExtFields::with_capacity(fields, 2 * header.len());
         ext.text.push_str(header);
@@ -341,7 +341,7 @@ impl Field<'_> {
 
 /// Converts a range to 32-bit positions. They fit because a frame is at most 16 MiB.
 fn narrow_range(range: Range<usize>) -> (u32, u32) {
-    debug_assert!(range.end <= u32::MAX as usize, "{range:?} of a header");
+    debug_assert!(range.end <= u32::MAX as usize, "the header range {range:?} does not fit into 32 bits");
     (range.start as u32, range.end as u32)
 }
 

@@ -21,7 +21,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// timeout of three seconds.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A lookup in progress. It is boxed because lookups are rare and would otherwise enlarge the future of every call.
+/// A lookup in progress. Lookups are rare, so the future is boxed to keep it from enlarging the future of every caller.
 pub(super) type LoadFuture<'a, V> = Pin<Box<dyn Future<Output = Result<V, Error>> + Send + 'a>>;
 
 /// Lookup results by name. "Not found" is never cached, so a topic or group is found as soon as it is created.
@@ -82,8 +82,8 @@ impl<V: Clone> Cache<V> {
         outcome
     }
 
-    /// Returns the cell for `name`, creating it if needed, and whether this caller must refresh it. The flag is true
-    /// for at most one caller per `max_age`.
+    /// Returns the cell for `name`, creating it if needed, and whether this caller must refresh it. Within any period
+    /// of `max_age`, at most one caller is told to refresh.
     fn cell_and_claim_refresh(&self, name: &str, now: Duration, max_age: Duration) -> (Arc<OnceCell<V>>, bool) {
         let mut entries = locked(&self.entries);
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(name) {

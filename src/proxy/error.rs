@@ -11,7 +11,7 @@ use crate::remoting::{CallError, PushError};
 /// The maximum length of a status message in characters. It needs a limit because it may quote client input.
 const REASON_CHARS_MAX: usize = 512;
 
-/// Java's Proxy reports the failures of its processors through a wrapped exception, so their texts start with this.
+/// The prefix of those error messages that the Java Proxy builds from a wrapped `ProxyException`.
 pub(super) const PROXY_EXCEPTION_PREFIX: &str = "org.apache.rocketmq.proxy.common.ProxyException: ";
 
 /// The reason why the Proxy failed to start or to serve a client's request.

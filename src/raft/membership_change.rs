@@ -1,6 +1,7 @@
 //! Membership changes, made one at a time and without records in the log.
 //!
-//! `hard_state.membership` is the newest membership, and `saved.membership` is the one on disk, which is in effect.
+//! `hard_state.membership` is the newest membership, and `saved_hard_state.membership` is the one on disk, which is in
+//! effect.
 
 use super::core::State;
 use super::{MEMBERS_MAX, MemberChange, MemberId, Membership, Raft};
@@ -71,8 +72,9 @@ impl Raft {
     /// Returns the membership that would result from `change`, if the change may start now.
     ///
     /// A majority of the current voters must have saved the current membership in this term, so that a member with an
-    /// older one cannot win an election. A majority must also hold everything that is committed, including a record of
-    /// this term, so that a new majority cannot lose what an older one committed.
+    /// older one cannot win an election. A record of this term must be committed, and a majority of the current voters
+    /// must hold all committed records. Otherwise a majority of the new voters could lack records that earlier voters
+    /// committed.
     ///
     /// # Errors
     /// Returns [`ChangeRefused`] if the change is invalid or cannot start now.
@@ -82,10 +84,10 @@ impl Raft {
             return Err(ChangeRefused::Transferring);
         }
         // The marker is the first record of the leader's term.
-        let has_committed = leader_state.term_start.is_some_and(|term_start| self.committed >= term_start.marker_end);
-        let is_replicated = self.replicated_end(leader_state) >= self.committed;
-        let is_saved = self.hard_state.membership == self.saved_hard_state.membership;
-        if !(has_committed && is_replicated && is_saved && self.is_membership_saved_by_majority(leader_state)) {
+        let has_committed_in_term = leader_state.term_start.is_some_and(|term_start| self.committed >= term_start.marker_end);
+        let majority_has_committed_data = self.replicated_end(leader_state) >= self.committed;
+        let is_membership_saved_locally = self.hard_state.membership == self.saved_hard_state.membership;
+        if !(has_committed_in_term && majority_has_committed_data && is_membership_saved_locally && self.is_membership_saved_by_majority(leader_state)) {
             return Err(ChangeRefused::PreviousChangePending);
         }
         self.saved_hard_state.membership.with_change(change)
@@ -115,7 +117,8 @@ impl Raft {
             leader_state.leaving.insert(member);
         }
         leader_state.leaving.retain(|member| !membership.contains(*member));
-        // Send a heartbeat now, because no further change is possible until a majority has this membership.
+        // Heartbeats carry the membership. Send one now, because no further change is possible until a majority has
+        // saved this membership.
         leader_state.next_heartbeat_at = now;
         leader_state.voters_since = now;
         self.tick_leader(now);

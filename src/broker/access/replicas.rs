@@ -1,15 +1,16 @@
 //! A master's record of which replicas have its users, and the decisions that follow from it. This module does no I/O.
 //!
-//! A change is acknowledged when every connected replica has saved it, or at the timeout if the required ones have:
-//! a majority of a DLedger group, the whole SyncStateSet, or as many slaves as a SYNC_MASTER needs for a message.
+//! A change of users or policies is acknowledged as soon as every connected replica has saved it. After a timeout, it
+//! is enough that the *required* replicas have saved it: a majority of a DLedger group, the whole SyncStateSet, or as
+//! many slaves as a SYNC_MASTER needs for a message.
 //!
 //! A slave that runs Java or an earlier mqcontainer release never fetches users. The master assumes this of any slave
 //! that has replicated the commit log for a while without requesting users, and does not wait for it. DLedger makes no
 //! such exception: a majority must always save the change.
 //!
 //! A *ledger* is a broker's users and policies in a form that can be merged (`ledger.rs`); it is unrelated to DLedger.
-//! A *revision* is the master's count of changes to its ledger. A replica has *reported* once the master's ledger
-//! includes the replica's. A new master waits for these reports before it serves clients.
+//! A *revision* is the master's count of changes to its ledger. A replica has *reported* once the master has merged
+//! that replica's ledger into its own. A new master waits for these reports before it serves clients.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +29,7 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(crate) struct GroupView {
     pub(super) mode: Mode,
-    /// The replicas of the commit log, each with its id if it has sent one, and the age of its link.
+    /// One entry for each commit log replication link: the replica's id, if it has sent one, and the age of the link.
     pub(super) links: Vec<(Option<BrokerId>, Duration)>,
 }
 
@@ -51,10 +52,10 @@ impl GroupView {
     /// for `FIRST_REQUEST_TIMEOUT`.
     pub(super) fn may_give_up_on_reports(&self) -> bool {
         let Mode::Dledger { voters } = &self.mode else { return true };
-        let has_had_time = |voter: &&BrokerId| {
+        let has_had_time_to_report = |voter: &&BrokerId| {
             self.links.iter().any(|(id, age)| *id == Some(**voter) && *age >= FIRST_REQUEST_TIMEOUT)
         };
-        voters.iter().filter(has_had_time).count() >= voters.len().div_ceil(2)
+        voters.iter().filter(has_had_time_to_report).count() >= voters.len().div_ceil(2)
     }
 }
 
@@ -96,7 +97,8 @@ impl Replicas {
         self.0.iter().all(|(id, replica)| replica.connected_until <= now || self.has_saved(*id, revision))
     }
 
-    /// Returns the replicas of the commit log that do not fetch users.
+    /// Returns the ids of the replicas that replicate the commit log but do not fetch users. An id is `None` if the
+    /// replica has not sent it.
     pub(super) fn not_fetching_users<'a>(&'a self, view: &'a GroupView) -> impl Iterator<Item = Option<BrokerId>> + 'a {
         let overdue = view.links.iter().filter(|(_, age)| *age >= FIRST_REQUEST_TIMEOUT).map(|(id, _)| *id);
         overdue.filter(|id| id.is_none_or(|id| !self.0.contains_key(&id)))

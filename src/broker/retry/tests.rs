@@ -23,12 +23,12 @@ fn send_back(broker: &mut TestBroker, level: &str) -> i32 {
     broker.call(request::CONSUMER_SEND_MSG_BACK, &[("offset", "0"), ("group", "g"), ("delayLevel", level)], "").code
 }
 
-/// Sends a message whose property `v` is `spare` bytes shorter than the longest that the broker accepts, and returns
+/// Sends a message whose property `v` is `spare_bytes` shorter than the longest that the broker accepts, and returns
 /// that property's value. The limit is derived from the size in the rejection of an oversized message.
 fn send_with_full_properties(
     broker: &mut TestBroker,
     topic: &str,
-    spare: usize,
+    spare_bytes: usize,
     extra_properties: &[(&str, &str)],
 ) -> String {
     let properties_with =
@@ -36,16 +36,15 @@ fn send_with_full_properties(
     let mut value = "v".repeat(properties::LENGTH_MAX);
     let rejection = broker.produce(topic, 0, "full", &properties_with(&value)).remark.unwrap();
     let size: usize = rejection.split(' ').find_map(|word| word.parse().ok()).unwrap();
-    value.truncate(value.len() - (size - properties::LENGTH_MAX) - spare);
+    value.truncate(value.len() - (size - properties::LENGTH_MAX) - spare_bytes);
     assert_eq!(broker.produce(topic, 0, "full", &properties_with(&value)).code, 0);
     value
 }
 
 #[test]
 fn a_drained_broker_stores_dead_letters_and_refuses_retries() {
-    // A drained broker is one without write permission, and a permission of 4 means read-only. Such a broker still
-    // accepts a send that reaches it, except a send to an ordered topic. Retry topics accept sends even if they are
-    // ordered.
+    // A drained broker is one without write permission, and a permission of 4 means read-only. Such a broker rejects a
+    // send only if the topic is ordered and is not a retry topic.
     let mut broker = broker_with_topic("brokerPermission = 4");
     send(&mut broker, "t", "a", &[]);
     assert_eq!(
@@ -73,21 +72,21 @@ fn a_dead_letter_is_stored_even_if_the_retry_topic_is_unusable() {
 
 #[test]
 fn a_message_with_full_properties_is_retried_and_becomes_a_dead_letter() {
-    for (topic, spare) in [("t", 0), ("t", 40), (&*"t".repeat(127), 0), (&*"t".repeat(127), 100)] {
+    for (topic, spare_bytes) in [("t", 0), ("t", 40), (&*"t".repeat(127), 0), (&*"t".repeat(127), 100)] {
         let mut broker = TestBroker::new();
         broker.create_topic(topic);
-        let value = send_with_full_properties(&mut broker, topic, spare, &[]);
+        let value = send_with_full_properties(&mut broker, topic, spare_bytes, &[]);
         assert_eq!([BROKER_CHOSEN_LEVEL, DEAD_LETTER_LEVEL].map(|level| send_back(&mut broker, level)), [0, 0]);
         assert_eq!(
             bodies(&broker, "%RETRY%g").is_empty(),
-            spare == 40,
+            spare_bytes == 40,
             "the retry is delayed only with 40 spare bytes; in the other cases, the delay properties do not fit"
         );
         advance_seconds(&mut broker, 10);
         for copy in ["%RETRY%g", "%DLQ%g"].map(|topic| messages(&broker, topic).remove(0)) {
             assert_eq!(property(&copy, "v"), Some(&*value));
             // RETRY_TOPIC may be missing only if the topic name is too long for the spare bytes.
-            assert!(topic.len() > spare + 1 || property(&copy, key::RETRY_TOPIC) == Some(topic));
+            assert!(topic.len() > spare_bytes + 1 || property(&copy, key::RETRY_TOPIC) == Some(topic));
         }
     }
 }
@@ -127,9 +126,9 @@ fn a_lower_max_message_size_applies_to_new_messages_only() {
     for extra_property in [("a", "b"), ("DELAY", "1"), (key::TIMER_DELAY_SEC, "1")] {
         send(&mut broker, "t", &body, &[extra_property]);
     }
-    let mut lowered = broker.machine.core.turn.config.store.clone();
-    lowered.max_message_bytes = 1_024;
-    broker.machine.store.reconfigure(&lowered);
+    let mut store_config = broker.machine.core.turn.config.store.clone();
+    store_config.max_message_bytes = 1_024;
+    broker.machine.store.reconfigure(&store_config);
     assert_eq!(broker.produce("t", 0, &body, "").code, response::MESSAGE_ILLEGAL);
     assert_eq!(send_back(&mut broker, DEAD_LETTER_LEVEL), 0);
     advance_seconds(&mut broker, 2);

@@ -1,8 +1,9 @@
 //! Keeps the copies of an accepted message within a record's limit of 32,767 bytes of properties.
 //!
-//! A producer may use all of that space. Retries, dead letters and deliveries add properties later and must not fail
-//! because of the limit. Such a copy therefore drops properties that brokers and clients have added, the least useful
-//! first. The producer's own properties are always kept.
+//! A producer may use all of that space. The broker later copies the message to retry it, to dead-letter it or to
+//! deliver it after a delay. Each copy gets more properties, and must not fail because of the limit. An oversized copy
+//! therefore drops properties that brokers and client libraries have added, the least useful first. The producer's own
+//! properties are always kept.
 
 use crate::protocol::ids::QueueId;
 use crate::protocol::properties::{self, key};

@@ -39,13 +39,14 @@ pub(super) struct MemberListener {
 }
 
 impl MemberListener {
-    /// Accepts connections until the tasks are cancelled. Each must identify its kind within `IDENTIFY_TIMEOUT`.
+    /// Accepts connections until the tasks are cancelled. Each connection must identify its kind within
+    /// `IDENTIFY_TIMEOUT`.
     pub(super) async fn run(self, listener: TcpListener) {
         let (mut acceptor, handshakes) = LinkSecurity::listen(listener, &self.owner, IDENTIFY_TIMEOUT);
         loop {
             let result = tokio::select! {
                 () = self.tasks.cancelled() => return,
-                arrived = acceptor.next() => arrived,
+                result = acceptor.next() => result,
             };
             if let Ok(accepted) = result {
                 drop(self.tasks.spawn(
@@ -83,8 +84,8 @@ impl MemberListener {
                 let _send_result = self.events.send(Event::Accepted { container, stream }).await;
             }
             None => {
-                if let Err(refused) = self.handoff.try_send(stream) {
-                    let remote = refused.into_inner().remote();
+                if let Err(send_error) = self.handoff.try_send(stream) {
+                    let remote = send_error.into_inner().remote();
                     tracing::debug!(broker = %self.owner, %remote, "the broker cannot accept a replication connection now; closed it");
                 }
             }

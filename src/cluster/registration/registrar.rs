@@ -1,6 +1,6 @@
 //! The I/O half of the registrar, which registers the container's brokers with the NameServers: a handle for brokers,
 //! one actor task, and one short task per request to a NameServer. The actor owns the `RegistrationPlan`, which decides
-//! when each request is due. An `Upstream` holds the addresses of a slave's master.
+//! when each request (a `Call`) is due.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -65,8 +65,8 @@ enum Event {
 struct CallResult {
     outcome: Outcome,
     connection: Option<Connection>,
-    /// The client networks for which an accepted registration has an address (`networks.addresses`), but which the
-    /// NameServer does not define.
+    /// The client networks that the broker lists in `networks.addresses` but that the NameServer does not define. Set
+    /// only for an accepted registration.
     undefined_networks: Vec<String>,
     /// If a registration failed because of a size limit, the text that names the limit.
     size_limit_error: Option<String>,
@@ -127,20 +127,20 @@ impl Registrar {
         let Some(interval) = config.namesrv_lookup_interval else {
             return Registrar::start(&config.namesrv_addrs, env, transport);
         };
-        let mut resolved = NameServerNames::default();
-        resolved.resolve(&config.namesrv_addrs).await;
-        let registrar = Registrar::start(&resolved.addresses(), env, transport);
+        let mut resolver = NameServerNames::default();
+        resolver.resolve(&config.namesrv_addrs).await;
+        let registrar = Registrar::start(&resolver.addresses(), env, transport);
         let (names_sender, mut names) = watch::channel(config.namesrv_addrs.clone());
         let (events, tasks) = (registrar.events.clone(), registrar.tasks.clone());
         let look_up_periodically = async move {
-            // The wait ends early if the names change, and the loop ends when the last handle is dropped.
+            // The wait ends early if the names change, and the loop ends when the last `Registrar` is dropped.
             while !matches!(
-                tokio::time::timeout(resolved.next_lookup_delay(interval), names.changed()).await,
+                tokio::time::timeout(resolver.next_lookup_delay(interval), names.changed()).await,
                 Ok(Err(_))
             ) {
                 let current = names.borrow_and_update().clone();
-                resolved.resolve(&current).await;
-                let _send_result = events.send(Event::SetNameServers(resolved.addresses())).await;
+                resolver.resolve(&current).await;
+                let _send_result = events.send(Event::SetNameServers(resolver.addresses())).await;
             }
         };
         registrar.tasks.spawn(TaskKind::Registration, &"registration".into(), async move {
@@ -162,13 +162,13 @@ impl Registrar {
     /// Like [`Registrar::update`], but waits up to 3 s until every responsive NameServer has the registration. Call it
     /// before telling a client that a new topic is usable.
     pub async fn update_and_wait(&self, registration: impl Into<RegistrationUpdate>) {
-        let (done, settled) = oneshot::channel();
+        let (done, completion) = oneshot::channel();
         self.send(Event::Update(Box::new(registration.into()), done)).await;
         // The caller continues after success and after a timeout alike.
-        let _wait_result = tokio::time::timeout(UPDATE_TIMEOUT, settled).await;
+        let _wait_result = tokio::time::timeout(UPDATE_TIMEOUT, completion).await;
     }
 
-    /// Unregisters a broker everywhere, in parallel, within 3 s.
+    /// Unregisters a broker from all NameServers, in parallel, within 3 s.
     pub async fn remove(&self, identity: &BrokerIdentity) {
         let (done, unregistered) = oneshot::channel();
         self.send(Event::Remove(identity.clone(), done)).await;
@@ -221,8 +221,8 @@ impl Registrar {
         let _wait_result = status.wait_for(condition).await;
     }
 
-    /// Watches the most recently reported master of each slave in this container. An entry stays when the master goes
-    /// away.
+    /// For each slave in this container, watches the addresses of its master (`Upstream`) as a NameServer last reported
+    /// them. An entry stays when the master goes away.
     #[must_use]
     pub fn masters(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, Upstream>> {
         self.masters.clone()
@@ -271,7 +271,7 @@ impl Registrar {
     }
 }
 
-/// Collects the client's closed connections for the registrar's task.
+/// Collects the ids of NameServer connections that have closed, and wakes the actor to handle them.
 #[derive(Debug, Default)]
 struct ClosedConnections {
     connections: Mutex<Vec<ConnectionId>>,
@@ -323,7 +323,7 @@ impl RegistrarActor {
             tokio::select! {
                 biased;
                 () = tasks.cancelled() => return,
-                () = closed.added.notified() => self.handle_closed(),
+                () = closed.added.notified() => self.handle_closed_connections(),
                 event = self.event_receiver.recv() => match event {
                     Some(event) => self.handle(event),
                     None => return,
@@ -425,12 +425,12 @@ impl RegistrarActor {
         self.size_failures.send_modify(|failures| drop(failures.insert(key, reason)));
     }
 
-    fn handle_closed(&mut self) {
+    fn handle_closed_connections(&mut self) {
         let closed = std::mem::take(&mut *self.closed.connections.lock().unwrap_or_else(PoisonError::into_inner));
         let now = now(&*self.clock);
         for connection in closed {
             // Ignore the close of a connection that has already been replaced.
-            let server = self.connections.iter().find(|(_, used)| **used == connection);
+            let server = self.connections.iter().find(|(_, last_used)| **last_used == connection);
             if let Some(server) = server.map(|(server, _)| server.clone()) {
                 self.connections.remove(&server);
                 self.plan.connection_lost(&server, now);
@@ -479,13 +479,13 @@ async fn build_command(compute_pool: &ComputePool, call: &Call) -> Result<Comman
         return Ok(calls::command(call.kind, registration, &EncodedBody::default()));
     }
     let topics_in_body = &registration.body.topic_config_serialize_wrapper.topic_config_table;
-    let items = topics.as_ref().map_or(topics_in_body.len(), |topics| topics.snapshot.entry_count());
+    let item_count = topics.as_ref().map_or(topics_in_body.len(), |topics| topics.snapshot.entry_count());
     let payload = Arc::clone(&call.payload);
-    let encode = Computation::new(items, move || EncodedBody::new(&payload.registration, payload.topics.as_ref()));
+    let encode = Computation::new(item_count, move || EncodedBody::new(&payload.registration, payload.topics.as_ref()));
     let body = body.get_or_init(|| compute_pool.run(encode)).await.clone()?;
     // Signing hashes the whole body, so with credentials a large request is also built on the compute pool.
-    let (items, payload) = (if registration.credentials.is_some() { items } else { 0 }, Arc::clone(&call.payload));
-    let sign = Computation::new(items, move || calls::command(CallKind::Register, &payload.registration, &body));
+    let (item_count, payload) = (if registration.credentials.is_some() { item_count } else { 0 }, Arc::clone(&call.payload));
+    let sign = Computation::new(item_count, move || calls::command(CallKind::Register, &payload.registration, &body));
     Ok(compute_pool.run(sign).await)
 }
 
@@ -522,7 +522,7 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
         },
     };
     if size_limit_error.is_some() {
-        // Without a successful registration, the NameServer would expire this broker. It treats QUERY_DATA_VERSION as a
+        // Without a successful registration, this broker would expire. The NameServer treats QUERY_DATA_VERSION as a
         // heartbeat, so sending one preserves the routes of the last accepted registration. If the query is lost, the
         // next registration attempt sends another.
         let _push_result = connection.push(calls::command(CallKind::Query, registration, &EncodedBody::default()));
@@ -531,8 +531,8 @@ async fn execute_call(client: &Client, compute_pool: &ComputePool, call: &Call) 
 }
 
 /// Publishes a value, waking the watchers only if it has changed.
-fn publish<T: PartialEq + Clone>(to: &watch::Sender<T>, new: &T) {
-    to.send_if_modified(|published| {
+fn publish<T: PartialEq + Clone>(sender: &watch::Sender<T>, new: &T) {
+    sender.send_if_modified(|published| {
         let changed = published != new;
         if changed {
             published.clone_from(new);

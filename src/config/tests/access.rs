@@ -11,7 +11,7 @@ use crate::config::{Config, Errors, HostEnv, Warnings, summary};
 const BROKER: &str = "[[broker]]\nbrokerName = \"a\"\n";
 const CREDENTIALS: &str = "[security]\naccess_key = \"node\"\nsecret_key = \"s3cr3t\"\n";
 
-fn host() -> HostEnv {
+fn test_host() -> HostEnv {
     let files = [
         ("secret", "s3cr3t-file\n"),
         ("empty", "\n"),
@@ -23,13 +23,13 @@ fn host() -> HostEnv {
 }
 
 fn load_file(name: &str, text: &str) -> Result<(Config, Warnings), Errors> {
-    Config::load(Path::new(name), text.as_bytes(), &host())
+    Config::load(Path::new(name), text.as_bytes(), &test_host())
 }
 
 /// Asserts that loading gives exactly one error or warning, which contains `expected` and no secret.
 #[track_caller]
-fn check(text: &str, expected: &str) {
-    let lines = diagnostic_lines(load(text, &host()));
+fn assert_diagnostic(text: &str, expected: &str) {
+    let lines = diagnostic_lines(load(text, &test_host()));
     assert!(matches!(lines.as_slice(), [line] if line.contains(expected) && !line.contains("s3cr3t")), "{lines:?}");
 }
 
@@ -37,7 +37,7 @@ fn check(text: &str, expected: &str) {
 fn a_mistyped_reference_to_a_secret_is_reported() {
     for secret in ["File:secret", "/mq/conf/tools.yml"] {
         // A secret is read from a file only if its value starts with `file:`, in lower case.
-        check(&format!("{BROKER}{}", CREDENTIALS.replace("s3cr3t", secret)), "looks like a reference");
+        assert_diagnostic(&format!("{BROKER}{}", CREDENTIALS.replace("s3cr3t", secret)), "looks like a reference");
     }
 }
 
@@ -88,32 +88,32 @@ fn a_java_proxy_file_takes_acl_and_security_keys() {
 
 #[test]
 fn settings_that_would_protect_less_than_they_seem_to_are_errors() {
-    let broker = |lines: &str| format!("{BROKER}{lines}");
-    check(&broker("authorizationEnabled = true"), ":3: authorizationEnabled without authenticationEnabled");
-    check(&broker("aclEnable = true\nauthenticationEnabled = true"), "cannot be combined");
-    check(
-        &broker("authenticationEnabled = true\nauthenticationProvider = \"com.x.Ldap\""),
+    let with_broker_keys = |lines: &str| format!("{BROKER}{lines}");
+    assert_diagnostic(&with_broker_keys("authorizationEnabled = true"), ":3: authorizationEnabled without authenticationEnabled");
+    assert_diagnostic(&with_broker_keys("aclEnable = true\nauthenticationEnabled = true"), "cannot be combined");
+    assert_diagnostic(
+        &with_broker_keys("authenticationEnabled = true\nauthenticationProvider = \"com.x.Ldap\""),
         "plug-ins cannot be loaded",
     );
-    check(&broker("authenticationEnabled = true\ninitAuthenticationUser = \"{s3cr3t\""), "must be JSON");
-    check("[[broker]]\ninclude = \"stray.conf\"", "stray.conf:2: security.require_credentials is not read here");
-    let security = |lines: &str| format!("{BROKER}[security]\n{lines}");
-    check(&security("require_credentials = true"), ":4: require_credentials without access_key");
-    check(&security("secret_key = \"s3cr3t\""), "secret_key without access_key");
-    check(&security("access_key = \"a:b\"\nsecret_key = \"s3cr3t\""), "without spaces, colons");
-    check(&security("ha.unsigned_addresses = [\"slave.example\"]"), "expected list of IP addresses");
-    check(&format!("{BROKER}{CREDENTIALS}http.user = \"node\"\nhttp.password = \"x\""), "same as access_key");
-    check(&format!("{BROKER}{CREDENTIALS}namesrv.close_routes = true"), "without namesrv.require_credentials");
+    assert_diagnostic(&with_broker_keys("authenticationEnabled = true\ninitAuthenticationUser = \"{s3cr3t\""), "must be JSON");
+    assert_diagnostic("[[broker]]\ninclude = \"stray.conf\"", "stray.conf:2: security.require_credentials is not read here");
+    let with_security_keys = |lines: &str| format!("{BROKER}[security]\n{lines}");
+    assert_diagnostic(&with_security_keys("require_credentials = true"), ":4: require_credentials without access_key");
+    assert_diagnostic(&with_security_keys("secret_key = \"s3cr3t\""), "secret_key without access_key");
+    assert_diagnostic(&with_security_keys("access_key = \"a:b\"\nsecret_key = \"s3cr3t\""), "without spaces, colons");
+    assert_diagnostic(&with_security_keys("ha.unsigned_addresses = [\"slave.example\"]"), "expected list of IP addresses");
+    assert_diagnostic(&format!("{BROKER}{CREDENTIALS}http.user = \"node\"\nhttp.password = \"x\""), "same as access_key");
+    assert_diagnostic(&format!("{BROKER}{CREDENTIALS}namesrv.close_routes = true"), "without namesrv.require_credentials");
     let misspelled = diagnostic_lines(load_file("broker.conf", "brokerName=a\nsecurity.require_credential=true"));
     assert!(misspelled[0].starts_with("broker.conf:2: unknown key require_credential"), "{misspelled:?}");
 }
 
 #[test]
 fn unusable_values_are_only_warnings_while_access_control_is_off() {
-    check(&format!("{BROKER}authenticationProvider = \"com.x.Ldap\""), "warning: ");
-    check(&format!("{BROKER}initAuthenticationUser = \"s3cr3t\""), "warning: ");
-    check(&format!("{BROKER}quota.user.send_bytes_per_second = 1"), "warning: container.toml:1: quota.user: has no");
-    check(&format!("{BROKER}aclEnable = true\nauthenticationEnabled = true\nauthorizationEnabled = true"), "warning: ");
+    assert_diagnostic(&format!("{BROKER}authenticationProvider = \"com.x.Ldap\""), "warning: ");
+    assert_diagnostic(&format!("{BROKER}initAuthenticationUser = \"s3cr3t\""), "warning: ");
+    assert_diagnostic(&format!("{BROKER}quota.user.send_bytes_per_second = 1"), "warning: container.toml:1: quota.user: has no");
+    assert_diagnostic(&format!("{BROKER}aclEnable = true\nauthenticationEnabled = true\nauthorizationEnabled = true"), "warning: ");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn secrets_come_from_files_and_the_environment_and_are_never_shown() {
          innerClientAuthenticationCredentials = '{{\"accessKey\":\"inner\",\"secretKey\":\"s3cr3t\"}}'\n\
          initAuthenticationUser = \"file:${{brokerName}}.json\"\n{BROKER}"
     );
-    let (config, _) = load(&text, &host()).unwrap();
+    let (config, _) = load(&text, &test_host()).unwrap();
     let accepted: Vec<_> = config.security.accepted_credentials().cloned().collect();
     assert_eq!(accepted, [Credentials::new("node", "s3cr3t-file"), Credentials::new("old", "s3cr3t-env")]);
     assert_eq!(config.brokers[0].access.initial_user, Some(Credentials::new("root", "s3cr3t-a")));
@@ -132,10 +132,10 @@ fn secrets_come_from_files_and_the_environment_and_are_never_shown() {
     assert!(!shown.contains("s3cr3t"), "{shown}");
 
     let with_secret = |value: &str| format!("{BROKER}[security]\naccess_key = \"a\"\nsecret_key = {value}");
-    check(&with_secret("\"file:missing\""), ":5: missing: no such file");
-    check(&with_secret("\"file:empty\""), "file:empty is empty");
-    check(&with_secret("\"env:MISSING\""), "the environment variable MISSING is not set");
-    check(&with_secret("[\"s3cr3t\"]"), "secret_key = <hidden>: expected");
+    assert_diagnostic(&with_secret("\"file:missing\""), ":5: missing: no such file");
+    assert_diagnostic(&with_secret("\"file:empty\""), "file:empty is empty");
+    assert_diagnostic(&with_secret("\"env:MISSING\""), "the environment variable MISSING is not set");
+    assert_diagnostic(&with_secret("[\"s3cr3t\"]"), "secret_key = <hidden>: expected");
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn paths_secrets_and_access_control_settings_cannot_change_at_run_time() {
         }
     }
     // An update is refused even if it repeats the current value, so the response cannot confirm a guessed secret.
-    let (config, _) = load(&format!("{BROKER}initAuthenticationUser = \"right\""), &host()).unwrap();
+    let (config, _) = load(&format!("{BROKER}initAuthenticationUser = \"right\""), &test_host()).unwrap();
     for guess in ["right", "wrong"] {
         assert!(config.brokers[0].update(&format!("initAuthenticationUser={guess}")).unwrap_err().is_black_listed());
     }
@@ -163,14 +163,14 @@ fn a_quota_has_a_default_rate_and_per_topic_overrides() {
         "{BROKER}quota.topic.send_messages_per_second = [100, \"orders=0\"]\n\
          quota.topic.send_bytes_per_second = \"1MiB; logs=2MiB\"\nquota.topic.receive_bytes_per_second = 7"
     );
-    let quotas = load(&text, &host()).unwrap().0.brokers.remove(0).access.quotas;
+    let quotas = load(&text, &test_host()).unwrap().0.brokers.remove(0).access.quotas;
     let topics = &quotas.send.topics;
     assert_eq!(topics.default, Rate { messages: 100, bytes: 1 << 20 });
     assert_eq!(topics.named["orders"], Rate { messages: 0, bytes: 1 << 20 });
     assert_eq!(topics.named["logs"], Rate { messages: 100, bytes: 2 << 20 });
     assert_eq!(quotas.receive.topics.default, Rate { messages: 0, bytes: 7 });
     assert!(quotas.send.users.is_unlimited());
-    check(&format!("{BROKER}quota.topic.send_bytes_per_second = \"orders=fast\""), "expected a rate");
+    assert_diagnostic(&format!("{BROKER}quota.topic.send_bytes_per_second = \"orders=fast\""), "expected a rate");
 }
 
 #[test]
@@ -187,23 +187,23 @@ fn authentication_in_a_container_file_does_not_hide_the_warning_about_an_unprote
 #[test]
 fn unauthenticated_ports_cause_warnings_unless_bound_to_loopback() {
     let warned_keys = |text: &str| {
-        let (config, mut warnings) = load(text, &host()).unwrap();
+        let (config, mut warnings) = load(text, &test_host()).unwrap();
         config.warn_open_ports(&mut warnings);
         warnings.0.into_iter().map(|warning| warning.key).collect::<Vec<_>>()
     };
-    // An open port requires no credentials, and a closed one does. The default bind address is not loopback.
-    let open = format!("[namesrv]\n[http]\n{BROKER}");
-    assert_eq!(warned_keys(&open), ["authenticationEnabled", "require_credentials of [security] (namesrv, admin, ha)"]);
-    let closed = format!("{open}authenticationEnabled = true\n{CREDENTIALS}require_credentials = true\n");
-    assert_eq!(warned_keys(&closed), [""; 0]);
+    // `warn_open_ports` warns about ports that require no credentials. The default bind address is not loopback.
+    let unprotected = format!("[namesrv]\n[http]\n{BROKER}");
+    assert_eq!(warned_keys(&unprotected), ["authenticationEnabled", "require_credentials of [security] (namesrv, admin, ha)"]);
+    let protected = format!("{unprotected}authenticationEnabled = true\n{CREDENTIALS}require_credentials = true\n");
+    assert_eq!(warned_keys(&protected), [""; 0]);
     assert_eq!(
-        warned_keys(&format!("{closed}ha.require_credentials = false")),
+        warned_keys(&format!("{protected}ha.require_credentials = false")),
         ["require_credentials of [security] (ha)"]
     );
     assert_eq!(
-        warned_keys(&format!("{closed}namesrv.require_credentials = false")),
+        warned_keys(&format!("{protected}namesrv.require_credentials = false")),
         ["namesrv.require_credentials of [security]", "require_credentials of [security] (namesrv)"]
     );
-    assert_eq!(warned_keys(&format!("{closed}[proxy]")), ["authenticationEnabled"]);
-    assert_eq!(warned_keys(&format!("[container]\nbindAddress = \"::1\"\n{open}brokerIP1 = \"::1\"")), [""; 0]);
+    assert_eq!(warned_keys(&format!("{protected}[proxy]")), ["authenticationEnabled"]);
+    assert_eq!(warned_keys(&format!("[container]\nbindAddress = \"::1\"\n{unprotected}brokerIP1 = \"::1\"")), [""; 0]);
 }

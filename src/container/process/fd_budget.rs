@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Without a reserve, clients could use up all descriptors, and a store that cannot open its next file cannot continue.
-//! If the limit is too low for both, stores keep fewer files open, which is slower but loses no messages.
+//! If the limit is too low for the full reserve, stores keep fewer files open, which is slower but loses no messages.
 
 use rustix::process::{Resource, getrlimit};
 
@@ -40,8 +40,8 @@ pub(crate) struct FdBudget {
 pub(crate) fn allocate(limit: Option<u64>, broker_count: usize, connections: usize) -> FdBudget {
     let (broker_count, connections) = (broker_count.max(1) as u64, connections as u64);
     let limit = limit.unwrap_or(u64::MAX);
-    let wanted = PROCESS_RESERVED + broker_count * (BROKER_RESERVED + STORE_OPEN_FILES_MAX as u64);
-    let reserved = wanted.min(limit / 4 * 3);
+    let full_reserve = PROCESS_RESERVED + broker_count * (BROKER_RESERVED + STORE_OPEN_FILES_MAX as u64);
+    let reserved = full_reserve.min(limit / 4 * 3);
     let per_broker = reserved.saturating_sub(PROCESS_RESERVED) / broker_count;
     let files = usize::try_from(per_broker.saturating_sub(BROKER_RESERVED)).unwrap_or(usize::MAX);
     let server_connections = SERVER_CONNECTIONS_MAX.min((limit - reserved) / 8);

@@ -71,7 +71,8 @@ impl Reporter {
         if let Some(Err(error)) = self.status_file.as_ref().map(|file| file.publish(is_ready, &summary)) {
             tracing::debug!(%error, "the status was not published");
         }
-        // During startup, each change of this number extends systemd's start timeout.
+        // `progress` changes whenever an I/O job completes or a store's recovery advances. During startup, each such
+        // change extends systemd's start timeout.
         let progress = brokers.iter().map(recovery_progress).fold(self.env.pool.completed_jobs(), u64::wrapping_add);
         if let Err(error) = notify_systemd(&self.notifier.update(phase, &summary, progress))
             && !std::mem::replace(&mut self.has_warned_about_systemd, true)

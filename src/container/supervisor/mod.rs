@@ -7,10 +7,9 @@
 //! ADD_BROKER 902 --/
 //! ```
 //!
-//! Each broker has a `lifecycle` task. It binds the broker's `ports`, opens the broker (`startup`, after the checks in
-//! `store_dirs`), registers it with the NameServers (`announce`) and restarts it after a failure (`restart`). `status`
-//! and `display_name` describe a broker to operators. A pre-online broker has started, but waits for the other brokers
-//! of its group before it serves clients.
+//! Each broker has a lifecycle task (`lifecycle.rs`). The task binds the broker's ports (`ports.rs`), checks its
+//! directories (`store_dirs.rs`), opens it (`startup.rs`), registers it with the NameServers (`announce.rs`) and
+//! restarts it after a failure (`restart.rs`). `status.rs` and `display_name.rs` describe a broker to operators.
 //!
 //! Invariants:
 //!
@@ -67,7 +66,7 @@ pub struct Supervisor {
 struct BrokerTable {
     brokers: BTreeMap<BrokerIdentity, BrokerEntry>,
     /// Set when the shutdown begins; no broker can be added afterwards.
-    stopping: bool,
+    is_stopping: bool,
 }
 
 struct BrokerEntry {
@@ -117,7 +116,7 @@ impl Supervisor {
         let identity = broker.identity.clone();
         let lifecycle = {
             let mut table = self.table();
-            if table.stopping {
+            if table.is_stopping {
                 return Err(Error::Stopping);
             }
             if table.brokers.contains_key(&identity) {
@@ -126,10 +125,12 @@ impl Supervisor {
             let running = table.brokers.values().map(|entry| &*entry.config);
             self.config.check_neighbours(running, &broker).map_err(Error::Config)?;
             if broker.access.is_enabled() {
+                // Access control relies on client addresses, so untrusted peers must not set theirs with a PROXY
+                // protocol header.
                 self.shared.dispatch.transport().security.restrict_proxy_headers(&self.config.security.trusted_proxies);
             }
-            let other_roots = store_roots(table.brokers.values().map(|entry| &*entry.config));
-            self.spawn_broker(&mut table, broker, FirstFailurePolicy::GiveUp, other_roots)
+            let other_store_roots = store_roots(table.brokers.values().map(|entry| &*entry.config));
+            self.spawn_broker(&mut table, broker, FirstFailurePolicy::GiveUp, other_store_roots)
         };
         match lifecycle.wait_first_start().await {
             State::Failed { reason, .. } => {
@@ -153,11 +154,11 @@ impl Supervisor {
     /// Removes the broker that an operator's request refers to (see `find_for_removal`) and returns its last status.
     pub(super) async fn remove_matching(&self, requested: &BrokerIdentity) -> Result<BrokerStatus, Error> {
         let removed = display_name::find_for_removal(requested, self.brokers())?;
-        self.remove_one(&removed.identity).await?;
+        self.stop_and_remove(&removed.identity).await?;
         Ok(removed)
     }
 
-    async fn remove_one(&self, identity: &BrokerIdentity) -> Result<(), Error> {
+    async fn stop_and_remove(&self, identity: &BrokerIdentity) -> Result<(), Error> {
         let lifecycle =
             self.table().brokers.get(identity).map(|entry| entry.lifecycle.clone()).ok_or(Error::NotExist)?;
         lifecycle.stop().await;
@@ -181,7 +182,7 @@ impl Supervisor {
     pub(super) async fn stop_all(&self) -> Vec<String> {
         let lifecycles: Vec<LifecycleHandle> = {
             let mut table = self.table();
-            table.stopping = true;
+            table.is_stopping = true;
             table.brokers.values().map(|entry| entry.lifecycle.clone()).collect()
         };
         for lifecycle in &lifecycles {
@@ -266,11 +267,11 @@ impl Supervisor {
         table: &mut BrokerTable,
         mut broker: config::Broker,
         policy: FirstFailurePolicy,
-        other_roots: Vec<PathBuf>,
+        other_store_roots: Vec<PathBuf>,
     ) -> LifecycleHandle {
         broker.limits.open_files = self.allocate_resources(self.config.brokers.len().max(table.brokers.len() + 1));
         let config = Arc::new(broker);
-        let lifecycle = LifecycleHandle::spawn(&self.shared, &config, policy, other_roots);
+        let lifecycle = LifecycleHandle::spawn(&self.shared, &config, policy, other_store_roots);
         let entry = BrokerEntry { config: Arc::clone(&config), lifecycle: lifecycle.clone() };
         let replaced = table.brokers.insert(config.identity.clone(), entry);
         assert!(replaced.is_none(), "{} is added once", config.identity);

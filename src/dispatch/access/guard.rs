@@ -1,7 +1,8 @@
 //! The guard, which checks every request on a port with access control or quotas before the service receives it.
 //!
-//! A session holds the guard's state for one connection. Its grants are the rights on which a long poll or a client
-//! registration still relies after the request was checked. If such a right is revoked, the connection is closed.
+//! A session holds the guard's state for one connection. A long poll or a client registration lasts beyond the check of
+//! its request, so the session records the rights that it relies on as *grants*. If such a right is revoked, the
+//! connection is closed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,7 +36,7 @@ pub(super) enum Policy {
 pub struct Guard {
     policy: Policy,
     sessions: Sessions,
-    refused: [AtomicU64; Cause::ALL.len()],
+    refusals_by_cause: [AtomicU64; Cause::ALL.len()],
 }
 
 /// A request that the policy has allowed.
@@ -49,7 +50,7 @@ struct AllowedRequest {
 impl Guard {
     pub(super) fn new(owner: &str, policy: Policy, audit: &AuditLog) -> Guard {
         let broker = if let Policy::Broker(broker) = &policy { Some(Arc::clone(broker)) } else { None };
-        Guard { policy, sessions: Sessions::new(owner, audit, broker), refused: Default::default() }
+        Guard { policy, sessions: Sessions::new(owner, audit, broker), refusals_by_cause: Default::default() }
     }
 
     /// Returns the name of the guarded component, as in logs.
@@ -68,7 +69,7 @@ impl Guard {
     pub fn add_metrics(&self, out: &mut Exposition, owner: &OwnerLabels) {
         let sample = |counter: &AtomicU64| to_sample(counter.load(Ordering::Relaxed));
         for cause in Cause::ALL {
-            out.add(&series::ACCESS_REFUSED, Some(owner), &[cause.label()], sample(&self.refused[cause as usize]));
+            out.add(&series::ACCESS_REFUSED, Some(owner), &[cause.label()], sample(&self.refusals_by_cause[cause as usize]));
         }
         let context = &self.sessions.context;
         for (reason, closed) in
@@ -107,8 +108,8 @@ impl Guard {
             return Ok(());
         }
         let session = self.sessions.get(connection);
-        let allowed = self.decide(command, connection, &session).map_err(|it| self.refuse(*it, command, connection))?;
-        let record = (allowed.kind == RequestKind::Admin).then(|| self.admin_record(&allowed, command, connection));
+        let allowed = self.decide(command, connection, &session).map_err(|denial| self.refuse(*denial, command, connection))?;
+        let record = (allowed.kind == RequestKind::Admin).then(|| self.admin_audit_record(&allowed, command, connection));
         if let Some(record) = record {
             let audit = self.sessions.context.audit.clone();
             reply.filter_response(move |response| {
@@ -126,7 +127,7 @@ impl Guard {
         }
         if allowed.is_authorized_by_policy {
             // The rights were checked for the topic in the header, so the broker must refuse a commit log offset that
-            // points to a message of another topic.
+            // points to a message of another topic. This call marks the request for that check.
             bind_to_named_topic(command);
         }
         let Some(broker) = self.broker() else { return Ok(()) };
@@ -177,28 +178,30 @@ impl Guard {
         decision
     }
 
+    /// Counts and audits a denial, and returns the response for the client.
     fn refuse(&self, denial: Denial, command: &Command, connection: &Connection) -> Box<Command> {
-        self.refused[denial.cause as usize].fetch_add(1, Ordering::Relaxed);
+        self.refusals_by_cause[denial.cause as usize].fetch_add(1, Ordering::Relaxed);
         if denial.cause != Cause::NotReady {
             let authenticated = denial.cause == Cause::Unauthorized;
             let mut resources: Vec<String> = denial.resource.iter().map(|resource| shorten(resource)).collect();
-            // The request of an unauthenticated caller is not parsed any further.
+            // Finding the affected names means parsing the request further, which is done only for authenticated
+            // callers.
             if authenticated && RequestKind::classify(self.port(), command) == RequestKind::Admin {
-                add_subjects(&mut resources, command);
+                add_affected_names(&mut resources, command);
             }
             let reason = Some(shorten(&denial.reason));
-            let record = self.base_record(AuditVerdict::Refused, command, connection);
+            let record = self.base_audit_record(AuditVerdict::Refused, command, connection);
             self.sessions.context.audit.record(AuditRecord { authenticated, resources, reason, ..record });
         }
         Box::new(to_response(denial))
     }
 
-    fn admin_record(&self, allowed: &AllowedRequest, command: &Command, connection: &Connection) -> AuditRecord {
+    fn admin_audit_record(&self, allowed: &AllowedRequest, command: &Command, connection: &Connection) -> AuditRecord {
         let rights = self.broker().and_then(|broker| broker.required_rights(command).ok()).unwrap_or_default();
         let mut resources = rights.iter().map(|right| right.resource.to_string()).collect();
-        add_subjects(&mut resources, command);
+        add_affected_names(&mut resources, command);
         let authenticated = allowed.caller.is_authenticated();
-        AuditRecord { authenticated, resources, ..self.base_record(AuditVerdict::Allowed, command, connection) }
+        AuditRecord { authenticated, resources, ..self.base_audit_record(AuditVerdict::Allowed, command, connection) }
     }
 
     fn knows_user(&self, name: &str) -> bool {
@@ -208,7 +211,7 @@ impl Guard {
         }
     }
 
-    fn base_record(&self, verdict: AuditVerdict, command: &Command, connection: &Connection) -> AuditRecord {
+    fn base_audit_record(&self, verdict: AuditVerdict, command: &Command, connection: &Connection) -> AuditRecord {
         let name = codes::request_name(command.code).map_or_else(|| command.code.to_string(), str::to_owned);
         AuditRecord {
             // Record the access key only if it names a known user. An unknown one may be the secret key of a client
@@ -220,8 +223,8 @@ impl Guard {
     }
 }
 
-/// Applies a broker's policy. For a long poll or a registration, also records the rights that it relies on in the
-/// session.
+/// Applies a broker's policy. For a long poll or a client registration, also adds the rights that the request relies on
+/// to the session's grants.
 fn decide_for_broker(
     broker: &BrokerPolicy,
     kind: RequestKind,
@@ -247,7 +250,7 @@ fn decide_for_broker(
 }
 
 /// Adds the users, topics and other names that an admin request concerns to the `resources` of its audit record.
-fn add_subjects(resources: &mut Vec<String>, command: &Command) {
+fn add_affected_names(resources: &mut Vec<String>, command: &Command) {
     let mut subjects = request_kind::subjects(command);
     subjects.retain(|subject| !resources.contains(subject));
     resources.extend(subjects);

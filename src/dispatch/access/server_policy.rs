@@ -16,8 +16,7 @@ pub(super) struct ServerPolicy {
     /// The addresses from which requests need no signature.
     unsigned_addresses: AddressList,
     security: Arc<Security>,
-    /// The guards of all ports of this container, used to look up the brokers' users. A guard controls access to a
-    /// port.
+    /// The access control guards of this container's components, through which the brokers' users are looked up.
     guards: Registry,
 }
 
@@ -36,9 +35,9 @@ impl ServerPolicy {
         let authenticated = Signature::from_command(command).and_then(|signature| {
             match verify_container(&self.security, &signature) {
                 Some(verified) => verified.map(|()| Caller::Container),
-                // A broker's user may also query routes, provided that the request has no body. Genuine route queries
-                // have none. Allowing one would let a caller waste CPU time: the signature covers the body, so the body
-                // would be hashed once for each broker's secret for that user.
+                // The access key is not the container's. A broker's user may also query routes, but only without a
+                // body, which genuine route queries never have. The signature covers the body and is tried with the
+                // user's secret on each broker, so a large body would be hashed many times and waste CPU time.
                 None if is_route_query && command.body.is_empty() => self.authenticate_user(&signature),
                 // Verifying without a secret always fails, but takes as long as a real check. The response time
                 // therefore does not show which users exist.
@@ -57,7 +56,8 @@ impl ServerPolicy {
             || self.guards.snapshot().iter().filter_map(|guard| guard.broker()).any(|broker| broker.knows_user(name))
     }
 
-    /// Accepts an enabled user of any broker in this container. Brokers may have different users with the same name.
+    /// Accepts an enabled user of any broker in this container. The same user name may have a different secret on each
+    /// broker, so each secret is tried.
     fn authenticate_user(&self, signature: &Signature<'_>) -> Result<Caller, AuthenticationError> {
         let name = signature.access_key();
         let guards = self.guards.snapshot();

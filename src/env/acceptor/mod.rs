@@ -63,7 +63,7 @@ pub enum AcceptError {
     Refused,
 }
 
-/// Accepts on one port.
+/// Accepts the connections of one port, within a connection limit.
 #[derive(Debug)]
 pub struct Acceptor {
     source: Source,
@@ -74,7 +74,7 @@ pub struct Acceptor {
     clock: SystemClock,
     backoff: AcceptBackoff,
     /// Monotonic time at which the current backoff ends.
-    not_before: Duration,
+    backoff_until: Duration,
 }
 
 #[derive(Debug)]
@@ -112,7 +112,7 @@ impl Acceptor {
             reserve: None,
             clock: SystemClock::new(),
             backoff: AcceptBackoff::default(),
-            not_before: Duration::ZERO,
+            backoff_until: Duration::ZERO,
         }
     }
 
@@ -122,16 +122,16 @@ impl Acceptor {
     /// # Errors
     /// `accept` failed or the connection was refused. The next call applies any backoff itself.
     pub async fn next(&mut self) -> Result<AcceptedConnection, AcceptError> {
-        let remaining = self.not_before.saturating_sub(self.clock.monotonic());
+        let remaining = self.backoff_until.saturating_sub(self.clock.monotonic());
         if !remaining.is_zero() {
             tokio::time::sleep(remaining).await;
         }
-        let permit = self.limit.acquire_before_accept().await;
+        let early_permit = self.limit.acquire_before_accept().await;
         let stream = self.source.accept().await.map_err(|error| self.on_accept_error(&error))?;
         if let Some(failed) = self.backoff.on_accept(self.clock.monotonic()) {
             tracing::info!(owner = %self.owner, port = self.source.port(), failed, "connections are accepted again");
         }
-        let permit = match permit {
+        let permit = match early_permit {
             Some(permit) => permit,
             None => self
                 .limit
@@ -144,7 +144,7 @@ impl Acceptor {
     fn on_accept_error(&mut self, error: &io::Error) -> AcceptError {
         let now = self.clock.monotonic();
         let decision = self.backoff.on_error(now, error);
-        self.not_before = now + decision.delay;
+        self.backoff_until = now + decision.delay;
         let (port, open) = (self.source.port(), self.limit.in_use());
         match decision.should_log {
             true => tracing::error!(
@@ -195,7 +195,7 @@ mod tests {
         let mut clients = [TcpStream::connect(address).await.unwrap(), TcpStream::connect(address).await.unwrap()];
         let first = acceptor.next().await.unwrap();
         assert_eq!(acceptor.next().await.err(), Some(AcceptError::Refused));
-        assert_eq!(clients[1].read(&mut [0]).await.unwrap(), 0, "closed");
+        assert_eq!(clients[1].read(&mut [0]).await.unwrap(), 0, "the second connection is closed");
         drop(first);
         let _third = TcpStream::connect(address).await.unwrap();
         assert!(acceptor.next().await.is_ok());
@@ -225,7 +225,7 @@ mod tests {
         let listener = TcpListener::from_std(socket.into()).unwrap();
         let mut acceptor = Acceptor::new(listener, &"test".into(), &ConnectionLimit::new(1, WhenFull::Wait));
         assert_eq!(acceptor.next().await.err(), Some(AcceptError::Failed));
-        let backoff_end = acceptor.not_before;
+        let backoff_end = acceptor.backoff_until;
         assert!(backoff_end > Duration::ZERO);
         let is_waiting = tokio::select! {
             biased;

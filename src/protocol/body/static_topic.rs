@@ -76,7 +76,7 @@ impl Default for TopicQueueMappingDetail {
     }
 }
 
-/// Java: `LogicQueueMappingItem`: one physical queue a logical queue has been on.
+/// Java: `LogicQueueMappingItem`: the mapping of one offset range of a logical queue to a physical queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LogicQueueMappingItem {

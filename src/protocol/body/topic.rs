@@ -108,9 +108,9 @@ pub struct TopicConfigAndMapping {
     pub mapping_data_version: DataVersion,
     /// Topics by name.
     pub topic_config_table: BTreeMap<String, TopicConfig>,
-    /// The static-topic mappings with their history, which brokers read.
+    /// The static-topic mappings, including the earlier physical queues of each logical queue. Brokers read this field.
     pub topic_queue_mapping_detail_map: BTreeMap<String, TopicQueueMappingDetail>,
-    /// The static-topic mappings without history, which NameServers read.
+    /// The static-topic mappings with only the current physical queues. NameServers read this field.
     pub topic_queue_mapping_info_map: BTreeMap<String, TopicQueueMappingInfo>,
 }
 
@@ -144,7 +144,7 @@ pub struct TopicStatsTable {
     /// The min and max offsets of each queue.
     #[serde(with = "object_keys")]
     pub offset_table: BTreeMap<MessageQueue, TopicOffset>,
-    /// Messages per second.
+    /// The number of messages per second that are stored in the topic.
     pub topic_put_tps: f64,
 }
 

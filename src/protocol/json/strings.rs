@@ -1,5 +1,5 @@
 //! Repair of JSON strings that fastjson accepts and standard JSON forbids. A repaired string has the value that a Java
-//! broker would read, so both brokers store the same text and compute the same request signatures.
+//! broker would read, so Java and mqcontainer store the same text and compute the same request signatures.
 //!
 //! ```text
 //!   given                           read as
@@ -54,7 +54,7 @@ pub(super) fn write_standard(content: &[u8], invalid_text: InvalidText, out: &mu
 /// Appends the escape sequence at the start of `text`, or its replacement. Returns the number of bytes consumed.
 fn write_escape(text: &[u8], out: &mut Vec<u8>) -> usize {
     let next_unit = || text.get(UNICODE_ESCAPE_BYTES..).and_then(code_unit);
-    let (written, consumed): (&[u8], usize) = match code_unit(text) {
+    let (replacement, consumed): (&[u8], usize) = match code_unit(text) {
         Some(0xd800..0xdc00) if matches!(next_unit(), Some(0xdc00..0xe000)) => {
             (&text[..2 * UNICODE_ESCAPE_BYTES], 2 * UNICODE_ESCAPE_BYTES)
         }
@@ -62,7 +62,7 @@ fn write_escape(text: &[u8], out: &mut Vec<u8>) -> usize {
         _ if text.starts_with(b"\\'") => (b"'", 2),
         _ => (&text[..text.len().min(2)], text.len().min(2)),
     };
-    out.extend_from_slice(written);
+    out.extend_from_slice(replacement);
     consumed
 }
 

@@ -1,7 +1,7 @@
 //! Big-endian encoding of Raft messages. A message carries no format version, because the stream's handshake states it.
-//! Each line below gives a message, its first byte and its fields. `XAnswer` is the response to `X`, and `TakeOver`
-//! starts a leadership transfer. `sent` is the leader's send time, `committed` is its commit offset, `log` is the end
-//! of the sender's log, and `id` identifies a membership by its term and version.
+//! Each line below gives a message, its first byte and its fields. A message whose name ends in `Answer` is a response,
+//! and `TakeOver` starts a leadership transfer. `sent` is the leader's send time, `committed` is its commit offset,
+//! `log` is the end of the sender's log, and `id` identifies a membership by its term and version.
 //!
 //! ```text
 //! PreVote 1          term i32 | log | membership

@@ -10,13 +10,15 @@
 //! remote_users  caches the users of brokers in other processes
 //! ```
 //!
-//! Each broker has its own users, and a request's target broker is not yet known on arrival. The request is therefore
-//! admitted if at least one broker would allow it, and is checked again on departure.
+//! *Arrival* is when a client's request reaches the Proxy, and *departure* is when the Proxy sends a resulting request
+//! to a broker. Each broker has its own users, and the target broker is not yet known on arrival. The request is
+//! therefore admitted if at least one broker would allow it, and is checked again on departure.
 //!
 //! The Proxy or a broker is *closed* if its own settings require credentials, and otherwise *open*.
 //!
 //! Invariants:
-//! - Every request to a broker is sent with a [`Requester`]. A client's request is checked against that broker's users.
+//! - Every request to a broker is sent with a [`Requester`], the party on whose behalf it is made. A client's request
+//!   is checked against that broker's users.
 //! - A closed broker in this process applies its settings to the Proxy's clients, even if the Proxy is open.
 //! - An open Proxy signs its clients' requests with its own credentials only if `enableAclRpcHookForClusterMode` is
 //!   set.
@@ -56,7 +58,7 @@ pub(super) use requester::Requester;
 /// The Proxy's name in the audit log.
 const AUDIT_NAME: &str = "proxy";
 
-/// How old the list of brokers may be when a user is looked up.
+/// A user lookup queries the masters in a cached list, which may be at most this old.
 const MASTERS_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// The Proxy's access control.
@@ -176,7 +178,7 @@ impl Access {
     fn refuse(&self, client: &ClientRequester, denial: Denial) -> Error {
         // An unknown user name is not logged. It may be a secret, if the client has swapped its access key and secret
         // key.
-        let is_unknown = matches!(denial, Denial::Unauthenticated(AuthenticationError::UnknownUser));
+        let is_unknown_user = matches!(denial, Denial::Unauthenticated(AuthenticationError::UnknownUser));
         let (remark, reason, resource, authenticated) = match denial {
             Denial::Unauthenticated(error) => (error.to_string(), error.reason().to_owned(), None, false),
             Denial::Unauthorized { remark, reason, resource } => {
@@ -187,7 +189,7 @@ impl Access {
         let count = if authenticated { &self.unauthorized } else { &self.unauthenticated };
         count.fetch_add(1, Relaxed);
         self.audit.record(AuditRecord {
-            user: client.identity.name.as_deref().filter(|_| !is_unknown).map(shorten),
+            user: client.identity.name.as_deref().filter(|_| !is_unknown_user).map(shorten),
             authenticated,
             request: Some(client.request.to_string()),
             resources: Vec::from_iter(resource),

@@ -34,10 +34,10 @@ impl Inflater {
         Ok(Box::new(Inflater { decoder: MultiGzDecoder::new(compressed.reader()), inflated: Vec::new(), limit }))
     }
 
-    /// Decompresses the next part and adds its size to `charge`, the call's reservation in the memory budget. Returns
-    /// the request once it is complete.
+    /// Decompresses the next part and adds its size to `charge`, the call's reservation in the memory budget. A request
+    /// of at most `SMALL_MESSAGE_BYTES` is not charged. Returns the request once it is complete.
     pub(super) fn step(&mut self, charge: &mut Charge) -> Result<Option<Bytes>, GrpcFailure> {
-        let added = (&mut self.decoder)
+        let added_bytes = (&mut self.decoder)
             .take(STEP_BYTES as u64)
             .read_to_end(&mut self.inflated)
             .map_err(|error| GrpcFailure::InvalidArgument(format!("the request is not valid gzip: {error}")))?;
@@ -46,8 +46,8 @@ impl Inflater {
             return Err(GrpcFailure::ResourceExhausted(reason));
         }
         if self.inflated.len() > SMALL_MESSAGE_BYTES {
-            charge.grow(added)?;
+            charge.grow(added_bytes)?;
         }
-        Ok((added < STEP_BYTES).then(|| std::mem::take(&mut self.inflated).into()))
+        Ok((added_bytes < STEP_BYTES).then(|| std::mem::take(&mut self.inflated).into()))
     }
 }

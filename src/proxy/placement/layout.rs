@@ -45,22 +45,22 @@ impl QueueLayout {
         now: Millis,
         timeout_millis: i64,
     ) -> QueueLayout {
-        let kept = self.brokers.iter().filter_map(|(name, entry)| {
+        let within_timeout = self.brokers.iter().filter_map(|(name, entry)| {
             // An `away_since` in the future comes from a clock that was ahead, and must not prolong the timeout.
             let since = entry.away_since.map_or(now.0, |since| since.min(now.0));
             (now.0.saturating_sub(since) < timeout_millis)
                 .then(|| (name.clone(), BrokerEntry { away_since: Some(since), ..*entry }))
         });
-        let mut brokers: BTreeMap<_, _> = kept.collect();
+        let mut brokers: BTreeMap<_, _> = within_timeout.collect();
         brokers.extend(writable.map(|(name, queues)| (name.to_owned(), BrokerEntry { queues, away_since: None })));
-        self.next_version(brokers, now)
+        self.with_brokers(brokers, now)
     }
 
     /// Returns the layout without the named brokers.
     pub fn without(&self, names: &[String], now: Millis) -> QueueLayout {
         let mut brokers = self.brokers.clone();
         brokers.retain(|name, _| !names.contains(name));
-        self.next_version(brokers, now)
+        self.with_brokers(brokers, now)
     }
 
     pub fn absent_brokers(&self) -> impl Iterator<Item = &str> {
@@ -78,7 +78,7 @@ impl QueueLayout {
     }
 
     /// Returns a layout with `brokers`. Its version is higher only if the brokers have changed.
-    fn next_version(&self, brokers: BTreeMap<String, BrokerEntry>, now: Millis) -> QueueLayout {
+    fn with_brokers(&self, brokers: BTreeMap<String, BrokerEntry>, now: Millis) -> QueueLayout {
         let version = if brokers == self.brokers { self.version } else { now.0.max(self.version.saturating_add(1)) };
         QueueLayout { version, brokers }
     }
@@ -103,37 +103,37 @@ mod tests {
 
     #[test]
     fn no_key_moves_until_a_broker_has_been_absent_for_the_timeout() {
-        let complete = updated_at(&QueueLayout::default(), &BOTH_BROKERS, 0);
-        let waiting = updated_at(&complete, &ONLY_BROKER_B, 5_000);
-        assert!(waiting.matches(ONLY_BROKER_B.into_iter()) && !complete.matches(ONLY_BROKER_B.into_iter()));
+        let with_both = updated_at(&QueueLayout::default(), &BOTH_BROKERS, 0);
+        let with_a_absent = updated_at(&with_both, &ONLY_BROKER_B, 5_000);
+        assert!(with_a_absent.matches(ONLY_BROKER_B.into_iter()) && !with_both.matches(ONLY_BROKER_B.into_iter()));
         assert_eq!(
-            (key_assignments(&waiting), waiting.absent_brokers().collect()),
-            (key_assignments(&complete), vec!["a"])
+            (key_assignments(&with_a_absent), with_a_absent.absent_brokers().collect()),
+            (key_assignments(&with_both), vec!["a"])
         );
-        assert_eq!(updated_at(&waiting, &ONLY_BROKER_B, 5_099), waiting);
-        let reduced = updated_at(&waiting, &ONLY_BROKER_B, 5_100);
+        assert_eq!(updated_at(&with_a_absent, &ONLY_BROKER_B, 5_099), with_a_absent);
+        let without_a = updated_at(&with_a_absent, &ONLY_BROKER_B, 5_100);
         assert!(
-            key_assignments(&reduced).iter().all(|(broker, _)| *broker == "b") && reduced.version > waiting.version
+            key_assignments(&without_a).iter().all(|(broker, _)| *broker == "b") && without_a.version > with_a_absent.version
         );
     }
 
     #[test]
     fn each_absence_restarts_the_timeout() {
-        let returned = updated_at(
+        let after_a_returned = updated_at(
             &updated_at(&updated_at(&QueueLayout::default(), &BOTH_BROKERS, 0), &ONLY_BROKER_B, 10),
             &BOTH_BROKERS,
             20,
         );
         assert_eq!(
-            updated_at(&updated_at(&returned, &ONLY_BROKER_B, 100), &ONLY_BROKER_B, 199).absent_brokers().count(),
+            updated_at(&updated_at(&after_a_returned, &ONLY_BROKER_B, 100), &ONLY_BROKER_B, 199).absent_brokers().count(),
             1
         );
     }
 
     #[test]
     fn a_clock_that_is_set_back_does_not_prolong_the_timeout() {
-        let waiting = updated_at(&updated_at(&QueueLayout::default(), &BOTH_BROKERS, 9_000), &ONLY_BROKER_B, 9_000);
-        let reduced = updated_at(&updated_at(&waiting, &ONLY_BROKER_B, 0), &ONLY_BROKER_B, 100);
-        assert!(reduced.absent_brokers().next().is_none() && reduced.version > waiting.version);
+        let with_a_absent = updated_at(&updated_at(&QueueLayout::default(), &BOTH_BROKERS, 9_000), &ONLY_BROKER_B, 9_000);
+        let without_a = updated_at(&updated_at(&with_a_absent, &ONLY_BROKER_B, 0), &ONLY_BROKER_B, 100);
+        assert!(without_a.absent_brokers().next().is_none() && without_a.version > with_a_absent.version);
     }
 }

@@ -35,8 +35,8 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFai
         let peer = &call.caller.peer;
         session.on_connection_lost(peer.remote, peer.last_call(), peer.shared.monotonic_now());
     }
-    // End the client's lite topic subscriptions only if the client has gone. When the Proxy shuts down, the client
-    // continues through another Proxy.
+    // End the client's lite topic subscriptions only if the client has gone. If the stream ended because this Proxy is
+    // shutting down, the client still needs them, because it continues through another Proxy.
     if matches!(outcome, Err(GrpcFailure::Cancelled)) && !session.has_telemetry() && !session.has_ended() {
         Box::pin(lite::unsubscribe(&call.caller, &session)).await;
     }
@@ -48,9 +48,9 @@ pub(in crate::proxy) async fn telemetry(call: &mut Call) -> Result<Code, GrpcFai
     }
 }
 
-/// Sends a refusal as a command with only a status, and ends the stream after a delay. The delay keeps the client from
-/// reconnecting in a tight loop. The stream's gRPC status is OK, because an error status crashes a Node.js client that
-/// is closing.
+/// Sends an access control error as a `TelemetryCommand` that holds only a status, and ends the stream after a delay.
+/// The delay keeps the client from reconnecting in a tight loop. The stream's gRPC status is OK, because an error
+/// status crashes a Node.js client that is closing.
 async fn refuse(Call { caller, requests, responses }: &mut Call, refusal: Error) -> Result<Code, GrpcFailure> {
     responses.send(&TelemetryCommand { status: Some(refusal.status()), command: None }).await?;
     tokio::select! {
@@ -109,14 +109,14 @@ async fn on_client_command(
     };
     caller.requester = requester;
     let shared = caller.shared();
-    let (max_wait, pause) = BROKER_STARTUP_WAIT;
+    let (max_wait, retry_interval) = BROKER_STARTUP_WAIT;
     let deadline = shared.monotonic_now() + max_wait;
-    let may_wait = || shared.monotonic_now() < deadline && !shared.env.tasks.is_cancelled();
+    let may_retry = || shared.monotonic_now() < deadline && !shared.env.tasks.is_cancelled();
     // A client's profile is the group and topics that its settings name.
     session.set_profile(loop {
         match settings::complete_settings(shared, &caller.requester, settings).await {
             // The codes from `TooManyRequests` upwards mean overload or a server error, which may be temporary.
-            Err(error) if error.code() >= Code::TooManyRequests && may_wait() => tokio::time::sleep(pause).await,
+            Err(error) if error.code() >= Code::TooManyRequests && may_retry() => tokio::time::sleep(retry_interval).await,
             outcome => break outcome.map_err(settings_error)?,
         }
     });

@@ -27,10 +27,10 @@ pub(in crate::proxy) async fn sync_lite_subscription(
     caller: &Caller,
     request: &api::SyncLiteSubscriptionRequest,
 ) -> Result<api::SyncLiteSubscriptionResponse, Error> {
-    let (shared, topic, name) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
-    let unknown_action =
+    let (shared, topic, group_name) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
+    let unknown_action_error =
         |error| Error::refused(Code::BadRequest, error).with_prefix("unknown LiteSubscriptionAction: UNRECOGNIZED");
-    let action = match Action::try_from(request.action).map_err(unknown_action)? {
+    let action = match Action::try_from(request.action).map_err(unknown_action_error)? {
         Action::PartialAdd => LiteAction::PartialAdd,
         Action::PartialRemove => LiteAction::PartialRemove,
         Action::CompleteAdd => LiteAction::CompleteAdd,
@@ -38,19 +38,19 @@ pub(in crate::proxy) async fn sync_lite_subscription(
     };
     request.lite_topic_set.iter().try_for_each(|name| message::check_lite_topic(name, &shared.options))?;
     let route = shared.routes.topic(topic).await?;
-    let group = metadata::group(shared, &caller.requester, name, Some(&route), CACHE_MAX_AGE).await?;
+    let group = metadata::group(shared, &caller.requester, group_name, Some(&route), CACHE_MAX_AGE).await?;
     check_parent_topic(&group, topic)?;
     let (count, quota) = (request.lite_topic_set.len(), group.lite_quota().unsigned_abs() as usize);
     require!(
         count <= quota + QUOTA_SLACK,
         LiteSubscriptionQuotaExceeded,
-        "lite subscription quota exceeded: {quota}; these are {count} lite topics, see lite.sub.client.quota of {name}"
+        "lite subscription quota exceeded: {quota}; these are {count} lite topics, see lite.sub.client.quota of {group_name}"
     );
     let session = caller.session()?;
     let change = LiteSubscription {
         action,
         client_id: session.broker_client_id().to_owned(),
-        group: name.to_owned(),
+        group: group_name.to_owned(),
         topic: topic.to_owned(),
         lite_topic_set: request.lite_topic_set.clone(),
         offset_option: request.offset_option.and_then(|option| option.offset_type).map(offset_option),

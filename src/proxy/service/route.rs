@@ -94,11 +94,11 @@ fn to_message_queue(
     }
 }
 
-/// Returns the endpoints to put in routes. In order of preference, these are the advertised address, the access point
-/// that the client was configured with, and the local address of its connection.
+/// Returns the endpoints to put in routes. In order of preference, these are the Proxy's configured advertised address,
+/// the access point that the client was configured with, and the local address of its connection.
 ///
-/// If the access point has several addresses, all are returned. Clients fail over between them immediately, whereas
-/// they fetch a new route only after 30 s, or never.
+/// If the access point has several addresses, all are returned. A client fails over immediately between the addresses
+/// in a route. Given only one, it would have to wait for a new route, which clients fetch only after 30 s, or never.
 ///
 /// With `useEndpointPortFromRequest`, the ports in the client's request are kept. Otherwise they are replaced with the
 /// Proxy's gRPC port.
@@ -112,9 +112,9 @@ fn endpoints(caller: &Caller, client_endpoints: Option<&Endpoints>) -> Result<En
         .cloned()
         .or_else(|| parse_endpoints(&caller.peer.local.to_string()))
         .unwrap_or_default();
-    let fits = endpoints.addresses.len() <= ADDRESSES_MAX
+    let is_within_limits = endpoints.addresses.len() <= ADDRESSES_MAX
         && endpoints.addresses.iter().all(|address| address.host.len() <= NAME_BYTES_MAX);
-    require!(fits, IllegalAccessPoint, "an access point has at most {ADDRESSES_MAX} hosts of {NAME_BYTES_MAX} bytes");
+    require!(is_within_limits, IllegalAccessPoint, "an access point has at most {ADDRESSES_MAX} hosts of {NAME_BYTES_MAX} bytes");
     let keeps_requested_ports = shared.options.repeats_port;
     if !keeps_requested_ports {
         endpoints.addresses.iter_mut().for_each(|address| address.port = shared.grpc_address.port().into());

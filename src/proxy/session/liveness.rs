@@ -15,8 +15,8 @@ pub(super) struct LivenessCheck {
     silence_timeout: Duration,
     /// The time of the next check, or `None` while the brokers are being queried.
     next_check: Option<Duration>,
-    /// Before this time, the consumer does not count as dead even if no broker lists it, because after a failover the
-    /// new master learns of the consumer only after a few seconds.
+    /// Before this time, the consumer does not count as dead even if no broker lists it. This covers a failover, after
+    /// which the new master needs a few seconds to learn of the consumer.
     assumed_alive_until: Duration,
     is_dead: bool,
 }

@@ -74,10 +74,10 @@ pub struct AcceptedLink {
 /// Creates a link and returns the leader's side and the follower's side.
 #[must_use]
 pub fn link() -> ((FrameSink, ReportSource), (FrameSource, ReportSink)) {
-    let (frames, source) = mailbox::bounded(FRAMES_MAX);
-    let (reports, reported) = watch::channel(None);
-    let leader = (FrameSink { frames, pending: None }, ReportSource { reports: reported });
-    (leader, (FrameSource { frames: source }, ReportSink { reports }))
+    let (frames, frame_receiver) = mailbox::bounded(FRAMES_MAX);
+    let (reports, report_receiver) = watch::channel(None);
+    let leader = (FrameSink { frames, pending: None }, ReportSource { reports: report_receiver });
+    (leader, (FrameSource { frames: frame_receiver }, ReportSink { reports }))
 }
 
 /// Receives the follower's offset reports. Only the newest one matters, so they are not queued.
@@ -107,6 +107,7 @@ impl FrameSink {
         self.pending.is_none()
     }
 
+    /// Stores the frame that the next `flush` sends.
     pub(super) fn put(&mut self, frame: Frame) {
         assert!(self.pending.is_none(), "one frame at a time");
         self.pending = Some(frame);

@@ -68,9 +68,9 @@ impl fmt::Display for LiteDeletion<'_> {
 /// Removes the queues that a record deletes. A corrupt record deletes nothing. Returns the name of each removed queue
 /// and the number of entries that it held in memory. The caller must schedule the deletion of their files.
 ///
-/// `offset_source` says which broker assigned the record's queue offset. If this broker is the master, it may already
-/// have assigned offsets to later messages of a removed queue. That queue is then recreated, and continues with those
-/// offsets instead of restarting at 0.
+/// `offset_source` says which broker assigned the record's queue offset, and so whether this broker is now the master.
+/// A master may already have appended messages for a removed queue after this record, with offsets that continue that
+/// queue. The queue is then recreated at those offsets instead of restarting at 0.
 pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
     if record.topic != topic_name::LITE_JOURNAL
         || record.queue_id != LITE_DELETIONS_QUEUE

@@ -5,8 +5,9 @@
 //! build the same queues from the log. A delayed or half message gets its offsets when it is delivered to its real
 //! topic.
 //!
-//! `enableLmq` and `enableMultiDispatch` only decide whether new messages get offsets, and lite topics need neither
-//! key. A record that has offsets is always dispatched, so the queues match the log whatever the settings were.
+//! The settings `enableLmq` and `enableMultiDispatch` only decide whether new messages get LMQ offsets. Messages of
+//! lite topics get them regardless. A record that has offsets is always dispatched, so the queues match the log
+//! whatever the settings were.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,9 +29,9 @@ pub const LMQ_QUEUE_ID: QueueId = QueueId(0);
 /// Hard limit on the number of LMQs, regardless of the properties that clients send.
 const LMQS_MAX: usize = 2_000_000;
 
-/// Returns the list of LMQs in the properties of a message in `topic`. Returns `None` if there is no list or it does
-/// not apply: a lite topic takes messages only from its parent topic, and other LMQs take none from retry, dead letter,
-/// LMQ or system topics.
+/// Returns the list of LMQs in the properties of a message in `topic`. Returns `None` if there is no list, or if the
+/// listed LMQs accept no messages from `topic`. A lite topic accepts only messages of its parent topic. Other LMQs
+/// accept messages of all topics except retry, dead letter, LMQ and system topics.
 fn dispatch_list<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
     let list = lmq::dispatch_list(properties)?;
     let is_dispatched = match lite::split(list) {
@@ -106,8 +107,9 @@ fn properties_with_offsets<'a>(
     let Some(offsets) = lmq::elements(list).map(offset_in).collect::<Option<Vec<_>>>() else { return text };
     let length_without_offsets = text.len();
     properties::append(&mut text, key::INNER_MULTI_QUEUE_OFFSET, &offsets.join(","));
-    // If the offsets make the properties too long, omit them, so that the message still reaches its topic. A lite
-    // message keeps them and the append fails, because its consumers do not read the parent topic.
+    // If the offsets make the properties too long, omit them, so that the message still reaches its topic. That would
+    // not help a message for a lite topic, whose consumers do not read the parent topic. Such a message keeps its
+    // offsets, so that its append fails.
     if text.len() > properties::LENGTH_MAX && lite::split(list).is_none() {
         text.truncate(length_without_offsets);
         return text;

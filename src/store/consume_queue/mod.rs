@@ -1,11 +1,12 @@
 //! Consume queues: for each queue of a topic, the index from queue offset to commit log record (Java: `ConsumeQueue`,
 //! `ConsumeQueueStore`).
 //!
-//! `queue` is one queue and `table` holds all of them. The newest entries are in memory (`tail`), and `queue_files`
-//! loads the rest at startup. When the broker becomes master, `next_offsets` finds each queue's next offset in the log,
-//! and `end_offsets` supplies the max offsets of queues that have no message in the log. `lmq` assigns offsets in light
-//! message queues. A lite topic is stored as such a queue, and `lite_deletions` deletes lite topics. Topic deletions
-//! are recorded in a local file (`deleted_topics`) and as commit log records (`tombstones`).
+//! The module `queue` defines one queue, and `table` holds all queues. A queue's newest entries are in memory (`tail`),
+//! and the others are in files, which `queue_files` loads at startup. When the broker becomes master, `next_offsets`
+//! derives each queue's next offset from the commit log. For a queue that has no message in the log, `end_offsets`
+//! supplies the max offset. `lmq` assigns offsets in light message queues, which also store lite topics.
+//! `lite_deletions` deletes lite topics. The deletion of an ordinary topic is recorded in a local file
+//! (`deleted_topics`) and in the commit log (`tombstones`).
 //!
 //! Invariants:
 //!

@@ -29,7 +29,7 @@ pub(super) struct DiskState {
     /// Start position and first store time of each log file. Collected only when the checkpoint has no usable position.
     pub(super) segment_times: Vec<(i64, Option<Millis>)>,
     /// The highest log position that any consume queue entry points to. Collected only after a graceful shutdown that
-    /// left no position in the checkpoint, as Java 5.5 does when it ran for less than a minute.
+    /// left no position in the checkpoint. A Java 5.5 broker leaves none if it ran for less than a minute.
     pub(super) max_queued_position: Option<PhysicalOffset>,
     /// Whether the consume queue directory has at least one topic directory.
     pub(super) has_queues: bool,
@@ -67,7 +67,7 @@ pub(super) struct Plan {
     pub(super) is_log_empty: bool,
 }
 
-/// Chooses the newest position below which all queues are known to be complete.
+/// Chooses where the replay starts: the highest log position below which all queues are known to be complete.
 ///
 /// Java always replays from the start of a log file, to be sure of a record boundary. If the checkpoint's position is
 /// known to be a boundary, this plan starts there instead, which avoids rereading up to 1 GiB.
@@ -95,12 +95,12 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
 }
 
 /// Chooses how recovery searches for consume queue files in its first attempt to load them. `AssumeSingleFile` is
-/// faster, but may overlook entries of light message queues. That is harmless if the check against
-/// `expected_offset_sum` reveals the omission, or if the replay starts at offset 0 and so restores every entry that was
-/// ever written.
+/// faster than listing every queue's directory, but may overlook entries of light message queues. That is harmless if
+/// the check against `expected_offset_sum` reveals the omission, or if the replay starts at offset 0 and so restores
+/// every entry that was ever written.
 pub(super) fn file_search(disk_state: &DiskState, plan: &Plan) -> FileSearch {
-    let is_harmless = plan.expected_offset_sum.is_some() || plan.start == PhysicalOffset(0);
-    if is_harmless && !disk_state.power_lost { FileSearch::AssumeSingleFile } else { FileSearch::ListAll }
+    let is_omission_harmless = plan.expected_offset_sum.is_some() || plan.start == PhysicalOffset(0);
+    if is_omission_harmless && !disk_state.power_lost { FileSearch::AssumeSingleFile } else { FileSearch::ListAll }
 }
 
 /// Returns a plan that replays the whole log.
@@ -118,8 +118,8 @@ fn segment_start_before(disk_state: &DiskState, position: PhysicalOffset) -> i64
 /// Java checkpoints before 5.5 hold no position.
 fn segment_start_by_time(disk_state: &DiskState) -> i64 {
     let queues_flushed_time = disk_state.checkpoint.queues_time;
-    let old_enough = |(_, time): &&(i64, Option<Millis>)| time.is_some_and(|time| time <= queues_flushed_time);
-    let newest = disk_state.segment_times.iter().rev().find(old_enough);
+    let starts_before_flush = |(_, time): &&(i64, Option<Millis>)| time.is_some_and(|time| time <= queues_flushed_time);
+    let newest = disk_state.segment_times.iter().rev().find(starts_before_flush);
     newest.map_or(disk_state.log_start, |(base, _)| *base)
 }
 

@@ -2,8 +2,8 @@
 //! wheel (indexes them) and selects the timers that are due. The wheel is moved into each job, so it needs no locks.
 //! The store keeps the status from the last step.
 //!
-//! A progress record is a commit log record that says which timers have been delivered. External progress covers
-//! deliveries without such a record, made by a Java broker or by a slave as acting master.
+//! A *progress record* is a commit log record that says which timers have been delivered. A Java broker, or a slave
+//! that acts as master, delivers timers without writing one. *External progress* describes those deliveries.
 
 use super::checkpoint::ExternalProgress;
 use super::dequeue::{DeliveryMode, DueBatch};
@@ -17,9 +17,9 @@ use crate::store::shared::Shared;
 use crate::store::{Arrival, Event, Store, View};
 
 /// New records accumulate for this long before they are indexed.
-const BATCH_DELAY_MILLIS: i64 = 50;
+const INDEXING_DELAY_MILLIS: i64 = 50;
 /// The pause after a step that found the disk full.
-const RETRY_MILLIS: i64 = 1_000;
+const DISK_FULL_RETRY_MILLIS: i64 = 1_000;
 
 /// The store's view of the timer wheel between steps.
 #[derive(Default)]
@@ -35,16 +35,16 @@ pub(in crate::store) struct TimerScheduler {
     /// Whether the wheel's files are corrupt, so that the next step must rebuild them from the commit log.
     is_corrupt: bool,
     /// External progress that the next step must apply.
-    external: Option<ExternalProgress>,
+    external_progress: Option<ExternalProgress>,
     /// Whether the running step is applying external progress.
-    is_applying_external: bool,
+    is_applying_external_progress: bool,
     /// How the broker can deliver timers now. `None` while delivery is paused.
     delivery: Option<DeliveryMode>,
     /// The wall and monotonic time of the last `start_wheel_step_if_due` call.
     now: Now,
     step_started_at: Moment,
     /// No step starts before this time, which is set after a step found the disk full.
-    not_before: Moment,
+    retry_at: Moment,
 }
 
 /// The wheel's upcoming work and the part of the log that retention must keep for it, as of its last step.
@@ -75,7 +75,7 @@ pub(in crate::store) struct TimerStep {
     now: Now,
     wheel: Option<Box<Wheel>>,
     is_corrupt: bool,
-    external: Option<ExternalProgress>,
+    external_progress: Option<ExternalProgress>,
     delivery: Option<DeliveryMode>,
 }
 
@@ -93,17 +93,17 @@ impl TimerStep {
     fn try_run(&mut self, disk: &dyn Disk) -> Result<(WheelStatus, Option<DueBatch>), Error> {
         let wheel = match &mut self.wheel {
             Some(wheel) => wheel,
-            none => none.insert(Box::new(Wheel::open(self.view.clone(), disk, self.options.clone(), self.is_corrupt)?)),
+            empty_slot => empty_slot.insert(Box::new(Wheel::open(self.view.clone(), disk, self.options.clone(), self.is_corrupt)?)),
         };
-        if let Some(external) = self.external.take() {
-            wheel.apply_external(external);
+        if let Some(external_progress) = self.external_progress.take() {
+            wheel.apply_external(external_progress);
         }
-        let has_more = wheel.advance(self.now.wall)?;
-        // As a slave, this broker may have skipped timers that only a master can deliver. Now that it is master, it
-        // reopens the wheel to deliver them, and carries over `escaped`, the set of timers that were already sent to
-        // other masters, so that those are not delivered twice.
+        let has_more_work = wheel.advance(self.now.wall)?;
+        // As a slave, this broker may have skipped timers that only a master can deliver. `DeliveryMode::Append` means
+        // that it is now the master, so it reopens the wheel to deliver them. The new wheel inherits `escaped`, the set
+        // of timers that were already forwarded to other masters, so that those are not delivered twice.
         if self.delivery == Some(DeliveryMode::Append) && wheel.reclaim_timers_left_to_master(disk)? {
-            self.external = self
+            self.external_progress = self
                 .wheel
                 .take()
                 .map(|wheel| ExternalProgress { escaped: wheel.escaped, ..ExternalProgress::default() });
@@ -121,11 +121,11 @@ impl TimerStep {
         wheel.save_and_publish_if_due(disk, self.now)?;
         // Newly due timers cannot be delivered while timer records wait to be flushed or committed. In that case,
         // postpone `next_due` briefly, because the next step would otherwise start at once and find nothing to do.
-        let not_before =
-            if wheel.awaits_confirmation() { self.now.wall.plus(BATCH_DELAY_MILLIS) } else { Millis(i64::MIN) };
+        let earliest_due =
+            if wheel.awaits_confirmation() { self.now.wall.plus(INDEXING_DELAY_MILLIS) } else { Millis(i64::MIN) };
         let status = WheelStatus {
-            next_maintenance: if has_more { Some(self.now.steady) } else { wheel.next_maintenance(self.now) },
-            next_due: wheel.next_due().map(|due| due.max(not_before)),
+            next_maintenance: if has_more_work { Some(self.now.steady) } else { wheel.next_maintenance(self.now) },
+            next_due: wheel.next_due().map(|due| due.max(earliest_due)),
             has_unlogged_progress: wheel.has_unlogged_progress(),
             oldest_record: wheel.oldest_record(),
             pin: wheel.pin,
@@ -145,24 +145,24 @@ impl TimerStep {
 
 impl Store {
     /// Sets how the broker can deliver timers now; `None` pauses delivery. Batches of due timers arrive as
-    /// [`Event::TimersDue`]. The broker passes `None` while it delivers a batch. It requests the next batch by passing
-    /// `Some` again, once the store can tell that the previous batch is done: either that batch's progress record is
-    /// readable, or the broker has called `add_external_timer_progress`.
+    /// [`Event::TimersDue`]. The broker passes `None` while it delivers a batch. It passes `Some` again to request the
+    /// next batch, but only after the previous batch's progress record has become readable or after calling
+    /// `add_external_timer_progress`. Only then does the store know that the previous batch was delivered.
     pub fn set_timer_delivery(&mut self, delivery: Option<DeliveryMode>) {
         self.timers.delivery = delivery.filter(|_| !self.stopping);
     }
 
     /// Records timers that were delivered without a progress record in this log.
-    pub fn add_external_timer_progress(&mut self, external: &ExternalProgress) {
+    pub fn add_external_timer_progress(&mut self, external_progress: &ExternalProgress) {
         if self.timers.is_active {
-            self.timers.external.get_or_insert_default().merge(external);
+            self.timers.external_progress.get_or_insert_default().merge(external_progress);
         }
     }
 
     /// Returns whether some external progress is not yet in the wheel's checkpoint.
     #[must_use]
     pub fn has_unsaved_timer_progress(&self) -> bool {
-        self.timers.external.is_some() || self.timers.is_applying_external
+        self.timers.external_progress.is_some() || self.timers.is_applying_external_progress
     }
 
     pub(in crate::store) fn on_timer_arrivals(&mut self, arrivals: &[Arrival]) {
@@ -180,21 +180,22 @@ impl Store {
             .then_some(from)
     }
 
+    /// Returns when the next step must start, or `None` if a step is running or there is no work.
     pub(in crate::store) fn wheel_deadline(&self) -> Option<Moment> {
         let TimerScheduler { is_active: true, is_running: false, status, now, delivery, .. } = self.timers else {
             return None;
         };
-        // Timers in a log file that retention wants to delete must be appended again.
-        let is_expiring =
+        // Timers in a log file that retention wants to delete must be copied to the end of the log.
+        let has_timers_in_expiring_file =
             status.oldest_record.zip(self.shared.expiring_before()).is_some_and(|(oldest, before)| oldest < before);
-        let has_to_append = delivery == Some(DeliveryMode::Append) && (is_expiring || status.has_unlogged_progress);
+        let has_to_append = delivery == Some(DeliveryMode::Append) && (has_timers_in_expiring_file || status.has_unlogged_progress);
         let deadlines = [
             status.next_maintenance,
-            self.timers.has_new_records.then(|| self.timers.step_started_at.plus(BATCH_DELAY_MILLIS)),
+            self.timers.has_new_records.then(|| self.timers.step_started_at.plus(INDEXING_DELAY_MILLIS)),
             delivery.and(status.next_due).map(|due| now.steady.plus(due.since(now.wall).max(0))),
-            (has_to_append || self.timers.external.is_some()).then_some(now.steady),
+            (has_to_append || self.timers.external_progress.is_some()).then_some(now.steady),
         ];
-        deadlines.into_iter().flatten().min().map(|at| at.max(self.timers.not_before))
+        deadlines.into_iter().flatten().min().map(|at| at.max(self.timers.retry_at))
     }
 
     /// Starts the next wheel step if one is due, and returns it for a job to run.
@@ -205,16 +206,17 @@ impl Store {
         self.take_wheel_step(now, self.timers.delivery)
     }
 
+    /// Builds a step and moves the wheel into it. Returns `None` if timers are disabled or the log has none.
     pub(in crate::store) fn take_wheel_step(
         &mut self,
         now: Now,
         delivery: Option<DeliveryMode>,
     ) -> Option<Box<TimerStep>> {
         let options = self.shared.options.timers.clone().filter(|_| self.timers.is_active)?;
-        let (wheel, external, is_corrupt) =
-            (self.timers.wheel.take(), self.timers.external.take(), self.timers.is_corrupt);
-        self.timers.is_applying_external = external.is_some();
-        Some(Box::new(TimerStep { view: self.view(), options, now, wheel, is_corrupt, external, delivery }))
+        let (wheel, external_progress, is_corrupt) =
+            (self.timers.wheel.take(), self.timers.external_progress.take(), self.timers.is_corrupt);
+        self.timers.is_applying_external_progress = external_progress.is_some();
+        Some(Box::new(TimerStep { view: self.view(), options, now, wheel, is_corrupt, external_progress, delivery }))
     }
 
     pub(in crate::store) fn on_wheel_step_done(
@@ -223,12 +225,13 @@ impl Store {
         events: &mut Vec<Event>,
     ) {
         // If the step failed before it applied the external progress, keep that progress for the next step.
-        if let Some(external) = &step.external {
-            self.add_external_timer_progress(external);
+        if let Some(external_progress) = &step.external_progress {
+            self.add_external_timer_progress(external_progress);
         }
         let timers = &mut self.timers;
+        // If the step has opened the wheel, it has also replaced any corrupt files.
         timers.is_corrupt &= step.wheel.is_none();
-        (timers.is_running, timers.is_applying_external, timers.wheel) = (false, false, step.wheel);
+        (timers.is_running, timers.is_applying_external_progress, timers.wheel) = (false, false, step.wheel);
         match result {
             Ok((status, due_batch)) => {
                 timers.status = status;
@@ -236,7 +239,7 @@ impl Store {
                 let progress_topic_end = step.view.queue_range(TIMER_PROGRESS, QueueId(0)).max;
                 let is_current = |due: &DueBatch| {
                     due.progress_topic_end == progress_topic_end
-                        && timers.external.is_none()
+                        && timers.external_progress.is_none()
                         && timers.delivery == Some(due.delivery)
                 };
                 events.extend(due_batch.filter(is_current).map(Event::TimersDue));
@@ -247,7 +250,7 @@ impl Store {
             }
             Err(error) if error.is_disk_full() => {
                 tracing::warn!(%error, "the disk is full; timer messages are delayed until space is freed");
-                (timers.has_new_records, timers.not_before) = (true, timers.now.steady.plus(RETRY_MILLIS));
+                (timers.has_new_records, timers.retry_at) = (true, timers.now.steady.plus(DISK_FULL_RETRY_MILLIS));
             }
             Err(error) => self.fail(error, events),
         }

@@ -1,9 +1,10 @@
 //! The timer log in `timerlog/`: one fixed-size entry (a unit) per timer, in the order of the timer topic (Java:
-//! `TimerLog`). Each unit links to the previous unit of its slot in the timer wheel (the timers that are due in the
-//! same interval), forming a chain. A file's base is the timer log position at which it starts.
+//! `TimerLog`). A slot of the timer wheel holds the timers that are due in the same interval. Each unit links to the
+//! previous unit of its slot, so a slot's units form a chain. A file's base is the timer log position at which it
+//! starts.
 //!
 //! New units stay in memory until the next checkpoint is saved. A Java broker that takes over the store resumes reading
-//! the timer topic at the checkpoint, so it would duplicate any units that had been written beyond it.
+//! the timer topic at the checkpoint, so it would duplicate any units that had been written after that checkpoint.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -43,17 +44,17 @@ pub(super) struct TimerLog {
 }
 
 impl TimerLog {
-    /// Opens the timer log, whose files must cover `needed`, the range that the checkpoint refers to. Erases anything
-    /// that a crash left after that range.
+    /// Opens the timer log, whose files must cover `required_range`, the range that the checkpoint refers to. Erases
+    /// anything that a crash left after that range.
     pub(super) fn open(
         shared: &Shared,
         disk: &dyn Disk,
         file_bytes: i64,
-        needed: Range<TimerLogOffset>,
+        required_range: Range<TimerLogOffset>,
     ) -> Result<TimerLog, Error> {
         let (files, dir) = (Arc::clone(&shared.files), shared.options.store.root.join(DIR_NAME));
         let mut log =
-            TimerLog { files, dir, file_bytes, saved: needed, unsaved: Vec::new(), read_cache: Default::default() };
+            TimerLog { files, dir, file_bytes, saved: required_range, unsaved: Vec::new(), read_cache: Default::default() };
         let end = log.saved.end;
         let mut bases = Vec::new();
         for entry in disk.list(&log.dir).map_err(Error::io("list", &log.dir))?.iter().rev() {
@@ -152,7 +153,7 @@ impl TimerLog {
         while !rest.is_empty() {
             let base = self.base_of(from);
             if base == from.0 {
-                self.create(disk, base)?;
+                self.create_file(disk, base)?;
             }
             let (chunk, more) = rest.split_at(rest.len().min(to_usize(base + self.file_bytes - from.0)));
             self.with_file("write", from, |file, at| file.write_all_at(at, chunk).and_then(|()| file.sync()))?;
@@ -163,7 +164,7 @@ impl TimerLog {
         Ok(has_filled_file)
     }
 
-    fn create(&self, disk: &dyn Disk, base: i64) -> Result<(), Error> {
+    fn create_file(&self, disk: &dyn Disk, base: i64) -> Result<(), Error> {
         disk.create_dir(&self.dir).map_err(Error::io("create", &self.dir))?;
         self.files.get_or_open(
             FileId::Timer(base),

@@ -87,13 +87,12 @@ struct SendTiming {
 impl SendTiming {
     /// Computes the timing of a request that was due at `due` and is sent at `now`.
     ///
-    /// If `slept` is true, the slot was idle and waited for `due`. The server cannot have caused any delay then, so
-    /// latency is measured from `now`. Otherwise the slot was waiting for a response, and latency is measured from
-    /// `due`.
-    fn new(due: Duration, slept: bool, now: Duration) -> SendTiming {
+    /// If `slot_was_idle` is true, the slot slept until `due`. The server cannot have caused any delay then, so latency
+    /// is measured from `now`. Otherwise the slot was waiting for a response, and latency is measured from `due`.
+    fn new(due: Duration, slot_was_idle: bool, now: Duration) -> SendTiming {
         SendTiming {
-            latency_start: if slept { now.max(due) } else { due },
-            is_late: slept && now.saturating_sub(due) > TIMER_TOLERANCE,
+            latency_start: if slot_was_idle { now.max(due) } else { due },
+            is_late: slot_was_idle && now.saturating_sub(due) > TIMER_TOLERANCE,
         }
     }
 }
@@ -114,48 +113,48 @@ pub(super) struct Slots {
     requests_max: Option<u64>,
     /// The number of slots that are not retired. A slot retires when it takes a request number of at least
     /// `requests_max`.
-    active: u32,
-    free: u32,
-    /// The number and due time of the requests that are not due yet, earliest first.
+    active_count: u32,
+    free_count: u32,
+    /// The request number and due time of each request that is not due yet, earliest first.
     scheduled: VecDeque<(u64, Duration)>,
-    due: VecDeque<DueRequest>,
+    due_requests: VecDeque<DueRequest>,
 }
 
 impl Slots {
     pub(super) fn new(count: u32, requests_max: Option<u64>) -> Slots {
-        Slots { requests_max, active: count, free: count, scheduled: VecDeque::new(), due: VecDeque::new() }
+        Slots { requests_max, active_count: count, free_count: count, scheduled: VecDeque::new(), due_requests: VecDeque::new() }
     }
 
     /// Gives each free slot a request from `schedule`, and marks the requests whose time has come as due. Returns how
     /// many of them are late because the load generator was short of CPU.
     pub(super) fn advance(&mut self, schedule: &Schedule, now: Duration) -> u64 {
-        let mut late = 0;
+        let mut late_count = 0;
         while let Some((number, due)) = self.scheduled.pop_front_if(|(_, due)| *due <= now) {
             let timing = SendTiming::new(due, true, now);
-            late += u64::from(timing.is_late);
-            self.due.push_back(DueRequest { number, latency_start: timing.latency_start });
+            late_count += u64::from(timing.is_late);
+            self.due_requests.push_back(DueRequest { number, latency_start: timing.latency_start });
         }
-        for _ in 0..std::mem::take(&mut self.free) {
+        for _ in 0..std::mem::take(&mut self.free_count) {
             match schedule.take() {
-                (number, _) if self.requests_max.is_some_and(|max| number >= max) => self.active -= 1,
+                (number, _) if self.requests_max.is_some_and(|max| number >= max) => self.active_count -= 1,
                 (number, Some(due)) if due > now => self.scheduled.push_back((number, due)),
                 (number, due) => {
                     let latency_start = SendTiming::new(due.unwrap_or(now), false, now).latency_start;
-                    self.due.push_back(DueRequest { number, latency_start });
+                    self.due_requests.push_back(DueRequest { number, latency_start });
                 }
             }
         }
-        late
+        late_count
     }
 
     /// Takes the next request to send. Its slot stays in use until [`Slots::release`].
     pub(super) fn take_due(&mut self) -> Option<DueRequest> {
-        self.due.pop_front()
+        self.due_requests.pop_front()
     }
 
     /// Frees the slot of a request that has ended.
     pub(super) fn release(&mut self) {
-        self.free += 1;
+        self.free_count += 1;
     }
 
     /// Returns the time until the next scheduled request is due.
@@ -165,7 +164,7 @@ impl Slots {
 
     /// Returns whether the request limit is reached and all requests have ended.
     pub(super) fn is_complete(&self) -> bool {
-        self.active == 0
+        self.active_count == 0
     }
 }
 
@@ -201,8 +200,8 @@ mod tests {
 
     #[test]
     fn latency_counts_from_the_due_time_unless_the_slot_was_idle() {
-        let check = |slept, now, latency_start, is_late| {
-            assert_eq!(SendTiming::new(ms(100), slept, now), SendTiming { latency_start, is_late });
+        let check = |slot_was_idle, now, latency_start, is_late| {
+            assert_eq!(SendTiming::new(ms(100), slot_was_idle, now), SendTiming { latency_start, is_late });
         };
         // The request is due at 100 ms. The arguments are whether the slot slept until then, the time of sending, and
         // the expected `latency_start` and `is_late`.
@@ -253,9 +252,9 @@ mod tests {
         for _ in 0..200 {
             let (request_number, due) = schedule.take();
             let due = due.unwrap();
-            let (slept, sent) = (slot_free_at < due, slot_free_at.max(due));
+            let (slot_was_idle, sent) = (slot_free_at < due, slot_free_at.max(due));
             slot_free_at = sent + if request_number == 50 { ms(1_000) } else { ms(1) };
-            if slot_free_at - SendTiming::new(due, slept, sent).latency_start > ms(100) {
+            if slot_free_at - SendTiming::new(due, slot_was_idle, sent).latency_start > ms(100) {
                 slow_count += 1;
             }
         }

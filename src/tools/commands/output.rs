@@ -61,8 +61,8 @@ fn ignore_closed_pipe(result: Result<(), Error>) -> Result<(), Error> {
 pub(super) async fn pipe_closed() -> Error {
     let stdout = io::stdout();
     let is_pipe = rustix::fs::fstat(&stdout).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo);
-    // The checked constructor, `Sender::from_owned_fd`, would make the pipe non-blocking, which would also affect the
-    // writes to stdout.
+    // Use the unchecked constructor, because `Sender::from_owned_fd` would make the pipe non-blocking, which would also
+    // affect the writes to stdout.
     if is_pipe
         && let Ok(pipe) = stdout.as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked)
         && pipe.ready(Interest::ERROR).await.is_ok()
@@ -90,7 +90,7 @@ impl Output {
     }
 
     /// Returns whether stdout is a regular file. Only then is it safe to show a progress bar on stderr while data is
-    /// printed. Even piped data may end up on the terminal and garble the bar.
+    /// printed. A pipe is not safe, because its reader may print the data to the terminal and garble the bar.
     pub fn is_file(&self) -> bool {
         rustix::fs::fstat(self.stdout.get_ref()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file())
     }
@@ -117,7 +117,7 @@ impl Output {
         ignore_closed_pipe(self.json(action).and_then(|()| self.flush()))
     }
 
-    /// Prints one line of text, escaped.
+    /// Prints one line of text, with control characters escaped.
     pub fn line(&mut self, text: impl AsRef<[u8]>) -> Result<(), Error> {
         self.raw(escape(&text).as_bytes())?;
         self.raw(b"\n")
@@ -201,8 +201,8 @@ impl Output {
             return Err(Error::Failed(format!("this would {action}; add --yes to confirm")));
         }
         let mut answer = String::new();
-        let asked = write!(io::stderr(), "This will {}. Continue? [y/N] ", escape(&action.to_string()));
-        match asked.and_then(|()| io::stdin().read_line(&mut answer)) {
+        let prompt_result = write!(io::stderr(), "This will {}. Continue? [y/N] ", escape(&action.to_string()));
+        match prompt_result.and_then(|()| io::stdin().read_line(&mut answer)) {
             Ok(_) if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") => Ok(()),
             _ => Err(Error::Failed("cancelled; nothing was changed".to_owned())),
         }

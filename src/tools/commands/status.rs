@@ -37,7 +37,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     tokio::pin!(time_limit);
     let mut last_reported_problem = None;
     let status = loop {
-        let status = check(admin, arguments.brokers).await;
+        let status = fetch_status(admin, arguments.brokers).await;
         let first_problem = status
             .as_ref()
             .map_or_else(|error| Some(error.to_string()), |status| status.health.problems.first().cloned());
@@ -58,7 +58,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     out.show(&status, |out| print_health(&status.health, out))
 }
 
-async fn check(admin: &AdminClient, brokers_min: usize) -> Result<Status, admin::Error> {
+async fn fetch_status(admin: &AdminClient, brokers_min: usize) -> Result<Status, admin::Error> {
     let mut health = admin.health().await?;
     if health.brokers.len() < brokers_min {
         health

@@ -4,7 +4,7 @@
 //! ```text
 //!  --from ROOT --source--> log_files (read-only): [commitlog/ ...] dledger-n0/data/ ...
 //!  --from ROOT --source--> ...
-//!                 |  selection: last term, then last index, as in an election
+//!                 |  selection: picks the log with the highest last term, then last index, as in an election
 //!                 v
 //!  scan: validates each entry --record--> relocate: new PHYSICALOFFSET --> target: commitlog/
 //!                 |                          '--> stats: counts            config/*.json copied

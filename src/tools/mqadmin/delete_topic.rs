@@ -18,8 +18,8 @@ pub(super) struct Arguments {
 pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let Arguments { topic, cluster } = arguments;
     let deletion = admin.delete_topic_in_cluster(&topic, &cluster).await?;
-    // `deletion.value` lists the masters that have deleted the topic. If it is empty, any error fails the command
-    // (`into_complete` returns the first one). After a partial success, the errors are printed as warnings instead.
+    // `deletion.value` lists the masters that have deleted the topic. If none has, `into_complete` fails the command
+    // with the first error. If some have and there are also errors, the errors are printed as warnings instead.
     if deletion.value.is_empty() || deletion.errors.is_empty() {
         deletion.into_complete()?;
         out.line(format!("delete topic [{topic}] from cluster [{cluster}] success."))?;

@@ -36,8 +36,8 @@ impl Authority {
         let certificate = pem.parse_x509().map_err(|_| Error::ForeignAuthority)?;
         let name_matches = certificate.subject().to_string() == format!("CN={AUTHORITY_NAME}");
         let key_matches = *certificate.public_key().subject_public_key.data == *key.public_key_raw();
-        let is_ours = name_matches && key_matches;
-        is_ours.then(|| Authority(Issuer::new(authority_params(), key))).ok_or(Error::ForeignAuthority)
+        let is_generated_authority = name_matches && key_matches;
+        is_generated_authority.then(|| Authority(Issuer::new(authority_params(), key))).ok_or(Error::ForeignAuthority)
     }
 
     /// Issues a certificate for `hosts`, and returns it and its key as PEM. An mqcontainer process uses it as both its

@@ -31,8 +31,8 @@ impl RuntimeInfoTable {
     }
 }
 
-/// Collects the runtime statistics. Returns a query because the store time of the oldest message may have to be read
-/// from disk.
+/// Collects the runtime statistics. Returns them in a `Query` instead of a response, because one value, the store time
+/// of the oldest message, may still have to be read from disk.
 pub(crate) fn runtime_info(schedule: &Schedule, stats: &Stats, turn: &Turn) -> Query {
     let mut table = RuntimeInfoTable::default();
     add_identity_keys(turn, &mut table);
@@ -77,7 +77,7 @@ fn add_counter_keys(stats: &Stats, turn: &Turn, table: &mut RuntimeInfoTable) {
     table.insert("putMessageTimesTotal", stats.put.total());
     table.insert("putMessageFailedTimes", stats.put_failed);
     table.insert("putMessageSizeTotal", stats.put_bytes);
-    table.insert("putMessageAverageSize", format_double(ratio(stats.put_bytes, stats.put.total())));
+    table.insert("putMessageAverageSize", format_double(average(stats.put_bytes, stats.put.total())));
     table.insert("putMessageEntireTimeMax", stats.put_latency().max_millis);
     table.insert("putMessageDistributeTime", format_distribution(latency));
     table.insert("putLatency99", format_args!("{:.2}", latency.quantile(0.99)));
@@ -135,7 +135,7 @@ fn format_double(value: f64) -> String {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the average is only displayed")]
-fn ratio(sum: u64, count: u64) -> f64 {
+fn average(sum: u64, count: u64) -> f64 {
     sum as f64 / count.max(1) as f64
 }
 

@@ -5,9 +5,9 @@
 //! the topic at once. That halves the writes, and a broker that takes over knows which messages are in flight.
 //!
 //! A Java broker that takes over the store can read these records too. However, it revives checkpoints in the order in
-//! which they are stored, so one that is invisible for hours would block all later ones. Such a checkpoint therefore
-//! has a tag that Java ignores, and a *twin*: a copy in Java's format that is sent through a timer. Its acks have twins
-//! as well.
+//! which they are stored, so one that is invisible for hours would block all later ones. Such a checkpoint is therefore
+//! written with a tag that Java ignores. For Java, it gets a *twin*: a copy in Java's format that is sent through a
+//! timer. The checkpoint's acks get twins as well.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -66,8 +66,8 @@ impl RecordBuilder<'_> {
     #[must_use]
     pub fn checkpoint(&self, checkpoint: &Checkpoint, next: QueueOffset) -> NewMessage {
         let Checkpoint { key, leases, .. } = checkpoint;
-        // These are the fields that only mqcontainer writes. `kept_offsets` locate the messages' copies in the internal
-        // topic `POP_KEPT`. The broker makes those copies before retention deletes the originals.
+        // These are the fields that only mqcontainer writes. Before retention deletes an in-flight message, the broker
+        // copies it to the internal topic `POP_KEPT`. `kept_offsets` are the queue offsets of those copies.
         let extras = CheckpointExtras {
             attempt: checkpoint.attempt_id.as_deref().map(Cow::Borrowed),
             kept_offsets: values_unless_all_default(leases, None, |lease| lease.kept_offset.map(|copy| copy.0)),
@@ -77,11 +77,11 @@ impl RecordBuilder<'_> {
             redeliveries: values_unless_all_default(leases, 0, |lease| lease.redeliveries),
             delivered_at: values_unless_all_default(leases, key.pop_time.0, |lease| lease.delivered_at.0),
         };
-        let is_due_much_later =
+        let stays_invisible_for_long =
             self.has_timers && has_long_invisible_time(key) && key.visible_at().since(self.now) > LONG_INVISIBLE_MILLIS;
         let tag = match key.is_ordered {
             true => tag::ORDERED_CHECKPOINT,
-            false if is_due_much_later => tag::LONG_CHECKPOINT,
+            false if stays_invisible_for_long => tag::LONG_CHECKPOINT,
             false => tag::CHECKPOINT,
         };
         let body = ReviveBody { extras: Some(extras), ..self.checkpoint_body(checkpoint) };
@@ -91,8 +91,8 @@ impl RecordBuilder<'_> {
     /// Builds a checkpoint record in Java's format, to be sent through a timer.
     #[must_use]
     pub fn timed_checkpoint(&self, checkpoint: &Checkpoint) -> NewMessage {
-        let at = checkpoint.key.visible_at().plus(-ACK_DELAY_MILLIS);
-        self.message(checkpoint.key.revive_queue, tag::CHECKPOINT, &self.checkpoint_body(checkpoint), at)
+        let due_at = checkpoint.key.visible_at().plus(-ACK_DELAY_MILLIS);
+        self.message(checkpoint.key.revive_queue, tag::CHECKPOINT, &self.checkpoint_body(checkpoint), due_at)
     }
 
     /// Builds the record that ends the checkpoint's leases at `offsets`.
@@ -124,7 +124,7 @@ impl RecordBuilder<'_> {
         self.message(revive_queue, tag::RESET, &self.queue_body(queue), self.now)
     }
 
-    fn ack_at(&self, key: &CheckpointKey, offsets: &[QueueOffset], at: Millis) -> NewMessage {
+    fn ack_at(&self, key: &CheckpointKey, offsets: &[QueueOffset], due_at: Millis) -> NewMessage {
         let (tag, acked, batch_acked_offsets) = match offsets {
             [only] => (tag::ACK, only.0, Vec::new()),
             _ => (tag::BATCH_ACK, -1, offsets.iter().map(|offset| offset.0).collect()),
@@ -133,7 +133,7 @@ impl RecordBuilder<'_> {
             key.revive_queue,
             tag,
             &ReviveBody { acked: Some(acked), batch_acked_offsets, ..self.key_body(key) },
-            at,
+            due_at,
         )
     }
 
@@ -163,12 +163,12 @@ impl RecordBuilder<'_> {
         }
     }
 
-    /// Builds a record whose `TIMER_DELIVER_MS` is `at`. Even records that bypass timers need an accurate value: once a
-    /// Java broker has read a record, it assumes that it has seen all acks that were due by that record's
+    /// Builds a record whose `TIMER_DELIVER_MS` is `due_at`. Even records that bypass timers need an accurate value:
+    /// once a Java broker has read a record, it assumes that it has seen all acks that were due by that record's
     /// `TIMER_DELIVER_MS`.
-    fn message(&self, queue: QueueId, tag: &str, body: &ReviveBody<'_>, at: Millis) -> NewMessage {
+    fn message(&self, queue: QueueId, tag: &str, body: &ReviveBody<'_>, due_at: Millis) -> NewMessage {
         let mut digits = itoa::Buffer::new();
-        let pairs = [(key::TAGS, tag), (key::TIMER_DELIVER_MS, digits.format(at.0))];
+        let pairs = [(key::TAGS, tag), (key::TIMER_DELIVER_MS, digits.format(due_at.0))];
         let mut text = String::with_capacity(pairs.iter().map(|(name, value)| name.len() + value.len() + 2).sum());
         pairs.iter().for_each(|(name, value)| properties::append(&mut text, name, value));
         NewMessage {
@@ -291,8 +291,9 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
     leases.sort_by_key(|lease| lease.offset);
     leases.dedup_by_key(|lease| lease.offset);
     let visible_at = now.wall.plus(key.remaining_millis(now.wall));
-    // Acks may still be waiting in timers. They are due when the invisible time ends or, if the checkpoint's own timer
-    // fired late, `ACK_DELAY_MILLIS` after the checkpoint was stored. The checkpoint stays invisible until then.
+    // Acks of this checkpoint may still be waiting in timers, so its messages stay invisible until those timers are
+    // due. That is when the invisible time ends or, if the checkpoint's own timer fired late, `ACK_DELAY_MILLIS` after
+    // the checkpoint was stored.
     let last_ack_due = visible_at.max(record.store_timestamp.min(now.wall).plus(ACK_DELAY_MILLIS));
     let acks_due_by = (!key.is_ordered).then_some(last_ack_due);
     let checkpoint = Checkpoint {

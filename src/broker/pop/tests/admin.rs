@@ -40,7 +40,7 @@ pub(super) fn delete_group(broker: &mut TestBroker, group: &str, with_offsets: b
     call_ok(broker, request::DELETE_SUBSCRIPTIONGROUP, &fields);
 }
 
-fn set_queues(broker: &mut TestBroker, queues: &str) {
+fn set_queue_count(broker: &mut TestBroker, queues: &str) {
     let fields =
         [("readQueueNums", queues), ("writeQueueNums", queues), ("perm", "6"), ("topicFilterType", "SINGLE_TAG")];
     call_ok(broker, request::UPDATE_AND_CREATE_TOPIC, &fields);
@@ -49,8 +49,8 @@ fn set_queues(broker: &mut TestBroker, queues: &str) {
 /// Returns the message bodies that a group pulls from the beginning of queue 0.
 pub(super) fn pull(broker: &mut TestBroker, group: &str, topic: &str) -> String {
     let target_fields = [("consumerGroup", group), ("topic", topic), ("queueId", "0"), ("queueOffset", "0")];
-    let rest = [("sysFlag", "4"), ("subscription", "*"), ("commitOffset", "0"), ("suspendTimeoutMillis", "0")];
-    let body = call(broker, request::PULL_MESSAGE, &[&target_fields[..], &rest, &[("subVersion", "0")]].concat())
+    let other_fields = [("sysFlag", "4"), ("subscription", "*"), ("commitOffset", "0"), ("suspendTimeoutMillis", "0")];
+    let body = call(broker, request::PULL_MESSAGE, &[&target_fields[..], &other_fields, &[("subVersion", "0")]].concat())
         .body
         .to_bytes();
     let records = record::records(&body, BodyCrc::Check).map(Result::unwrap);
@@ -62,15 +62,15 @@ pub(super) fn send_back(broker: &mut TestBroker, group: &str, (topic, queue): (&
     let offset = broker.produce(topic, queue, body, "").ext.get("queueOffset").unwrap().parse().unwrap();
     pull(broker, group, topic);
     let unit = broker.machine.store.view().queue_unit(topic, QueueId(queue), QueueOffset(offset), ReadMode::Blocking);
-    let PhysicalOffset(at) = unit.unwrap().unwrap().physical;
-    let fields = [("offset", &*at.to_string()), ("group", group), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
+    let PhysicalOffset(physical_offset) = unit.unwrap().unwrap().physical;
+    let fields = [("offset", &*physical_offset.to_string()), ("group", group), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
     call_ok(broker, request::CONSUMER_SEND_MSG_BACK, &fields);
 }
 
 /// Returns a broker at which group `g` has one retry in flight (body `retried`), one retry waiting (`waits`), and one
 /// first delivery in flight (`hidden`). The first two were sent to queue 0 and `hidden` to queue 1. `waits` has already
 /// been delivered twice.
-fn with_pending_work(config_lines: &str) -> TestBroker {
+fn broker_with_pending_work(config_lines: &str) -> TestBroker {
     let mut test_broker = broker(config_lines, &["retried", "waits"]);
     pop(&mut test_broker, &[]);
     test_broker.advance_millis(INVISIBLE_MILLIS);
@@ -78,7 +78,7 @@ fn with_pending_work(config_lines: &str) -> TestBroker {
     test_broker.produce("t", 1, "hidden", "");
     let popped = pop(&mut test_broker, &[("maxMsgNums", "2")]);
     assert_eq!(
-        change_invisible_time(&mut test_broker, popped.iter().find(|got| got.body == "waits").unwrap(), 0, &[]),
+        change_invisible_time(&mut test_broker, popped.iter().find(|message| message.body == "waits").unwrap(), 0, &[]),
         0
     );
     test_broker
@@ -117,10 +117,10 @@ fn a_reset_to_the_end_discards_retries_and_a_backward_reset_keeps_them() {
     let now = between_sends + INVISIBLE_MILLIS;
     // `between_sends` is after the sends to queue 0 and before the send to queue 1. A backward reset to it replays
     // queue 1 and leaves queue 0 at its max offset.
-    let rewinds = [(0, "hidden retried retried'' waits waits''"), (between_sends, "hidden retried'' waits''")];
-    for (time, expected) in [(-1, ""), (now, "")].into_iter().chain(rewinds) {
+    let backward_resets = [(0, "hidden retried retried'' waits waits''"), (between_sends, "hidden retried'' waits''")];
+    for (time, expected) in [(-1, ""), (now, "")].into_iter().chain(backward_resets) {
         for (config_lines, restarts) in [("", false), ("", true), ("enableRetryTopicV2 = true", true)] {
-            let broker = &mut with_pending_work(config_lines);
+            let broker = &mut broker_with_pending_work(config_lines);
             reset_to_time(broker, time, &[]);
             if restarts {
                 restart_keeping_offsets_if(broker, true);
@@ -150,7 +150,7 @@ fn repeated_backward_reset_keeps_older_messages_in_flight() {
 
 #[test]
 fn a_forward_reset_discards_retries_and_older_messages_in_flight() {
-    let broker = &mut with_pending_work("");
+    let broker = &mut broker_with_pending_work("");
     ["skipped", "next"].iter().for_each(|body| drop(broker.produce("t", 0, body, "")));
     reset(broker, "3");
     assert_eq!(drain(broker), "hidden' next");
@@ -171,7 +171,7 @@ fn backward_reset_keeps_due_and_delayed_pull_retries() {
 
 #[test]
 fn cloning_older_offsets_acts_as_a_backward_reset() {
-    let broker = &mut with_pending_work("");
+    let broker = &mut broker_with_pending_work("");
     for (queue, offset) in [(0, 1), (1, 1)] {
         let offsets = &mut broker.machine.core.consumption.offsets;
         offsets.commit(broker.now.wall, "t", "behind", QueueId(queue), QueueOffset(offset));
@@ -182,7 +182,7 @@ fn cloning_older_offsets_acts_as_a_backward_reset() {
 
 #[test]
 fn skipped_retries_do_not_count_as_lag_and_later_ones_are_delivered() {
-    let broker = &mut with_pending_work("");
+    let broker = &mut broker_with_pending_work("");
     skip_to_end(broker);
     assert_eq!(broker.snapshot().lags.iter().map(|lag| lag.lag_messages).collect::<Vec<_>>(), [0, 0]);
     broker.produce("t", 0, "later", "");
@@ -193,7 +193,7 @@ fn skipped_retries_do_not_count_as_lag_and_later_ones_are_delivered() {
 #[test]
 fn a_reset_of_one_queue_keeps_the_retries_of_the_others() {
     for (queue, expected) in [("0", "hidden'"), ("1", "retried'' waits''")] {
-        let broker = &mut with_pending_work("");
+        let broker = &mut broker_with_pending_work("");
         reset_to_time(broker, -1, &[("queueId", queue)]);
         assert_eq!(drain(broker), expected);
     }
@@ -201,8 +201,8 @@ fn a_reset_of_one_queue_keeps_the_retries_of_the_others() {
 
 #[test]
 fn a_reset_keeps_the_retries_of_a_removed_queue() {
-    let broker = &mut with_pending_work("");
-    set_queues(broker, "1");
+    let broker = &mut broker_with_pending_work("");
+    set_queue_count(broker, "1");
     broker.advance_millis(INVISIBLE_MILLIS);
     reset_to_time(broker, 0, &[]);
     assert_eq!(drain(broker), "hidden' retried retried'' waits waits''");
@@ -213,14 +213,14 @@ fn ordered_messages_are_redelivered_from_a_removed_queue() {
     let test_broker = &mut broker("", &[]);
     test_broker.produce("t", 1, "a", "");
     pop(test_broker, ORDERED);
-    set_queues(test_broker, "1");
+    set_queue_count(test_broker, "1");
     test_broker.advance_millis(INVISIBLE_MILLIS);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED)), "a'");
 }
 
 #[test]
 fn cloned_offsets_replace_the_pending_work_of_the_target_group() {
-    let broker = &mut with_pending_work("");
+    let broker = &mut broker_with_pending_work("");
     pop(broker, &[("consumerGroup", "done")]);
     wait(broker, 2 * INVISIBLE_MILLIS);
     call_ok(broker, request::CLONE_GROUP_OFFSET, &[("srcGroup", "done"), ("destGroup", "g"), ("offline", "true")]);
@@ -249,7 +249,7 @@ fn retries_are_deleted_with_their_topic_or_group() {
         ),
     ];
     for (operation, expected) in operations {
-        let broker = &mut with_pending_work("");
+        let broker = &mut broker_with_pending_work("");
         operation(broker);
         assert!(broker.machine.core.metadata.topics.get("%RETRY%g_t").is_none());
         broker.create_topic("t");
@@ -260,7 +260,7 @@ fn retries_are_deleted_with_their_topic_or_group() {
 
 #[test]
 fn a_group_that_is_deleted_without_its_offsets_loses_no_message() {
-    let broker = &mut with_pending_work("");
+    let broker = &mut broker_with_pending_work("");
     delete_group(broker, "g", false);
     restart_keeping_offsets_if(broker, true);
     assert_eq!(drain(broker), "hidden' retried'' waits''");
@@ -281,13 +281,14 @@ fn a_handle_from_before_a_deletion_or_a_reset_has_no_effect() {
     for (index, operation) in operations.into_iter().enumerate() {
         for order in ["false", "true"] {
             let test_broker = &mut broker("", &["a"]);
-            let old = pop(test_broker, &[("order", order)]);
-            // The operation and both pops happen within the same millisecond.
+            let popped_before = pop(test_broker, &[("order", order)]);
+            // The operation and both pops happen within the same millisecond, so the clock alone cannot tell the old
+            // receipt handle from the new one.
             operation(test_broker);
             assert_eq!(pop(test_broker, &[("order", order)]).len(), 1);
             // 208 is NO_MESSAGE, which rejects a stale receipt handle.
-            assert_eq!(change_invisible_time(test_broker, &old[0], 1_000_000, &[]), 208);
-            ack(test_broker, &old[0]);
+            assert_eq!(change_invisible_time(test_broker, &popped_before[0], 1_000_000, &[]), 208);
+            ack(test_broker, &popped_before[0]);
             wait(test_broker, 2 * INVISIBLE_MILLIS);
             assert_eq!(pop(test_broker, &[("order", order)]).len(), 1, "operation {index}, order {order}");
         }
@@ -296,7 +297,7 @@ fn a_handle_from_before_a_deletion_or_a_reset_has_no_effect() {
 
 #[test]
 fn reset_response_waits_until_its_records_are_flushed() {
-    let broker = &mut with_pending_work("");
+    let broker = &mut broker_with_pending_work("");
     broker.store_jobs_enabled = false;
     let fields = [("group", "g"), ("timestamp", "-1"), ("isForce", "true")];
     let id = broker.send(build_request(request::INVOKE_BROKER_TO_RESET_OFFSET, &fields));
@@ -309,7 +310,7 @@ fn reset_response_waits_until_its_records_are_flushed() {
 
 #[test]
 fn a_reset_in_the_first_turn_after_a_restart_applies_to_the_checkpoints_in_the_log() {
-    let broker = &mut with_pending_work("");
+    let broker = &mut broker_with_pending_work("");
     restart_paused_keeping_offsets_if(broker, true);
     reset(broker, "0");
     assert_eq!(drain(broker), "hidden' retried retried'' waits waits''");
@@ -350,8 +351,8 @@ fn a_message_that_is_sent_back_after_its_topic_was_deleted_is_not_retried() {
     let test_broker = &mut broker("", &["old"]);
     delete_topic(test_broker, "t");
     test_broker.create_topic("t");
-    let late = [("offset", "0"), ("group", "g"), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
-    call_ok(test_broker, request::CONSUMER_SEND_MSG_BACK, &late);
+    let send_back_fields = [("offset", "0"), ("group", "g"), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
+    call_ok(test_broker, request::CONSUMER_SEND_MSG_BACK, &send_back_fields);
     send_back(test_broker, "g", ("t", 0), "new");
     test_broker.advance_millis(RETRY_DELAY_MILLIS);
     assert_eq!(pull(test_broker, "g", "%RETRY%g"), "new");

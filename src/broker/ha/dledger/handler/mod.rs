@@ -1,5 +1,5 @@
-//! Connects a [`super::Member`] to the broker: broker events become Raft events, and the member's effects (the
-//! operations that it requests) become broker actions.
+//! Connects a [`super::Member`], the broker's Raft state in its DLedger group, to the rest of the broker. Broker events
+//! become Raft events, and the member's effects (the operations that it requests) become broker actions.
 //!
 //! An elected member is first promoted: its store switches from replicating to accepting appends. It then appends a
 //! marker, the first record of its term. The leader's lease is the period in which no other member can be leader.
@@ -53,7 +53,7 @@ impl Core {
         now.wall
     }
 
-    /// Returns when the DLedger member must next be ticked.
+    /// Returns when `tick_dledger_member` must next be called.
     #[must_use]
     pub fn member_deadline(&self) -> Option<Moment> {
         let member = self.ha.log.raft_member.as_ref()?;
@@ -112,8 +112,9 @@ impl Core {
         }
     }
 
-    /// Gives up the leader role. Waiting requests fail, and state built up while leading is discarded, so that it is
-    /// not served as if it were committed. `has_led` is false if the member was elected but still being promoted.
+    /// Gives up the leader role. Waiting requests fail, and uncommitted state is discarded so that it is not served.
+    /// `has_led` is false if the member was elected but was still being promoted. `is_handover` marks a planned
+    /// step-down, which is logged without a warning.
     pub(in crate::broker) fn step_down_as_leader(
         &mut self,
         now: Millis,
@@ -235,7 +236,7 @@ impl Core {
     }
 
     /// Applies a change of `dLegerPeers`. The leader makes one membership change or returns the reason why it cannot.
-    /// On other members only the addresses change.
+    /// On other members this does nothing, because they take only the peers' addresses from that setting.
     pub(in crate::broker) fn change_voters(
         &mut self,
         now: Millis,
@@ -243,8 +244,8 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let (Some(member), Some(config)) = (&self.ha.log.raft_member, config) else { return Ok(()) };
-        let refused = |reason: String| Error::ConfigForbidden { reason: format!("dLegerPeers: {reason}") };
-        let Some(change) = member.next_voter_change(config).map_err(refused)? else { return Ok(()) };
+        let forbidden_error = |reason: String| Error::ConfigForbidden { reason: format!("dLegerPeers: {reason}") };
+        let Some(change) = member.next_voter_change(config).map_err(forbidden_error)? else { return Ok(()) };
         tracing::info!(broker = %self.turn.identity, ?change, "changing the members of the group at an operator's request");
         self.handle_raft_event(now, Event::ChangeMembership { change }, actions);
         Ok(())
@@ -348,8 +349,8 @@ pub(in crate::broker) fn check_leadership(
     if !(member.has_leader_lease()) {
         return Err(ha.not_leader_error(turn));
     }
-    let is_full = responses.waiters.len() >= PENDING_MAX || catalogue.uncommitted.is_full();
-    if is_full && requirement != Requirement::Lock {
+    let has_too_many_uncommitted = responses.waiters.len() >= PENDING_MAX || catalogue.uncommitted.is_full();
+    if has_too_many_uncommitted && requirement != Requirement::Lock {
         let reason =
             format!("{PENDING_MAX} messages or metadata changes are waiting to be committed by the group, try again");
         return Err(Error::Busy { reason });
