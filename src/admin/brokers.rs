@@ -99,7 +99,7 @@ impl RuntimeInfo {
         self.get("putTps")
     }
 
-    /// Returns the messages delivered per second. RocketMQ calls a delivery a "get" and storing a message a "put".
+    /// Returns the messages delivered per second. In RocketMQ's statistics, "get" means deliver and "put" means store.
     #[must_use]
     pub fn get_rate(&self) -> Option<f64> {
         self.get("getTransferredTps").or_else(|| self.get("getTransferedTps"))
@@ -170,8 +170,8 @@ impl AdminClient {
     /// # Errors
     /// No NameServer responds.
     pub async fn replica_groups(&self) -> Result<Vec<ReplicaGroup>, Error> {
-        let size = |info: &ClusterInfo| info.broker_addr_table.values().map(|data| data.broker_addrs.len()).sum();
-        self.query_namesrvs(&command(request::GET_BROKER_CLUSTER_INFO, |_| ()), size).await.map(replica_groups)
+        let broker_count = |info: &ClusterInfo| info.broker_addr_table.values().map(|data| data.broker_addrs.len()).sum();
+        self.query_namesrvs(&command(request::GET_BROKER_CLUSTER_INFO, |_| ()), broker_count).await.map(replica_groups)
     }
 
     /// Returns the broker to query for each broker name: the master, or else a slave. In the latter case, the result
@@ -208,8 +208,9 @@ impl AdminClient {
 
     /// Like [`AdminClient::brokers_to_query`], for the brokers in `scope` that have `topic`.
     pub(crate) async fn brokers_to_query_for(&self, topic: &str, scope: &Scope) -> Result<Partial<Vec<Broker>>, Error> {
-        // A route lists an acting master under id 0, so take the real broker ids from the cluster information.
-        // That query goes first, because a NameServer at its connection limit rejects an initial route query.
+        // A route lists an acting master under id 0, so take the real broker ids from the cluster information. Query
+        // the cluster information first: a NameServer at its connection limit still admits admin tools, but it treats a
+        // peer whose first request is a route query as an ordinary client and rejects it.
         let mut groups = self.replica_groups_in(scope).await?;
         let route = self.route(topic).await?.unwrap_or_default();
         groups.retain(|group| route.queue_datas.iter().any(|queues| queues.broker_name == group.primary.name));
@@ -297,7 +298,7 @@ impl AdminClient {
     pub async fn consumers(&self, broker: &Broker, group: &str) -> Result<Option<ConsumerConnection>, Error> {
         let header = ConsumerGroupRequest { consumer_group: group };
         let command = command(request::GET_CONSUMER_CONNECTION_LIST, |ext| header.encode(ext));
-        let online = none_if(response::CONSUMER_NOT_ONLINE, self.call_json(broker, command).await)?;
-        Ok(online.filter(|online: &ConsumerConnection| !online.connection_set.is_empty()))
+        let consumers = none_if(response::CONSUMER_NOT_ONLINE, self.call_json(broker, command).await)?;
+        Ok(consumers.filter(|consumers: &ConsumerConnection| !consumers.connection_set.is_empty()))
     }
 }

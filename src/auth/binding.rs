@@ -22,7 +22,8 @@ const HOLDING_TOPICS: [&str; 4] = [
 /// that the request names. Old clients name no topic in END_TRANSACTION, so that request must instead carry the half
 /// message's id, as proof that the sender knows the transaction.
 ///
-/// Call it for each request that policies have allowed. It changes the header, so verify the signature first.
+/// Call this function for each request that the user's policies have allowed. It changes the header, so verify the
+/// signature first.
 pub fn bind_to_named_topic(command: &mut Command) {
     if matches!(
         command.code,

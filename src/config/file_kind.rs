@@ -42,6 +42,7 @@ pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
         }
     }
     let has_key = |key: &str| key_names().any(|name| name == key);
+    // `STANDALONE_CONTAINER_KEYS` are the container keys that a standalone broker's file may also have.
     let needs_container =
         key_names().any(|name| is_exclusive_to(Section::Container, name) && !STANDALONE_CONTAINER_KEYS.contains(&name));
     match CANDIDATE_SECTIONS.into_iter().filter(has_exclusive_key).collect::<Vec<_>>().as_slice() {

@@ -1,4 +1,5 @@
-//! Java's `String.hashCode`, which is on disk (tags codes, index keys) and on the wire (subscriptions).
+//! Java's `String.hashCode`, whose results RocketMQ stores on disk (tags codes, index keys) and sends in subscriptions,
+//! and Guava's consistent hash.
 
 /// Computes Java's `String.hashCode`, which hashes UTF-16 code units.
 #[must_use]

@@ -39,7 +39,7 @@ pub const TRANSACTION_OP_HALF: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 pub const ROCKSDB_TRANSACTION_HALF: &str = "RMQ_SYS_ROCKSDB_TRANS_HALF_TOPIC";
 /// [`TRANSACTION_OP_HALF`] of the RocksDB store (5.5).
 pub const ROCKSDB_TRANSACTION_OP_HALF: &str = "RMQ_SYS_ROCKSDB_TRANS_OP_HALF_TOPIC";
-/// The topic that holds half messages that reached the limit of check-backs.
+/// The topic that holds half messages that were still undecided after `transactionCheckMax` checks.
 pub const TRANSACTION_CHECK_MAX_TIME: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 /// The topic to which clients send message traces.
 pub const TRACE: &str = "RMQ_SYS_TRACE_TOPIC";
@@ -182,8 +182,8 @@ fn check(kind: &'static str, name: &str, limit: usize) -> Result<(), NameError> 
     Ok(())
 }
 
-/// Returns whether this is a system topic. A broker additionally treats its cluster name and broker name as system
-/// topics.
+/// Returns whether this is a system topic. A broker also treats the topics that are named after its cluster and after
+/// itself as system topics.
 #[must_use]
 pub fn is_system(topic: &str) -> bool {
     topic.starts_with(SYSTEM_PREFIX) || SYSTEM_TOPICS.contains(&topic)

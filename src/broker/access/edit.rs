@@ -21,7 +21,8 @@ use crate::protocol::ids::Millis;
 use crate::protocol::json;
 
 /// Updates the ledger for a request that creates, updates or deletes a user or a policy. `table` holds the ledger's
-/// current users.
+/// current users, and `container_credentials` are the credentials with which the cluster's containers sign their own
+/// requests.
 pub(super) fn apply(
     command: &Command,
     (ledger, table): (&mut Ledger, &AccessTable),
@@ -29,12 +30,12 @@ pub(super) fn apply(
     now: Millis,
 ) -> Result<(), Error> {
     let caller = Caller::identify(command, table, container_credentials);
-    let is_super = caller.may_manage_super_users(table, container_credentials);
-    let (stamp, mut edited) = (ledger.next_stamp(now), table.clone());
+    let may_manage_super_users = caller.may_manage_super_users(table, container_credentials);
+    let (stamp, mut edited_table) = (ledger.next_stamp(now), table.clone());
     let (name, explicit_values) = match command.code {
         request::AUTH_CREATE_USER => {
             let info = user_info(command)?;
-            match edited.create_user(&info, is_super) {
+            match edited_table.create_user(&info, may_manage_super_users) {
                 Err(EditError::UserExists) if has_same_user(table, &info) => {}
                 // An anonymous caller may create only the first super user. Accept a repetition of that request.
                 Err(EditError::GrantsSuper) if caller == Caller::Anonymous && has_same_user(table, &info) => {}
@@ -44,37 +45,38 @@ pub(super) fn apply(
         }
         request::AUTH_UPDATE_USER => {
             let info = user_info(command)?;
-            edited.update_user(&info, is_super)?;
+            edited_table.update_user(&info, may_manage_super_users)?;
             (info.username.clone(), Some(ExplicitValues::Fields(info)))
         }
         request::AUTH_DELETE_USER => {
             let name = UserRequest::decode(&command.ext)?.username;
-            edited.delete_user(name, is_super)?;
+            edited_table.delete_user(name, may_manage_super_users)?;
             // If the user is unknown here, record the deletion only if the caller is a super user. Another replica may
             // have a super user of this name, which only a super user may delete.
-            if table.user(name).is_some() || is_super && name.len() <= NAME_BYTES_MAX {
+            if table.user(name).is_some() || may_manage_super_users && name.len() <= NAME_BYTES_MAX {
                 ledger.delete(stamp, name);
             }
             return Ok(());
         }
         request::AUTH_DELETE_ACL => {
             let DeleteAclRequest { subject, policy_type, resource } = DeleteAclRequest::decode(&command.ext)?;
-            match edited.delete_acl(subject, policy_type, resource) {
+            match edited_table.delete_acl(subject, policy_type, resource) {
                 Err(EditError::NoPolicies) => {}
                 result => result?,
             }
-            (edited.subject(subject)?.name.to_string(), deleted_entries(policy_type, resource))
+            (edited_table.subject(subject)?.name.to_string(), deleted_entries(policy_type, resource))
         }
+        // AUTH_CREATE_ACL and AUTH_UPDATE_ACL.
         _ => {
             let mut acl: AclInfo = decode_body(command)?;
             if acl.subject.is_empty() {
                 AclRequest::decode(&command.ext)?.subject.clone_into(&mut acl.subject);
             }
-            edited.put_acl(&acl)?;
-            (edited.subject(&acl.subject)?.name.to_string(), normalized_entries(&acl.policies))
+            edited_table.put_acl(&acl)?;
+            (edited_table.subject(&acl.subject)?.name.to_string(), normalized_entries(&acl.policies))
         }
     };
-    ledger.put(stamp, edited.user(&name).ok_or(EditError::UnknownUser)?);
+    ledger.put(stamp, edited_table.user(&name).ok_or(EditError::UnknownUser)?);
     if let Some(explicit_values) = explicit_values {
         ledger.stamp_explicit_values(stamp, &name, &explicit_values);
     }
@@ -142,16 +144,16 @@ mod tests {
         for (resource, expected) in [("Topic:a", "u:p Topic:b"), ("", "u:p")] {
             let mut outdated = Ledger::default();
             outdated.put(outdated.next_stamp(Millis(1)), &user("u", "p", &[]));
-            let mut ahead = outdated.clone();
-            ahead.put(ahead.next_stamp(Millis(2)), &user("u", "p", &["a", "b"]));
+            let mut up_to_date = outdated.clone();
+            up_to_date.put(up_to_date.next_stamp(Millis(2)), &user("u", "p", &["a", "b"]));
 
             let mut command = Command { code: request::AUTH_DELETE_ACL, ..Command::default() };
             command.ext.set_text("subject", "User:u");
             command.ext.set_text("resource", resource);
             let table = outdated.to_table().0;
             assert!(apply(&command, (&mut outdated, &table), &[], Millis(3)).is_ok());
-            ahead.merge(outdated);
-            assert_eq!(describe(&ahead), [expected]);
+            up_to_date.merge(outdated);
+            assert_eq!(describe(&up_to_date), [expected]);
         }
     }
 }

@@ -78,7 +78,7 @@ impl Producers {
     /// Adds or refreshes a producer on its heartbeat. A new group is ignored once `GROUPS_MAX` is reached.
     pub fn register(&mut self, group: &str, connection: ConnectionId, member: Member) {
         let client = Arc::clone(&member.client_id);
-        let before = if let Some(members) = self.groups.get_mut(group) {
+        let previous_member = if let Some(members) = self.groups.get_mut(group) {
             members.insert(connection, member)
         } else if self.groups.len() < GROUPS_MAX {
             self.groups.insert(group.to_owned(), Members::from([(connection, member)]));
@@ -86,11 +86,11 @@ impl Producers {
         } else {
             return;
         };
-        if before.as_ref().is_some_and(|before| before.client_id == client) {
+        if previous_member.as_ref().is_some_and(|previous_member| previous_member.client_id == client) {
             return;
         }
-        if let Some(before) = before {
-            self.by_client.remove(&(before.client_id, connection, group.to_owned()));
+        if let Some(previous_member) = previous_member {
+            self.by_client.remove(&(previous_member.client_id, connection, group.to_owned()));
         }
         self.memberships.0.insert((connection, group.into()));
         self.by_client.insert((client, connection, group.to_owned()));
@@ -232,7 +232,7 @@ impl Consumers {
         }
         self.offline.remove(group);
         let data = heartbeat.data;
-        let known = self.groups.entry(Arc::clone(group)).or_insert_with(|| ConsumerGroup {
+        let consumer_group = self.groups.entry(Arc::clone(group)).or_insert_with(|| ConsumerGroup {
             consume_type: data.consume_type,
             message_model: data.message_model,
             consume_from_where: data.consume_from_where,
@@ -241,24 +241,24 @@ impl Consumers {
             client_ids: ClientIds::default(),
             fingerprint: heartbeat.fingerprint,
         });
-        known.consume_type = data.consume_type;
-        known.message_model = data.message_model;
-        known.consume_from_where = data.consume_from_where;
+        consumer_group.consume_type = data.consume_type;
+        consumer_group.message_model = data.message_model;
+        consumer_group.consume_from_where = data.consume_from_where;
         let fingerprint_changed =
-            std::mem::replace(&mut known.fingerprint, heartbeat.fingerprint) != heartbeat.fingerprint;
+            std::mem::replace(&mut consumer_group.fingerprint, heartbeat.fingerprint) != heartbeat.fingerprint;
         let client_id = Arc::clone(&member.client_id);
-        let previous_id = known.members.insert(connection, member).map(|previous| previous.client_id);
+        let previous_id = consumer_group.members.insert(connection, member).map(|previous| previous.client_id);
         let joined = previous_id.as_ref() != Some(&client_id);
         if joined {
             if let Some(previous_id) = previous_id {
-                known.client_ids.remove(&previous_id);
+                consumer_group.client_ids.remove(&previous_id);
             }
-            known.client_ids.add(&client_id);
+            consumer_group.client_ids.add(&client_id);
             self.memberships.0.insert((connection, Arc::clone(group)));
         }
-        let resubscribed =
-            heartbeat.subscriptions.is_some_and(|listed| update_subscriptions(&mut known.subscriptions, listed));
-        GroupChanges { needs_rebalance: joined || resubscribed, fingerprint_changed }
+        let topics_changed =
+            heartbeat.subscriptions.is_some_and(|listed| update_subscriptions(&mut consumer_group.subscriptions, listed));
+        GroupChanges { needs_rebalance: joined || topics_changed, fingerprint_changed }
     }
 
     /// Removes a connection from one consumer group. Returns the group's name if the connection was a member.
@@ -345,10 +345,10 @@ fn update_subscriptions(subscriptions: &mut Subscriptions, listed: Subscriptions
     let mut previous = previous.into_iter().peekable();
     for (topic, subscription) in subscriptions.iter_mut() {
         while previous.next_if(|(other, _)| other < topic).is_some() {}
-        if let Some((_, known)) = previous.next_if(|(other, _)| other == topic) {
+        if let Some((_, existing)) = previous.next_if(|(other, _)| other == topic) {
             common_topics += 1;
-            if known.sub_version >= subscription.sub_version {
-                *subscription = known;
+            if existing.sub_version >= subscription.sub_version {
+                *subscription = existing;
             }
         }
     }
@@ -403,20 +403,20 @@ mod tests {
     #[test]
     fn a_producer_is_found_by_client_id_while_registered_in_any_group() {
         let mut producers = Producers::default();
-        let named = |client_id: &str| Member { client_id: client_id.into(), ..member(0) };
+        let member_with_id = |client_id: &str| Member { client_id: client_id.into(), ..member(0) };
         for (group, connection, client) in [("g", 1, "a"), ("h", 1, "a"), ("g", 2, "ab"), ("g", 3, "a"), ("g", 3, "a")]
         {
-            producers.register(group, ConnectionId(connection), named(client));
+            producers.register(group, ConnectionId(connection), member_with_id(client));
         }
-        let found = |producers: &Producers, client: &str| producers.connection_of(client).map(|id| id.0);
-        assert_eq!(["a", "ab", "b", ""].map(|client| found(&producers, client)), [Some(3), Some(2), None, None]);
+        let connection_of = |producers: &Producers, client: &str| producers.connection_of(client).map(|id| id.0);
+        assert_eq!(["a", "ab", "b", ""].map(|client| connection_of(&producers, client)), [Some(3), Some(2), None, None]);
         producers.on_connection_closed(ConnectionId(3));
         producers.unregister("g", ConnectionId(1));
-        assert_eq!(found(&producers, "a"), Some(1));
-        producers.register("h", ConnectionId(1), named("c"));
-        assert_eq!(["a", "c"].map(|client| found(&producers, client)), [None, Some(1)]);
+        assert_eq!(connection_of(&producers, "a"), Some(1));
+        producers.register("h", ConnectionId(1), member_with_id("c"));
+        assert_eq!(["a", "c"].map(|client| connection_of(&producers, client)), [None, Some(1)]);
         producers.expire(Moment(HEARTBEAT_TIMEOUT_MILLIS + 1));
-        assert_eq!((found(&producers, "c"), producers.by_client.len(), producers.memberships.0.len()), (None, 0, 0));
+        assert_eq!((connection_of(&producers, "c"), producers.by_client.len(), producers.memberships.0.len()), (None, 0, 0));
     }
 
     #[test]

@@ -34,11 +34,12 @@ impl FilterBudget {
         self.cost_spent >= READ_COST_MAX
     }
 
-    /// Evaluates the filter for one message and adds its cost to the work done.
+    /// Returns whether a message matches the filter, and adds the cost of the evaluation to the work done.
     ///
     /// # Errors
-    /// [`ReadError::WouldBlock`] in a `CacheOnly` read, which runs on an async runtime thread, if this message alone
-    /// would exceed the budget. An evaluation cannot be interrupted, so the read has to be repeated on the I/O pool.
+    /// [`ReadError::WouldBlock`] if this message alone would exceed the budget of a `CacheOnly` read. Such a read runs
+    /// on an async runtime thread and an evaluation cannot be interrupted, so the caller must repeat the read on the
+    /// I/O pool.
     pub fn evaluate_and_charge(&mut self, filter: &Filter, record: &RecordView<'_>) -> Result<bool, ReadError> {
         let properties = record.properties_text();
         let evaluation = filter.prepare(&properties);

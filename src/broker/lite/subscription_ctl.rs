@@ -58,12 +58,12 @@ impl Scan for SubscriptionRequest {
         if read_mode == ReadMode::CacheOnly {
             return Err(ReadError::WouldBlock);
         }
-        let find = |change: &LiteSubscription| {
+        let resolve_start_offsets = |change: &LiteSubscription| {
             let Some(time) = start_time(change) else { return Ok(ResolvedOffsets::new()) };
             let queues = change.lite_topic_set.iter().filter_map(|name| attributes::lmq_name(&change.topic, name).ok());
             offset_reset::resolve_offsets(view, queues, Some(time))
         };
-        let start_offsets = self.changes.iter().map(find).collect::<Result<_, _>>()?;
+        let start_offsets = self.changes.iter().map(resolve_start_offsets).collect::<Result<_, _>>()?;
         Ok(ReadOutcome::Subscription(SubscriptionRequest { start_offsets, ..self.clone() }).into())
     }
 
@@ -115,12 +115,12 @@ impl Lite {
         }
         let group = LiteGroup::find_bound_to(context.catalogue, &change.group, &change.topic)?;
         let mut queues = requested_queues(&group, change)?;
-        let key_of = |queue: &Arc<str>| TopicGroup { topic: Arc::clone(queue), group: Arc::clone(group.name) };
+        let topic_group_of = |queue: &Arc<str>| TopicGroup { topic: Arc::clone(queue), group: Arc::clone(group.name) };
         if change.action == LiteAction::PartialRemove {
             for queue in &queues {
                 self.evictions.clear(&consumer, queue);
                 if self.subscriptions.remove(&consumer, queue) && group.resets_offset_on_unsubscribe() {
-                    self.apply_offset_option(context, key_of(queue), RESET_TO_FIRST, start_offsets);
+                    self.apply_offset_option(context, topic_group_of(queue), RESET_TO_FIRST, start_offsets);
                 }
             }
             return Ok(());
@@ -155,13 +155,13 @@ impl Lite {
             self.evictions.clear(&consumer, queue);
             if group.is_exclusive() && !group.is_wildcard() && self.evict_others(context, &consumer, queue) {
                 match group.has_attribute_value("lite.sub.reset.offset.exclusive", "true") {
-                    true => self.apply_offset_option(context, key_of(queue), RESET_TO_FIRST, start_offsets),
+                    true => self.apply_offset_option(context, topic_group_of(queue), RESET_TO_FIRST, start_offsets),
                     // Release the messages that are in flight to the evicted clients.
-                    false => self.leases.revoke_unless_held_by(&key_of(queue), &consumer.client),
+                    false => self.leases.revoke_unless_held_by(&topic_group_of(queue), &consumer.client),
                 }
             }
             if let Some(option) = change.offset_option.filter(|_| origin == SubscriptionOrigin::PartialAdd) {
-                self.apply_offset_option(context, key_of(queue), option, start_offsets);
+                self.apply_offset_option(context, topic_group_of(queue), option, start_offsets);
             }
             self.subscriptions.add(&consumer, queue, origin, (connection, context.turn.time));
         }
@@ -171,18 +171,18 @@ impl Lite {
     /// Returns whether a client of an exclusive group gets a lite topic that appears in its periodic subscription list
     /// (COMPLETE_ADD). A client that was evicted from the lite topic is refused, and is notified of its eviction again.
     ///
-    /// Some client libraries subscribe only through that list, so the client may replace an owner that also subscribed
-    /// through its list. It never replaces an owner that subscribed explicitly (PARTIAL_ADD), because an explicit
+    /// Some client libraries subscribe only through that list, so the client may replace a current subscriber that also
+    /// subscribed through its list. It never replaces one that subscribed explicitly (PARTIAL_ADD), because an explicit
     /// subscription is known to be recent, whereas the list may only repeat an old one.
     fn may_take_over_from_list(
         &self,
         context: &mut LiteContext<'_>,
-        to: ConnectionId,
+        connection: ConnectionId,
         consumer: &LiteConsumer,
         queue: &Arc<str>,
     ) -> bool {
         if self.evictions.contains(consumer, queue) {
-            context.effects.extend(eviction_notice(to, consumer, queue));
+            context.effects.extend(eviction_notice(connection, consumer, queue));
             return false;
         }
         // Direct subscribers are those of exactly this queue, as opposed to wildcard subscribers.
@@ -199,7 +199,7 @@ impl Lite {
         others.retain(|(other, _)| other != new_owner);
         for (other, _) in &others {
             let connection = self.subscriptions.subscribers.get(other).map(|subscriber| subscriber.connection);
-            context.effects.extend(connection.and_then(|to| eviction_notice(to, other, queue)));
+            context.effects.extend(connection.and_then(|connection| eviction_notice(connection, other, queue)));
             self.subscriptions.remove(other, queue);
             self.evictions.add(other, queue);
         }
@@ -207,12 +207,12 @@ impl Lite {
     }
 }
 
-fn eviction_notice(to: ConnectionId, consumer: &LiteConsumer, queue: &str) -> Option<LiteEffect> {
+fn eviction_notice(connection: ConnectionId, consumer: &LiteConsumer, queue: &str) -> Option<LiteEffect> {
     let (_, lite_topic) = lite::split(queue)?;
     let mut command = Command { code: request::NOTIFY_UNSUBSCRIBE_LITE, ..Command::default() };
     UnsubscribeLite { lite_topic, consumer_group: &consumer.group, client_id: &consumer.client }
         .encode(&mut command.ext);
-    Some(LiteEffect::NotifyClient { to, command })
+    Some(LiteEffect::NotifyClient { to: connection, command })
 }
 
 fn requested_queues(group: &LiteGroup<'_>, change: &LiteSubscription) -> Result<Queues, Error> {

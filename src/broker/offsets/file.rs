@@ -46,13 +46,13 @@ struct OffsetsFile<Q> {
 struct QueuesInFile<'a> {
     offsets: &'a QueueOffsets,
     /// A queue to leave out, because its offset is in `lmqOffsetTable`.
-    omitted: Option<QueueId>,
+    omitted_queue: Option<QueueId>,
 }
 
 impl Serialize for QueuesInFile<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        for (queue, offset) in self.offsets.iter().filter(|(queue, _)| Some(**queue) != self.omitted) {
+        for (queue, offset) in self.offsets.iter().filter(|(queue, _)| Some(**queue) != self.omitted_queue) {
             map.serialize_entry(itoa::Buffer::new().format(queue.0), &offset.0)?;
         }
         map.end()
@@ -60,7 +60,7 @@ impl Serialize for QueuesInFile<'_> {
 }
 
 fn borrow_for_file(table: &PairTable) -> BTreeMap<String, QueuesInFile<'_>> {
-    table.iter().map(|(key, offsets)| (key.to_string(), QueuesInFile { offsets, omitted: None })).collect()
+    table.iter().map(|(key, offsets)| (key.to_string(), QueuesInFile { offsets, omitted_queue: None })).collect()
 }
 
 impl ConsumerOffsets {
@@ -92,7 +92,7 @@ impl ConsumerOffsets {
     /// Serializes the table as `consumerOffset.json`.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
-        self.to_json_with(&self.pulled)
+        self.to_json_with_pull_offsets(&self.pulled)
     }
 
     /// Serializes the table for GET_ALL_CONSUMER_OFFSET. If it would not fit into a frame, the pull offsets are left
@@ -103,10 +103,10 @@ impl ConsumerOffsets {
         if complete.len() <= BODY_BYTES_MAX || self.pulled.is_empty() {
             return complete;
         }
-        self.to_json_with(&PairTable::default())
+        self.to_json_with_pull_offsets(&PairTable::default())
     }
 
-    fn to_json_with(&self, pulled: &PairTable) -> Vec<u8> {
+    fn to_json_with_pull_offsets(&self, pulled: &PairTable) -> Vec<u8> {
         let mut offset_table = borrow_for_file(&self.committed);
         let mut lmq_offset_table = BTreeMap::new();
         if self.separate_lmq_table {
@@ -116,7 +116,7 @@ impl ConsumerOffsets {
             offset_table.retain(|key, queues| {
                 let Some(offset) = queues.offsets.get(&LMQ_QUEUE).filter(|_| is_lmq(key)) else { return true };
                 lmq_offset_table.insert(key.clone(), offset.0);
-                queues.omitted = Some(LMQ_QUEUE);
+                queues.omitted_queue = Some(LMQ_QUEUE);
                 queues.offsets.len() > 1
             });
         }
@@ -151,7 +151,8 @@ impl ConsumerOffsets {
     }
 
     /// Advances the version after `enableLmq` was switched. The name of the offsets file depends on that setting, so
-    /// the table was loaded from the file of the previous setting, which must count as older from now on.
+    /// the table was loaded from one file and will be saved to another. The higher version makes the new file count as
+    /// the newer one.
     pub fn mark_migrated(&mut self, now: Millis) {
         self.version.next(now.max(Millis(self.version.timestamp + 1)), 0);
         self.changes.record_change();

@@ -4,8 +4,9 @@
 //! A skip discards the queue's in-flight messages and retries. A rewind keeps every unacknowledged message. A queue
 //! whose offset does not change counts as skipped only if the whole request is a skip: no queue moves backwards, and
 //! either some queue moves forwards or the target is the current end of all queues. For example, a rewind to a past
-//! time leaves an idle queue at its end, but must not discard that queue's retries. The store lookup that precedes a
-//! reset to a time, `ResetLookup`, is also defined here.
+//! time leaves an idle queue at its end, but must not discard that queue's retries.
+//!
+//! This module also defines `ResetLookup`, which finds the queue offsets for a reset's target time.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,8 +14,8 @@ use std::sync::Arc;
 use crate::broker::engine::request::RequestId;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 
-/// A target time at most this far in the past counts as "now". This allows for the connection setup of a tool and for a
-/// small clock skew.
+/// A target time at most this far in the past counts as "now". This allows for the time that an admin tool needs to
+/// connect after it reads its clock, and for a small clock skew.
 const NOW_TOLERANCE_MILLIS: i64 = 5_000;
 
 /// The target of an offset reset, as requested by the operator.
@@ -96,8 +97,8 @@ mod tests {
     fn a_queue_is_skipped_if_it_moves_forwards_or_the_whole_request_is_a_skip() {
         let (past, now) = (ResetTarget::Time(Millis(0)), ResetTarget::Time(Millis(59_000)));
         assert_eq!(skipped(past, &[(9, 5), (9, 9)]), "[]");
-        assert_eq!(skipped(now, &[(5, 5), (9, 9)]), "[]", "a repeated rewind");
-        assert_eq!(skipped(past, &[(9, 9), (9, 9)]), "[]", "a rewind at an idle broker");
+        assert_eq!(skipped(now, &[(5, 5), (9, 9)]), "[]", "a repeated rewind skips no queue");
+        assert_eq!(skipped(past, &[(9, 9), (9, 9)]), "[]", "a rewind at an idle broker skips no queue");
         assert_eq!(skipped(now, &[(9, 9), (9, 9)]), "[0..2]");
         assert_eq!(skipped(past, &[(1, 5), (9, 9)]), "[0..2]");
         assert_eq!(skipped(past, &[(1, 5), (1, 5), (9, 5), (1, 5)]), "[0..2, 3..4]");

@@ -1,7 +1,8 @@
 //! Long polling: pending pops, notifications and peeks, by group and topic (Java: `PopLongPollingService`).
 //!
 //! Each such request is a *poll*. To *wake* the polls of a group and topic is to queue them for a check for messages.
-//! The *physical topic* is the one that stores a message, which may be a retry topic.
+//! The *physical topic* is the one that stores a message, which may be a retry topic. An *attempt id* is the
+//! `attemptId` that a client sends again when it repeats a pop.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -42,7 +43,8 @@ pub(super) struct Poll {
     pub filter: Option<Arc<Filter>>,
     /// The time at which the poll gets an empty response.
     pub deadline: Moment,
-    /// Set if the request arrived well after its `bornTime + pollTime`: by how many milliseconds it was late.
+    /// How many milliseconds after its `bornTime + pollTime` the request arrived, or `None` if it was at most
+    /// `LATE_TOLERANCE_MILLIS` late.
     pub late_millis: Option<i64>,
     /// Whether the poll gets its response without waiting, because too many polls are already waiting.
     pub is_over_limit: bool,
@@ -55,8 +57,9 @@ impl Poll {
         (self.kind != PollKind::Notification).then_some(self.connection)
     }
 
-    /// Returns whether the poll reads this queue of its topic or of a retry topic. Ordered pops create no retries but
-    /// still read them, because some may remain from a time when the group consumed unordered.
+    /// Returns whether the poll reads this queue of its topic or of a retry topic. Every poll reads the retry topics.
+    /// That includes ordered pops, which never write to them, because retries may remain from a time when the group
+    /// consumed unordered.
     pub fn reads_queue(&self, queue: QueueId, is_retry: bool) -> bool {
         is_retry || self.queue.is_none_or(|requested| requested == queue)
     }
@@ -243,11 +246,11 @@ impl Polls {
         for topic_group in self.keys_by_physical_topic.get(&arrival.topic).into_iter().flatten() {
             let Some(PollQueue { waiting, .. }) = self.poll_queues.get_mut(topic_group) else { continue };
             let is_retry = topic_group.topic != arrival.topic;
-            let wants = |WaitingPoll { poll, .. }: &WaitingPoll| {
+            let matches_message = |WaitingPoll { poll, .. }: &WaitingPoll| {
                 poll.reads_queue(arrival.queue, is_retry) && poll.tags.matches(arrival.tags_code)
             };
             if !self.woken_set.contains(topic_group)
-                && let Some(first) = waiting.iter().position(wants)
+                && let Some(first) = waiting.iter().position(matches_message)
             {
                 waiting.rotate_left(first);
                 self.woken_set.insert(topic_group.clone());

@@ -6,9 +6,9 @@
 //! later timers first. An ack that finds no checkpoint (an *early ack*) is therefore kept until every earlier timer has
 //! been read.
 //!
-//! A *lease* is the record of one in-flight message, and the *table* holds all leases. The *journal* collects the
-//! records that are to be written to the revive topic. A *run* of the POP service lasts until the next restart,
-//! failover or failed write.
+//! A *lease* is the record of one in-flight message, and the *lease table* holds all leases. A message is *finished*
+//! once it is no longer in flight. The *journal* collects the records that are to be written to the revive topic. A
+//! *run* of the POP service lasts until the next restart, failover or failed write.
 
 use std::collections::BTreeMap;
 
@@ -101,7 +101,8 @@ impl PopService {
     /// Removes the messages that are known to be finished from a checkpoint that came out of a timer.
     pub fn drop_finished(&mut self, checkpoint: &mut Checkpoint, timer_origin: TimerOrigin) {
         let key = &checkpoint.key;
-        // A twin that this run of the service wrote is redundant, because the table already has all leases of this run.
+        // A twin that this run of the service wrote is redundant, because the lease table already has all leases of
+        // this run.
         let is_own_twin =
             !timer_origin.is_from_java && self.can_write && self.is_loaded && key.pop_time > self.started_at;
         checkpoint.leases.retain(|lease| {
@@ -128,9 +129,9 @@ impl PopService {
         }
     }
 
-    /// Sends an ack through a timer if the receipt handle may have been issued by a Java broker, which keeps each
-    /// checkpoint in the timer wheel until the checkpoint is due. No ack is sent if the message is already known to be
-    /// finished. Returns whether an ack was sent.
+    /// Writes an ack as a timer message if a Java broker may have issued the receipt handle, because Java keeps each
+    /// checkpoint in the timer wheel until it is due. `handle_key` is the checkpoint that the handle names. No ack is
+    /// sent if the message is already known to be finished. Returns whether an ack was sent.
     pub fn ack_timer_checkpoint(&mut self, handle_key: &CheckpointKey, offset: QueueOffset, cx: &Context<'_>) -> bool {
         let may_be_in_timer = handle_key.pop_time < self.started_at
             && (0..REVIVE_QUEUES_MAX).contains(&handle_key.revive_queue.0)
@@ -149,7 +150,8 @@ impl PopService {
         may_be_in_timer
     }
 
-    /// Returns whether any checkpoint may still be in a timer, or delivered by one but not yet read into the table.
+    /// Returns whether any checkpoint may still be in a timer, or delivered by one but not yet read into the lease
+    /// table.
     fn may_have_checkpoints_in_timers(&self, turn: &Turn) -> bool {
         let has_had_timers = turn.view.queue_range(topic_name::WHEEL_TIMER, QueueId(0)).max.0 > 0;
         let wheel_metrics = turn
@@ -163,8 +165,8 @@ impl PopService {
     }
 }
 
-/// Wraps the twin or an ack of a checkpoint in a timer message. Returns `None` if timers are disabled or the delay
-/// exceeds their maximum.
+/// Wraps `record`, which is a twin or an ack of the checkpoint `key`, in a timer message. Returns `None` if timers are
+/// disabled or the delay exceeds their maximum.
 ///
 /// The limit on timers per slot (`timerCongestNumEachSlot`) is not enforced here: if the ack of a twin were rejected,
 /// the twin would cause a redelivery.

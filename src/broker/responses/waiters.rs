@@ -1,16 +1,16 @@
 //! Responses that wait until their messages are flushed (SYNC_FLUSH), replicated (SYNC_MASTER), both, or committed by a
-//! DLedger group. There is one queue, called a lane (unrelated to the lanes of admission control), for each durability
-//! requirement. Each waiter has the commit log offset at which its message ends.
+//! DLedger group. There is one wait list for each durability requirement. Each waiter is a response together with the
+//! commit log offset at which its message ends.
 //!
 //! ```text
-//! lane {flush, 0 replicas}   waiters end at 10, 20, 30     flushed to 25: 10 and 20 are released
-//! lane {flush, 1 replica}    waiters end at 12, 22         also replicated to 15: 12 is released
+//! list {flush, 0 replicas}   waiters end at 10, 20, 30     flushed to 25: 10 and 20 are released
+//! list {flush, 1 replica}    waiters end at 12, 22         also replicated to 15: 12 is released
 //! ```
 //!
-//! Appends arrive in log order, so each lane is sorted by end offset. A waiter is released exactly once: when its
-//! requirement is met, or with a timeout at its deadline (the message then stays stored and visible, as in Java). Lanes
-//! are independent, and a waiter whose requirement is not met yet does not delay later waiters whose requirement is
-//! met, unlike in Java's `GroupTransferService`.
+//! Appends arrive in log order, so each list is sorted by end offset. A waiter is released exactly once: when its
+//! requirement is met, or with a timeout at its deadline (the message then stays stored and visible, as in Java). The
+//! lists are independent: unlike in Java's `GroupTransferService`, a waiter whose requirement is met is not delayed by
+//! an earlier one that still waits.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -38,9 +38,9 @@ impl Durability {
 /// The deadline for each part of a durability requirement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadlines {
-    /// `syncFlushTimeout`.
+    /// The deadline for the flush, from `syncFlushTimeout`.
     pub flush: Moment,
-    /// `slaveTimeout`.
+    /// The deadline for replication, from `slaveTimeout`.
     pub replicas: Moment,
     /// The deadline for the DLedger commit.
     pub commit: Moment,
@@ -65,7 +65,7 @@ struct Waiter<T> {
 }
 
 #[derive(Debug)]
-struct Lane<T> {
+struct WaitList<T> {
     queue: VecDeque<Waiter<T>>,
     /// The offset up to which the required number of followers have the log, or `i64::MAX` if none are required.
     replicated: PhysicalOffset,
@@ -74,14 +74,14 @@ struct Lane<T> {
 /// The responses that wait for their messages to become durable.
 #[derive(Debug)]
 pub struct DurabilityWaiters<T> {
-    lanes: BTreeMap<Durability, Lane<T>>,
+    wait_lists: BTreeMap<Durability, WaitList<T>>,
     flushed: PhysicalOffset,
     committed: PhysicalOffset,
 }
 
 impl<T> Default for DurabilityWaiters<T> {
     fn default() -> Self {
-        DurabilityWaiters { lanes: BTreeMap::new(), flushed: PhysicalOffset(0), committed: PhysicalOffset(0) }
+        DurabilityWaiters { wait_lists: BTreeMap::new(), flushed: PhysicalOffset(0), committed: PhysicalOffset(0) }
     }
 }
 
@@ -97,10 +97,10 @@ impl<T> DurabilityWaiters<T> {
         response: T,
     ) {
         assert!(!durability.is_immediate(), "a response that requires no durability must not be queued");
-        let lane = self.lanes.entry(durability).or_insert_with(|| Lane { queue: VecDeque::new(), replicated });
-        lane.replicated = replicated;
-        assert!(lane.queue.back().is_none_or(|last| last.end <= end), "appends come in log order");
-        lane.queue.push_back(Waiter { end, deadlines, response });
+        let list = self.wait_lists.entry(durability).or_insert_with(|| WaitList { queue: VecDeque::new(), replicated });
+        list.replicated = replicated;
+        assert!(list.queue.back().is_none_or(|last| last.end <= end), "appends come in log order");
+        list.queue.push_back(Waiter { end, deadlines, response });
     }
 
     /// Records the flushed offset and returns the responses that this releases.
@@ -124,24 +124,24 @@ impl<T> DurabilityWaiters<T> {
     /// Updates the replicated offsets, which may also decrease, and returns the responses that this releases.
     /// `replicated_offset(n)` is the offset that `n` followers have.
     pub fn on_replicated(&mut self, replicated_offset: impl Fn(usize) -> PhysicalOffset) -> Vec<T> {
-        for (durability, lane) in &mut self.lanes {
-            lane.replicated = replicated_offset(durability.replicas);
+        for (durability, list) in &mut self.wait_lists {
+            list.replicated = replicated_offset(durability.replicas);
         }
         self.take_satisfied()
     }
 
     fn take_satisfied(&mut self) -> Vec<T> {
         let mut satisfied = Vec::new();
-        for (durability, lane) in &mut self.lanes {
-            let mut durable = lane.replicated;
+        for (durability, list) in &mut self.wait_lists {
+            let mut durable_end = list.replicated;
             if durability.flush {
-                durable = durable.min(self.flushed);
+                durable_end = durable_end.min(self.flushed);
             }
             if durability.commit {
-                durable = durable.min(self.committed);
+                durable_end = durable_end.min(self.committed);
             }
-            let ready = lane.queue.partition_point(|waiter| waiter.end <= durable);
-            satisfied.extend(lane.queue.drain(..ready).map(|waiter| waiter.response));
+            let satisfied_count = list.queue.partition_point(|waiter| waiter.end <= durable_end);
+            satisfied.extend(list.queue.drain(..satisfied_count).map(|waiter| waiter.response));
         }
         satisfied
     }
@@ -156,8 +156,8 @@ impl<T> DurabilityWaiters<T> {
             return timed_out;
         }
         let (flushed, committed) = (self.flushed, self.committed);
-        for (durability, lane) in &mut self.lanes {
-            let replicated = lane.replicated;
+        for (durability, list) in &mut self.wait_lists {
+            let replicated = list.replicated;
             let timeout_of = |waiter: &Waiter<T>| {
                 if durability.commit && waiter.end > committed && now >= waiter.deadlines.commit {
                     Some(DurabilityTimeout::Commit)
@@ -169,10 +169,10 @@ impl<T> DurabilityWaiters<T> {
                     None
                 }
             };
-            for waiter in std::mem::take(&mut lane.queue) {
+            for waiter in std::mem::take(&mut list.queue) {
                 match timeout_of(&waiter) {
                     Some(timeout) => timed_out.push((timeout, waiter.response)),
-                    None => lane.queue.push_back(waiter),
+                    None => list.queue.push_back(waiter),
                 }
             }
         }
@@ -181,17 +181,17 @@ impl<T> DurabilityWaiters<T> {
 
     /// Removes and returns all responses, when the store has failed or the broker stops.
     pub fn drain(&mut self) -> Vec<T> {
-        let lanes = std::mem::take(&mut self.lanes);
-        lanes.into_values().flat_map(|lane| lane.queue).map(|waiter| waiter.response).collect()
+        let wait_lists = std::mem::take(&mut self.wait_lists);
+        wait_lists.into_values().flat_map(|list| list.queue).map(|waiter| waiter.response).collect()
     }
 
     /// Returns the time of the next timeout.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Moment> {
-        let deadlines = self.lanes.iter().flat_map(|(durability, lane)| {
-            let first_above = |offset| lane.queue.get(lane.queue.partition_point(|waiter| waiter.end <= offset));
+        let deadlines = self.wait_lists.iter().flat_map(|(durability, list)| {
+            let first_above = |offset| list.queue.get(list.queue.partition_point(|waiter| waiter.end <= offset));
             let flush = if durability.flush { first_above(self.flushed) } else { None };
-            let replicas = if durability.replicas > 0 { first_above(lane.replicated) } else { None };
+            let replicas = if durability.replicas > 0 { first_above(list.replicated) } else { None };
             let commit = if durability.commit { first_above(self.committed) } else { None };
             [
                 flush.map(|waiter| waiter.deadlines.flush),
@@ -205,7 +205,7 @@ impl<T> DurabilityWaiters<T> {
     /// Returns the number of waiting responses.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.lanes.values().map(|lane| lane.queue.len()).sum()
+        self.wait_lists.values().map(|list| list.queue.len()).sum()
     }
 
     /// Returns whether no response is waiting.
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn flush_and_replication_are_both_required_and_lanes_are_independent() {
+    fn flush_and_replication_are_both_required_and_wait_lists_are_independent() {
         let mut waiters = DurabilityWaiters::default();
         waiters.push(FLUSH_AND_REPLICA, PhysicalOffset(10), deadlines(9, 5), NONE_REPLICATED, 'a');
         waiters.push(ONE_REPLICA, PhysicalOffset(20), deadlines(9, 5), NONE_REPLICATED, 'b');

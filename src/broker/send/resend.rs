@@ -17,8 +17,8 @@ const ACTING_MASTER_GROUP_PREFIX: &str = "InnerProducerGroup_";
 
 const TIMER_PROPERTIES: [&str; 3] = [key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
 
-/// Returns the properties with the stale ones removed. Returns `None` for sends to retry, dead letter and system
-/// topics, which continue an existing delivery.
+/// Returns the properties with the stale ones removed. Returns `None` for a send to a retry, dead letter or system
+/// topic, because such a send continues an existing delivery and keeps its properties.
 pub(super) fn without_stale_properties(
     turn: &Turn,
     header: &SendRequest<'_>,
@@ -52,7 +52,7 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
     let is_time_in_future = numeric_property(key::TIMER_DELIVER_MS).is_some_and(|time| Millis(time) > turn.time.wall);
     // `TIMER_OUT_MS` is present if the message has already waited as a timer, and holds the time of its timer wheel
     // slot.
-    let Some(slot) = numeric_property(key::TIMER_OUT_MS) else {
+    let Some(slot_time) = numeric_property(key::TIMER_OUT_MS) else {
         // The message has never been a timer. If it has `REAL_TOPIC`, a broker has already applied its delay level.
         // That old level must be removed if the producer has set a new time, because a level takes precedence.
         let has_new_time = is_time_in_future || has(key::TIMER_DELAY_SEC) || has(key::TIMER_DELAY_MS);
@@ -65,13 +65,16 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
     let matches_slot = |seconds: i64| {
         let time = numeric_property(key::TIMER_ENQUEUE_MS)
             .map(|enqueued| Millis(enqueued).plus(seconds.saturating_mul(1_000)));
-        time.is_some_and(|time| time.since(Millis(slot)).saturating_abs() <= 2 * turn.config.timers.precision_millis)
+        time.is_some_and(|time| time.since(Millis(slot_time)).saturating_abs() <= 2 * turn.config.timers.precision_millis)
     };
     if is_time_in_future && !is_from_acting_master {
+        // The producer has set a new delivery time.
         &[key::DELAY_TIME_LEVEL, key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS]
     } else if is_from_acting_master || numeric_property(key::DELAY_TIME_LEVEL).is_some_and(|level| level > 0) {
+        // The message is due now, or the producer has set a new delay level.
         &TIMER_PROPERTIES
     } else if has(key::TIMER_DELAY_MS) && numeric_property(key::TIMER_DELAY_SEC).is_some_and(matches_slot) {
+        // The delay in seconds is the old one, so the delay in milliseconds is new.
         &[key::TIMER_DELAY_SEC]
     } else {
         &[]
@@ -79,9 +82,10 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
 }
 
 /// Returns whether `TRAN_MSG` (`key::TRANSACTION_PREPARED`) is left over from a committed transaction of another
-/// producer group. A half message read from a system topic does not count: it is uncommitted and still names its
-/// destination in `REAL_TOPIC`. A consumer retry has `REAL_TOPIC` too, but it does count, and is recognized by
-/// `RETRY_TOPIC`.
+/// producer group.
+///
+/// A half message that was read from a system topic is not committed. It is recognized by `REAL_TOPIC`, which names its
+/// destination. A committed message that a consumer has retried also has `REAL_TOPIC`, but together with `RETRY_TOPIC`.
 fn is_committed_by_other_group(header: &SendRequest<'_>, client_properties: &str) -> bool {
     let has = |name| properties::get(client_properties, name).is_some();
     let is_of_other_group = !header.producer_group.is_empty()

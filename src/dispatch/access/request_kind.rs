@@ -20,11 +20,12 @@ const AUDITED_UPDATE_BYTES_MAX: usize = 64 * 1024;
 /// The follow-up that an allowed request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestKind {
-    /// Regular traffic of clients or cluster members, which is finished with its response.
+    /// Regular traffic of clients or cluster members, which needs no follow-up.
     Routine,
-    /// A long poll. The response may come much later, so the rights must still hold then.
+    /// A long poll. The response may come much later, and the sender must still be authorized then.
     Poll,
-    /// The broker will later send its own requests on this connection, so the rights must hold while it is open.
+    /// The broker will later send its own requests on this connection, so the sender must stay authorized while the
+    /// connection is open.
     Registration,
     /// Everything else, which goes to the audit log.
     Admin,

@@ -26,7 +26,7 @@ use crate::protocol::json::{self, JsonError};
 /// Maximum size of a registration after decompression: 64 MiB, enough for about 500,000 topics.
 pub const INFLATED_MAX: u64 = 64 << 20;
 
-/// Java: `RegisterBrokerBody`.
+/// The topics and filter servers that a broker registers (Java: `RegisterBrokerBody`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RegisterBrokerBody {

@@ -59,10 +59,11 @@ pub(crate) fn record_at(position: i64, topic: &str, body: &[u8]) -> Vec<u8> {
 /// Wraps `body` in a DLedger entry for the given position. `magic` is the entry's type: 1 for a message, 2 for a no-op
 /// and 3 for a membership change. The entry's header has 48 bytes.
 pub(crate) fn encode_entry(magic: i32, id: EntryId, position: i64, body: &[u8]) -> Vec<u8> {
-    let size = i32::try_from(body.len()).unwrap();
-    let mut bytes = [magic, size + 48].map(i32::to_be_bytes).concat();
+    let body_size = i32::try_from(body.len()).unwrap();
+    let mut bytes = [magic, body_size + 48].map(i32::to_be_bytes).concat();
     bytes.extend([id.index, id.term, position].map(i64::to_be_bytes).concat());
-    bytes.extend([0, 0, 0, size].map(i32::to_be_bytes).concat());
+    // The channel and the two CRCs are 0.
+    bytes.extend([0, 0, 0, body_size].map(i32::to_be_bytes).concat());
     bytes.extend_from_slice(body);
     bytes
 }

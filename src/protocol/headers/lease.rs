@@ -14,8 +14,8 @@ header! {
         life: i64 => "life",
         /// The newest master epoch that the replica has accepted.
         known_epoch: i32 => "knownEpoch",
-        /// The newest master epoch that the replica has given up ("spent"). It will never again write as master in this
-        /// epoch or an earlier one.
+        /// The newest master epoch that the replica has given up ("spent"). The replica will never again write as
+        /// master in this epoch or an earlier one.
         spent_epoch: i32 => "spentEpoch",
         /// Whether the replica suspects log loss (is "in doubt"): it may have lost data that it has acknowledged.
         in_doubt: bool => "inDoubt" or false,

@@ -7,9 +7,9 @@
 use super::header;
 use crate::protocol::ids::{BrokerId, Millis};
 
-/// The field with which a slave names the last topic or group that it has received, when it requests the next page.
-/// Java masters and older mqcontainer releases ignore it and find the page by its numeric index (`topicSeq` or
-/// `groupSeq`).
+/// The field with which a slave names the last topic or group that it has received, when it requests the next page of
+/// GET_ALL_TOPIC_CONFIG or GET_ALL_SUBSCRIPTIONGROUP_CONFIG. Java masters and older mqcontainer releases ignore it and
+/// find the page by its numeric index (`topicSeq` or `groupSeq`).
 pub const AFTER_NAME_FIELD: &str = "afterName";
 
 header! {

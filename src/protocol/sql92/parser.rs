@@ -102,12 +102,12 @@ impl<'t> Parser<'t> {
         self.operator_chain(Token::And, Parser::equality, Expression::And)
     }
 
-    /// Parses one or more operands separated by `operator` (AND or OR). `join` combines them if there are several.
+    /// Parses one or more operands separated by `operator` (AND or OR). `combine` joins them if there are several.
     fn operator_chain(
         &mut self,
         operator: Token<'_>,
         parse_operand: fn(&mut Self) -> ParseResult,
-        join: fn(Vec<Expression>) -> Expression,
+        combine: fn(Vec<Expression>) -> Expression,
     ) -> ParseResult {
         let (mut position, nesting_before) = (self.position, self.nesting);
         let first = parse_operand(self)?;
@@ -123,7 +123,7 @@ impl<'t> Parser<'t> {
             self.nesting = self.nesting.max(deepest);
             conditions.push(self.require_condition(position, next)?);
         }
-        Ok(join(conditions))
+        Ok(combine(conditions))
     }
 
     fn equality(&mut self) -> ParseResult {

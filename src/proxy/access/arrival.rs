@@ -16,8 +16,9 @@ use crate::auth::{AuthenticationError, NAME_BYTES_MAX, Right, Secret, Signature}
 use crate::proxy::Error;
 
 impl Access {
-    /// Finds the user who signed a request, and returns a requester that lists no rights yet. If no user matches, a
-    /// Proxy that requires credentials refuses the request, unless a whitelist exempts it.
+    /// Finds the user who signed a request. The returned `Requester` does not yet list the rights that the request
+    /// needs; `authorize` adds them. If no user matches, a Proxy that requires credentials refuses the request, unless
+    /// a whitelist exempts it.
     pub(in crate::proxy) async fn authenticate(
         &self,
         signature: Result<Signature<'_>, AuthenticationError>,
@@ -35,6 +36,7 @@ impl Access {
         let mut client = ClientRequester { identity, remote_user, request, rights: Vec::new() };
         let mut lookup_result = Ok(());
         match (name_to_look_up, &client.identity.secret) {
+            // No known secret verifies the signature, so ask the brokers of other processes for this user.
             (Some(name), Err(_)) => match Box::pin(self.look_up_remote_user(name, source)).await {
                 Ok(None) => {}
                 Ok(Some(remote_user)) => {
@@ -49,6 +51,7 @@ impl Access {
             _ => {}
         }
         if let Err(denial) = self.decide_by_any_broker(&client) {
+            // A failed lookup may be the cause of the denial, so report that failure instead.
             lookup_result?;
             return Err(self.refuse(&client, denial));
         }
@@ -86,25 +89,25 @@ impl Access {
     /// Decides on a request whose destination is not known yet. It is allowed if the user table of at least one broker
     /// allows it. A Proxy without `authenticationEnabled` checks only its own ACL 1.0 files, if it has any.
     pub(super) fn decide_by_any_broker(&self, client: &ClientRequester) -> Result<(), Denial> {
-        let decide_by = |users: &Users| decide(&self.settings, users, &client.identity, client.request, &client.rights);
+        let decide_with_users = |users: &Users| decide(&self.settings, users, &client.identity, client.request, &client.rights);
         if !self.settings.authenticates {
-            return self.own_users().as_ref().map_or(Ok(()), decide_by);
+            return self.own_users().as_ref().map_or(Ok(()), decide_with_users);
         }
         let mut denial = None;
         for users in self.users_of_all_brokers(client.remote_user.as_deref()) {
-            match (decide_by(&users), &denial) {
+            match (decide_with_users(&users), &denial) {
                 (Ok(()), _) => return Ok(()),
                 // Keep the denial of a broker that has the user, because it is the most informative.
-                (Err(other), None | Some(Denial::Unauthenticated(AuthenticationError::UnknownUser))) => {
-                    denial = Some(other);
+                (Err(new_denial), None | Some(Denial::Unauthenticated(AuthenticationError::UnknownUser))) => {
+                    denial = Some(new_denial);
                 }
-                (Err(other @ Denial::Unauthorized { .. }), Some(Denial::Unauthenticated(_))) => denial = Some(other),
+                (Err(new_denial @ Denial::Unauthorized { .. }), Some(Denial::Unauthenticated(_))) => denial = Some(new_denial),
                 _ => {}
             }
         }
         // If `denial` is `None`, no broker has provided its users. Decide with an empty user table, which still admits
         // the container's credentials and whitelisted requests.
-        denial.map(Err).unwrap_or_else(|| match decide_by(&Users::Table(Arc::default())) {
+        denial.map(Err).unwrap_or_else(|| match decide_with_users(&Users::Table(Arc::default())) {
             Err(_) if client.identity.name.is_some() => Err(Denial::UsersUnavailable),
             decision => decision,
         })
@@ -115,7 +118,8 @@ impl Access {
     fn users_of_all_brokers(&self, remote_user: Option<&RemoteUser>) -> impl Iterator<Item = Users> {
         let brokers = self.local_brokers.all();
         let local = (0..brokers.len()).filter_map(move |index| users_of(&brokers[index]));
-        // Skip empty tables, because a broker without access control has an empty table until it has loaded its users.
+        // Skip empty tables, because they may not be loaded yet: a broker without access control starts with an empty
+        // table and loads its users later.
         let local = local.filter(|users| !matches!(users, Users::Table(table) if table.is_empty()));
         local.chain(remote_user.into_iter().flat_map(|remote_user| remote_user.at_all_brokers(self.clock.monotonic())))
     }
@@ -134,8 +138,8 @@ impl Access {
             Err(error) => return Identity { source, name: None, secret: Err(error), has_container_credentials: false },
         };
         let name = signature.access_key();
-        let own_credentials = self.security.accepted_credentials().find(|credentials| credentials.access_key == name);
-        let secret = match own_credentials {
+        let container_credentials = self.security.accepted_credentials().find(|credentials| credentials.access_key == name);
+        let secret = match container_credentials {
             Some(credentials) => find_secret(&signature, std::iter::once(credentials.secret_key.clone())),
             None => {
                 let all_users = self.own_users().into_iter().chain(self.users_of_all_brokers(remote_user));
@@ -145,7 +149,7 @@ impl Access {
         Identity {
             source,
             name: Some(name.into()),
-            has_container_credentials: own_credentials.is_some() && secret.is_ok(),
+            has_container_credentials: container_credentials.is_some() && secret.is_ok(),
             secret,
         }
     }

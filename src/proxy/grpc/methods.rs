@@ -31,8 +31,8 @@ const REFLECTION_ALPHA: &str = "grpc.reflection.v1alpha.ServerReflection";
 /// A function that serves a call and returns the RocketMQ status code of its response.
 type Handler = for<'c> fn(&'c mut Call) -> Pin<Box<dyn Future<Output = Result<Code, GrpcFailure>> + Send + 'c>>;
 
-/// Reads a request, checks its rights and serves it. An error is sent as the response's status, and a response without
-/// a status gets OK.
+/// Reads a request, checks that the caller is authorized and has sent a client id, and serves the request. An error is
+/// sent as the response's status, and a response without a status gets OK.
 macro_rules! serve_unary {
     ($serve:path, $call:ident, $read:expr) => {{
         let request = $read.await?;
@@ -89,18 +89,18 @@ pub(super) fn serve(
     peer: &Arc<Peer>,
     metadata: CallMetadata,
     request: Request<RecvStream>,
-    respond: SendResponse<Bytes>,
+    response_sender: SendResponse<Bytes>,
 ) -> impl Future<Output = ()> + use<> {
     let path = request.uri().path();
     let requested = path.trim_start_matches('/').split_once('/');
-    let found = METHODS.iter().find(|(service, method, _)| requested == Some((service, method)));
-    let found = found.ok_or_else(|| GrpcFailure::Unimplemented(format!("{path} is not served")));
-    let mut call = Call::new(peer, metadata, request, respond);
+    let method_entry = METHODS.iter().find(|(service, method, _)| requested == Some((service, method)));
+    let method_entry = method_entry.ok_or_else(|| GrpcFailure::Unimplemented(format!("{path} is not served")));
+    let mut call = Call::new(peer, metadata, request, response_sender);
     async move {
-        let panicked = |_| Err(GrpcFailure::Unavailable("the call has panicked, see the log of the Proxy".to_owned()));
-        let (method, outcome) = match found {
-            Ok((_, method, serve)) => {
-                (*method, AssertUnwindSafe(serve(&mut call)).catch_unwind().await.unwrap_or_else(panicked))
+        let panic_to_failure = |_| Err(GrpcFailure::Unavailable("the call has panicked, see the log of the Proxy".to_owned()));
+        let (method, outcome) = match method_entry {
+            Ok((_, method, handler)) => {
+                (*method, AssertUnwindSafe(handler(&mut call)).catch_unwind().await.unwrap_or_else(panic_to_failure))
             }
             Err(failure) => ("unknown", Err(failure)),
         };

@@ -43,8 +43,8 @@ pub(crate) struct Chunk {
     /// The queues of the records, in log order, where known. With these, dispatch skips a lookup in the queue table,
     /// which costs a CPU cache miss on a broker with ten thousand topics.
     pub(crate) assignments: VecDeque<QueueAssignment>,
-    /// Precomputed tags codes and index key hashes, in log order. Dispatch does not need to parse the records listed
-    /// here.
+    /// The *digests* of records, which are their precomputed tag hash codes and index key hashes, in log order.
+    /// Dispatch does not need to parse the records listed here.
     pub(crate) digested: VecDeque<DigestedRecord>,
 }
 
@@ -179,7 +179,8 @@ impl Writer {
         let body_max = self.shared.settings().max_message_bytes;
         for (index, entry) in (0..count).map(entry).enumerate() {
             // A message of a light message queue or lite topic also gets a property with its offset in that queue.
-            // `Copies` are messages that the log has accepted once before, so `maxMessageSize` does not apply to them.
+            // `Entry::Copies` holds copies of messages that the log has already accepted, so `maxMessageSize` does not
+            // apply to them.
             let (with_lmq_offsets, body_max) = match entry {
                 Entry::Messages(append) => (lmq::with_queue_offsets(&self.shared, append), body_max),
                 Entry::Copies(append) => (lmq::with_queue_offsets(&self.shared, append), usize::MAX),
@@ -228,7 +229,7 @@ impl Writer {
         outcome
     }
 
-    /// Reserves all the memory that a batch needs in one step.
+    /// Reserves all the memory that a batch needs in one step, and returns its empty `PendingWrite`.
     fn begin_batch<'a>(&mut self, entries: impl Iterator<Item = Entry<'a>>) -> PendingWrite {
         let (mut bytes, mut records) = (0, 0);
         for entry in entries {
@@ -297,9 +298,9 @@ impl Writer {
         self.buffer.extend_from_slice(&record::blank(remaining));
     }
 
-    /// Assigns queue offsets to the messages and encodes them into the buffer. With `lists_lmqs`, a message also gets
-    /// an offset in each light message queue that its properties list.
-    fn encode(&mut self, append: &Append, lists_lmqs: bool, now: Millis, pending: &mut PendingWrite) -> Appended {
+    /// Assigns queue offsets to the messages and encodes them into the buffer. With `assigns_lmq_offsets`, each message
+    /// also gets an offset in every light message queue that its properties list.
+    fn encode(&mut self, append: &Append, assigns_lmq_offsets: bool, now: Millis, pending: &mut PendingWrite) -> Appended {
         let mut positions = SmallVec::with_capacity(append.messages.len());
         let mut first_queue_offset = QueueOffset(0);
         for message in &append.messages {
@@ -310,7 +311,7 @@ impl Writer {
                 let queue = self.shared.queues.get_or_create(&message.topic, message.queue, name);
                 offset = queue.assign();
                 pending.assignments.push(QueueAssignment { position, queue, offset });
-                if lists_lmqs {
+                if assigns_lmq_offsets {
                     for (name, _) in lmq::names_and_offsets(&message.topic, &message.properties) {
                         let queue = lmq::get_or_create(&self.shared, name);
                         pending.assignments.push(QueueAssignment { position, offset: queue.assign(), queue });
@@ -402,6 +403,7 @@ impl Writer {
                 pending.assignments.drain(..).rev().for_each(|assignment| assignment.queue.unassign(assignment.offset));
                 let unwritten =
                     outcome.results[pending.first_result_index..].iter_mut().filter(|result| result.is_ok());
+                // `Stopping` is a placeholder, which `append` replaces with the real error.
                 unwritten.for_each(|result| *result = Err(AppendError::Stopping));
                 outcome.failure = Some(error);
             }

@@ -1,10 +1,10 @@
 //! The `durable` file, which stores a lower bound of the fsynced part of the commit log.
 //!
-//! After a power loss, recovery treats a record with an all-zero sector as a torn (incomplete) write, unless it lies
-//! below this offset. A valid message can also contain a sector of zeros, and recovery must not discard it once it is
-//! acknowledged. After an fsync that covers such a message, the fsynced offset is therefore saved here before the
-//! producer gets its response. Other fsyncs save the offset periodically, so that corruption in durable data is not
-//! mistaken for a torn write either.
+//! After a power loss, recovery treats a record with an all-zero sector as a torn (incomplete) write, unless the record
+//! lies below the offset in this file. A valid message can also contain a sector of zeros, and recovery must not
+//! discard it once it is acknowledged. After an fsync that covers such a message, the fsynced offset is therefore saved
+//! here before the producer gets its response. Other fsyncs save the offset periodically, so that corruption in durable
+//! data is not mistaken for a torn write either.
 
 use std::path::{Path, PathBuf};
 

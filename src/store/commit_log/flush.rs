@@ -19,8 +19,8 @@ use crate::protocol::ids::{Moment, PhysicalOffset, millis};
 
 /// The page size in which `flushCommitLogLeastPages` counts dirty bytes, as in Java.
 const PAGE_BYTES: i64 = 4096;
-/// This many dirty bytes trigger an fsync before the interval ends. A busy broker would otherwise accumulate 60 MiB,
-/// and writing that much at once stalls all writers on the device.
+/// This many dirty bytes trigger an fsync before the interval ends. A busy broker would otherwise accumulate about 60
+/// MiB per interval, and writing that much at once stalls all writers on the device.
 const DIRTY_BYTES_MAX: i64 = 8 << 20;
 
 /// The commit progress of a log that belongs to a replication group, which here means DLedger or Controller mode.
@@ -56,7 +56,7 @@ pub(crate) struct FlushState {
     /// torn write, unless the offset in the `durable` file shows that it was fsynced.
     zero_sector_end: PhysicalOffset,
     /// The offset last saved in the `durable` file.
-    durable_saved: PhysicalOffset,
+    saved_durable_offset: PhysicalOffset,
     commit_state: Option<CommitState>,
 }
 
@@ -73,7 +73,7 @@ impl FlushState {
             thorough_interval_start: now,
             is_sync_requested: false,
             zero_sector_end: end,
-            durable_saved: end,
+            saved_durable_offset: end,
             commit_state: None,
         }
     }
@@ -169,7 +169,7 @@ impl FlushState {
         assert!(self.committed() <= end, "committed data must not be truncated");
         (self.written, self.flushed) = (end, self.flushed.min(end));
         self.confirmed_before_switch = self.confirmed_before_switch.min(end);
-        (self.zero_sector_end, self.durable_saved) = (self.zero_sector_end.min(end), self.durable_saved.min(end));
+        (self.zero_sector_end, self.saved_durable_offset) = (self.zero_sector_end.min(end), self.saved_durable_offset.min(end));
         if let Some(commit_state) = &mut self.commit_state {
             commit_state.visible = commit_state.visible.min(end);
         }
@@ -183,8 +183,8 @@ impl FlushState {
 
     /// Returns the range to fsync, if an fsync is due.
     pub(crate) fn due_range(&self, now: Moment) -> Option<(PhysicalOffset, PhysicalOffset)> {
-        let at = self.deadline()?;
-        (now >= at).then_some((self.flushed, self.written))
+        let deadline = self.deadline()?;
+        (now >= deadline).then_some((self.flushed, self.written))
     }
 
     /// Returns when the next fsync is due, or `None` if one is running or nothing is dirty. `Moment(0)` means at once.
@@ -206,28 +206,28 @@ impl FlushState {
         Some(thorough_deadline)
     }
 
-    /// Records the start of an fsync. Returns whether it must also save `upto` in the `durable` file.
-    pub(crate) fn on_sync_started(&mut self, upto: PhysicalOffset, now: Moment) -> bool {
+    /// Records the start of an fsync. Returns whether it must also save `sync_end` in the `durable` file.
+    pub(crate) fn on_sync_started(&mut self, sync_end: PhysicalOffset, now: Moment) -> bool {
         assert!(self.running_sync_end.is_none(), "only one fsync runs at a time");
-        assert!(upto <= self.written, "an fsync covers only written bytes");
-        self.running_sync_end = Some(upto);
+        assert!(sync_end <= self.written, "an fsync covers only written bytes");
+        self.running_sync_end = Some(sync_end);
         self.last_sync_started_at = now;
         self.thorough_interval_start = now;
         self.is_sync_requested = false;
         let saves_durable_offset =
-            self.zero_sector_end > self.flushed || upto - self.durable_saved >= SAVE_INTERVAL_BYTES;
+            self.zero_sector_end > self.flushed || sync_end - self.saved_durable_offset >= SAVE_INTERVAL_BYTES;
         if saves_durable_offset {
-            self.durable_saved = upto;
+            self.saved_durable_offset = sync_end;
         }
         saves_durable_offset
     }
 
     /// Records that the running fsync succeeded and returns the new flushed offset.
     pub(crate) fn on_synced(&mut self) -> PhysicalOffset {
-        let upto = self.running_sync_end.take().unwrap_or(self.flushed);
-        assert!(self.flushed <= upto && upto <= self.written, "flushed <= written");
-        self.flushed = upto;
-        upto
+        let sync_end = self.running_sync_end.take().unwrap_or(self.flushed);
+        assert!(self.flushed <= sync_end && sync_end <= self.written, "flushed <= written");
+        self.flushed = sync_end;
+        sync_end
     }
 
     /// Records that the running fsync failed. The state of the data it covered is unknown.

@@ -41,15 +41,15 @@ impl TailCache {
         *self.last_write() = Default::default();
     }
 
-    /// Appends the `len` bytes at `position` to `to` if they are cached, and returns whether they were.
-    pub(crate) fn copy_to(&self, position: PhysicalOffset, len: usize, to: &mut Vec<u8>) -> bool {
+    /// Appends the `len` bytes at `position` to `buffer` if they are cached, and returns whether they were.
+    pub(crate) fn copy_to(&self, position: PhysicalOffset, len: usize, buffer: &mut Vec<u8>) -> bool {
         if position.0 < self.start.load(Ordering::Relaxed) {
             return false;
         }
         let last_write = self.last_write();
         let (start, bytes) = &*last_write;
         let found = usize::try_from(position - *start).ok().and_then(|at| bytes.get(at..)?.get(..len));
-        found.inspect(|found| to.extend_from_slice(found)).is_some()
+        found.inspect(|found| buffer.extend_from_slice(found)).is_some()
     }
 
     fn last_write(&self) -> MutexGuard<'_, (PhysicalOffset, Bytes)> {

@@ -1,10 +1,13 @@
 //! All consume queues of a store and their files: `consumequeue/TOPIC/QUEUE/00000000000000000000`.
 //!
-//! A unit is one 20-byte queue entry. A queue's tail is its newest entries, which are in memory and not yet in a file.
-//! A file is identified by the queue offset of its first entry (`file_start`). A queue's serial is a number that is
-//! unique within the store, so a recreated queue gets a new one. Two write lists hold the queues whose tails must be
-//! written: `dirty` has all of them, and `long` those with many entries. A lite topic is a lightweight sub-topic of a
-//! parent topic. It has a single queue, called a lite queue, which this table stores as a separate topic.
+//! A *unit* is one 20-byte queue entry. A file is identified by the queue offset of its first entry (`file_start`). A
+//! queue's *serial* is a number that is unique within the store, so a recreated queue gets a new one.
+//!
+//! A queue's *tail* is its newest entries, which are in memory and not yet in a file. Two *write lists* hold the queues
+//! whose tails must be written: `dirty_queues` has all of them, and `long_tail_queues` those with many entries.
+//!
+//! A lite topic is a lightweight sub-topic of a parent topic. It has a single queue, called a *lite queue*, which this
+//! table stores as a separate topic.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -85,14 +88,14 @@ pub(crate) struct QueueTable {
     pub(crate) next_serial: AtomicU64,
     pub(crate) table: RwLock<HashMap<Arc<str>, TopicQueues>>,
     /// Queues with entries in memory. May also contain queues that have been written since they were added.
-    dirty: Mutex<Vec<Arc<Queue>>>,
+    dirty_queues: Mutex<Vec<Arc<Queue>>>,
     /// Queues whose tails have at least `TAIL_UNITS_LONG` entries, so that they are worth writing before the other
-    /// tails. Each is also in `dirty`.
-    long: Mutex<Vec<Arc<Queue>>>,
+    /// tails. Each is also in `dirty_queues`.
+    long_tail_queues: Mutex<Vec<Arc<Queue>>>,
     /// The shared memory blocks from which small tails are allocated.
     pub(crate) slabs: Slabs,
-    /// Topics whose directories await deletion. If such a topic is recreated, its new entries stay in memory until
-    /// then, because new files would be deleted with the directory.
+    /// Topics whose directories await deletion. If such a topic is recreated, its new entries stay in memory until the
+    /// deletion is done, because new files would be deleted with the directory.
     pending_deletion: Mutex<BTreeSet<String>>,
     /// The serials of removed queues whose files may still be open.
     removed_serials: Mutex<BTreeSet<u64>>,
@@ -108,7 +111,7 @@ impl QueueTable {
     pub(crate) fn new(files: Arc<OpenFiles>, dir: PathBuf, file_bytes: u64, ends_file: QueueEndsFile) -> QueueTable {
         let units_per_file = i64::try_from(file_bytes / UNIT_BYTES as u64).unwrap_or(i64::MAX).max(1);
         let next_serial = AtomicU64::new(0);
-        let (table, dirty, long, pending_deletion) =
+        let (table, dirty_queues, long_tail_queues, pending_deletion) =
             (RwLock::default(), Mutex::default(), Mutex::default(), Mutex::default());
         QueueTable {
             files,
@@ -117,8 +120,8 @@ impl QueueTable {
             next_serial,
             removal_count: AtomicU64::new(0),
             table,
-            dirty,
-            long,
+            dirty_queues,
+            long_tail_queues,
             slabs: Slabs::default(),
             pending_deletion,
             removed_serials: Mutex::default(),
@@ -190,12 +193,12 @@ impl QueueTable {
             .collect()
     }
 
-    /// Removes a topic's queues while the record that deletes them is dispatched. Returns their number of in-memory
-    /// entries. The caller must then run [`QueueTable::delete_files`].
+    /// Removes a topic's queues when a deletion record, such as a tombstone, is dispatched. Returns how many entries
+    /// the queues had in memory. The caller must then run [`QueueTable::delete_files`].
     ///
-    /// Normally the next message recreates a queue at offset 0. But the leader (master) does not hold back sends while
-    /// that record waits to be committed and dispatched, so it may already have assigned offsets to messages after the
-    /// record. In that case the new queue continues with those offsets.
+    /// Normally the next message recreates a queue at offset 0. But a master keeps accepting sends while the deletion
+    /// record waits to be committed and dispatched, so later messages may already have queue offsets. In that case the
+    /// new queue continues after those offsets, so that none is assigned twice.
     pub(crate) fn remove_during_dispatch(&self, topic: &str, offset_source: OffsetSource) -> usize {
         let mut entry_count = 0;
         for old in self.remove(topic) {
@@ -245,7 +248,7 @@ impl QueueTable {
     /// Deletes the files of a topic that was removed.
     pub(crate) fn delete_files(&self, disk: &dyn Disk, topic: &str) -> Result<(), Error> {
         let dir = self.dir.join(topic);
-        let removed = disk.remove_dir(&dir).map_err(Error::io("delete", &dir));
+        let result = disk.remove_dir(&dir).map_err(Error::io("delete", &dir));
         // Clear the pending state even after a failure. Queues are not written while their topic is pending deletion,
         // so those of a recreated topic would otherwise never reach the disk.
         let lite_queues: Vec<String> = {
@@ -254,7 +257,7 @@ impl QueueTable {
             pending_deletion.remove(topic);
             pending_deletion.range(prefix.clone()..).take_while(|name| name.starts_with(&prefix)).cloned().collect()
         };
-        lite_queues.iter().map(|name| self.delete_files(disk, name)).fold(removed, Result::and)
+        lite_queues.iter().map(|name| self.delete_files(disk, name)).fold(result, Result::and)
     }
 
     /// Closes the files of the queues that were removed since the last call, so that their disk space is freed.
@@ -271,10 +274,10 @@ impl QueueTable {
     /// Adds a queue to the given write lists.
     pub(crate) fn add_to_write_lists(&self, queue: &Arc<Queue>, lists: WriteLists) {
         if lists.dirty {
-            self.dirty.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(queue));
+            self.dirty_queues.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(queue));
         }
         if lists.long {
-            self.long.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(queue));
+            self.long_tail_queues.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(queue));
         }
     }
 
@@ -283,28 +286,28 @@ impl QueueTable {
         let list = match selection {
             TailSelection::All => {
                 self.slabs.release_current();
-                &self.dirty
+                &self.dirty_queues
             }
-            TailSelection::Long => &self.long,
+            TailSelection::Long => &self.long_tail_queues,
         };
         std::mem::take(&mut *list.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Returns an upper bound on the number of queues with entries in memory.
     pub(crate) fn dirty_queues_upper_bound(&self) -> i64 {
-        let dirty = self.dirty.lock().unwrap_or_else(PoisonError::into_inner);
-        i64::try_from(dirty.len()).unwrap_or(i64::MAX)
+        let dirty_queues = self.dirty_queues.lock().unwrap_or_else(PoisonError::into_inner);
+        i64::try_from(dirty_queues.len()).unwrap_or(i64::MAX)
     }
 
-    /// Returns whether any queue is on the `long` write list.
+    /// Returns whether any queue is on the `long_tail_queues` write list.
     pub(crate) fn has_long_tails(&self) -> bool {
-        !self.long.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        !self.long_tail_queues.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
     /// Returns the total number of entries that are not yet in files.
     pub(crate) fn units_in_memory(&self) -> usize {
-        let dirty = self.dirty.lock().unwrap_or_else(PoisonError::into_inner);
-        dirty.iter().map(|queue| queue.tail_len()).sum()
+        let dirty_queues = self.dirty_queues.lock().unwrap_or_else(PoisonError::into_inner);
+        dirty_queues.iter().map(|queue| queue.tail_len()).sum()
     }
 
     /// How many queues were loaded or created since the store was opened.
@@ -334,8 +337,8 @@ impl QueueTable {
 
     /// Forgets all queues.
     pub(crate) fn clear(&self) {
-        self.dirty.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        self.long.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.dirty_queues.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.long_tail_queues.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.table.write().unwrap_or_else(PoisonError::into_inner).clear();
         self.lmq_count.store(0, Ordering::Relaxed);
     }
@@ -440,7 +443,7 @@ impl QueueTable {
         while !rest.is_empty() {
             let file_start = self.file_start(queue_offset);
             let units_left_in_file = usize::try_from(file_start + self.units_per_file - queue_offset).unwrap_or(0);
-            let (current, remaining) = rest.split_at(rest.len().min(units_left_in_file * UNIT_BYTES));
+            let (bytes_for_file, remaining) = rest.split_at(rest.len().min(units_left_in_file * UNIT_BYTES));
             let path = self.path_of(&write.queue, file_start);
             let mode = OpenMode::Create { len: self.file_bytes() };
             let handle = self.files.get_or_open(FileId::Queue(write.queue.serial, file_start), &path, mode)?;
@@ -448,14 +451,14 @@ impl QueueTable {
             let blank_count =
                 if write.is_first_write && queue_offset == write.from { queue_offset - file_start } else { 0 };
             let mut bytes = Unit::BLANK.to_bytes().repeat(usize::try_from(blank_count).unwrap_or(0));
-            bytes.extend_from_slice(current);
+            bytes.extend_from_slice(bytes_for_file);
             let file_offset = (queue_offset - blank_count - file_start).unsigned_abs() * UNIT_BYTES as u64;
             handle.write_all_at(file_offset, &bytes).map_err(Error::io("write", &path))?;
             // The file also counts as new if this is the queue's first real entry. An earlier run may have created the
             // file with only blank entries, and ended before it fsynced the directory.
             let is_new = queue_offset - blank_count == file_start || queue_offset == write.queue.range().min.0;
             written_files.push(WrittenFile { file_start, is_new });
-            queue_offset += i64::try_from(current.len() / UNIT_BYTES).unwrap_or(0);
+            queue_offset += i64::try_from(bytes_for_file.len() / UNIT_BYTES).unwrap_or(0);
             rest = remaining;
         }
         Ok(written_files)

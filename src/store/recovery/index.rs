@@ -108,8 +108,8 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: Physi
         file.read_exact_at(index.item_offset(header.next_item_number), &mut bytes)?;
         for bytes in bytes.as_chunks::<{ Item::BYTES }>().0 {
             let item = Item::from_bytes(bytes);
-            let in_order = item.physical >= last_physical && item.physical < durable_end.0;
-            if !in_order || item.hash < 0 || item.seconds_since_begin < 0 || *bytes == [0; Item::BYTES] {
+            let is_ordered_and_durable = item.physical >= last_physical && item.physical < durable_end.0;
+            if !is_ordered_and_durable || item.hash < 0 || item.seconds_since_begin < 0 || *bytes == [0; Item::BYTES] {
                 break 'items;
             }
             let slot = slot_of(item.hash, index.slot_count()) as usize;
@@ -135,8 +135,9 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: Physi
     Ok(header)
 }
 
-/// Writes the slot part of `header_and_slots`. Sectors that are zero and stay zero are skipped: writing them might
-/// allocate disk space, and the broker has to start on a full disk.
+/// Writes the slots from `header_and_slots`, the new content of the start of the file, without writing the header.
+/// Sectors that are zero and stay zero are skipped: writing them might allocate disk space, and the broker has to start
+/// on a full disk.
 fn write_slots(file: &dyn File, header_and_slots: &[u8]) -> std::io::Result<()> {
     const ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
     let mut old = vec![0; header_and_slots.len()];

@@ -31,8 +31,8 @@ pub(crate) fn list_segments(entries: &[DirEntry]) -> Vec<SegmentInfo> {
     segments
 }
 
-/// If, between two checks, the wall clock advances further than the monotonic clock by more than this, the wall clock
-/// was set or the machine was suspended.
+/// How much the wall clock may gain on the monotonic clock between two checks. A larger gain counts as a jump: the wall
+/// clock was set, or the machine was suspended.
 const CLOCK_JUMP_MILLIS: i64 = 60_000;
 
 /// Forward jumps of the wall clock since the store was opened, found by comparing it with the monotonic (steady) clock.
@@ -127,12 +127,12 @@ impl RetentionDecision {
     }
 }
 
-/// Chooses the files to delete from their ages, the local hour and the disk usage. `is_manual` overrides `deleteWhen`
-/// when an operator requests deletion (request code 329).
+/// Chooses the files to delete from their ages, the local hour and the disk usage. `is_manual` means that an operator
+/// has requested the deletion (DELETE_EXPIRED_COMMITLOG), so it need not wait for the `deleteWhen` hour.
 ///
-/// `first_retained_base` is the start of the oldest file that must stay, at the latest the one being written. That file
-/// and later ones are never deleted. The caller must supply this position: the active file has length 0 while it is
-/// being created, so it cannot be identified from the lengths in `segments`.
+/// `first_retained_base` is the start of the oldest file that must stay, which is the active file or an older one. That
+/// file and later ones are never deleted. The caller must supply this position: the active file has length 0 while it
+/// is being created, so it cannot be identified from the lengths in `segments`.
 ///
 /// Above `diskSpaceCleanForciblyRatio`, unexpired files are deleted only until the disk usage is back at that ratio,
 /// whereas Java deletes a full batch of ten. For a separate queue disk, the space freed per log file is not known in
@@ -146,13 +146,13 @@ pub(crate) fn decide(
     is_manual: bool,
 ) -> RetentionDecision {
     let Disks { log, queues } = disks;
-    let queues_above = |limit| queues.is_some_and(|queues| is_above(queues, limit));
-    let is_deletion_time = is_manual || hour_of(now).is_some_and(|hour| options.delete_when.contains(&hour));
+    let is_queue_disk_above = |limit| queues.is_some_and(|queues| is_usage_above(queues, limit));
+    let is_deletion_time = is_manual || local_hour(now).is_some_and(|hour| options.delete_when.contains(&hour));
     let is_above_max_usage =
-        is_above(log, options.disk_max_used_percent) || queues_above(options.disk_max_used_percent);
+        is_usage_above(log, options.disk_max_used_percent) || is_queue_disk_above(options.disk_max_used_percent);
     let full_disk = match options.disk_warning_percent {
-        limit if is_above(log, limit) => Some(LOG_DISK),
-        limit if queues_above(limit) => Some("disk of the consume queues and the index"),
+        limit if is_usage_above(log, limit) => Some(LOG_DISK),
+        limit if is_queue_disk_above(limit) => Some("disk of the consume queues and the index"),
         _ => None,
     };
     let mut decision = RetentionDecision { to_delete: Vec::new(), full_disk, is_forced: false };
@@ -163,7 +163,7 @@ pub(crate) fn decide(
         let expired = age > millis(options.file_reserved);
         let limit = options.disk_clean_forcibly_percent;
         let is_low_on_space =
-            is_above(space_after_deletion, limit) || decision.to_delete.is_empty() && queues_above(limit);
+            is_usage_above(space_after_deletion, limit) || decision.to_delete.is_empty() && is_queue_disk_above(limit);
         if !(options.clean_forcibly && is_low_on_space || expired && (is_deletion_time || is_above_max_usage)) {
             break;
         }
@@ -175,14 +175,14 @@ pub(crate) fn decide(
     decision
 }
 
-fn is_above(disk: DiskSpace, percent: u8) -> bool {
+fn is_usage_above(disk: DiskSpace, percent: u8) -> bool {
     let used = disk.total.saturating_sub(disk.available);
     u128::from(used) * 100 > u128::from(disk.total) * u128::from(percent)
 }
 
-/// Limits `to_delete` to the files that lie below `checkpointed_base`, the start of a log file up to which the consume
-/// queues and the index are durable. Otherwise a crash could lose state that the remaining log cannot restore, such as
-/// a queue's max offset.
+/// Limits `to_delete` to the files that lie below `checkpointed_base`, a file boundary up to which the consume queues
+/// and the index are durable. If later files were deleted, a crash could lose state that the remaining log cannot
+/// restore, such as a queue's max offset.
 ///
 /// If the disk is too full to write a checkpoint (`is_out_of_space`), the oldest file is deleted anyway to make space.
 pub(crate) fn limit_to_checkpointed(
@@ -196,7 +196,7 @@ pub(crate) fn limit_to_checkpointed(
 }
 
 /// The hour of the local day.
-fn hour_of(now: Millis) -> Option<u8> {
+fn local_hour(now: Millis) -> Option<u8> {
     let hour = Local.timestamp_millis_opt(now.0).earliest()?.hour();
     u8::try_from(hour).ok()
 }
@@ -248,18 +248,18 @@ mod tests {
     /// Runs the policy on `segments()`. Asserts that it deletes the files that start at the `expected` positions, and
     /// that the disk does not count as full.
     fn assert_deleted(occasion: Occasion, used_percent: u64, expected: &[i64]) {
-        let (at_hour, is_manual) = (occasion == Occasion::DeleteWhenHour, occasion == Occasion::OperatorRequest);
+        let (is_delete_hour, is_manual) = (occasion == Occasion::DeleteWhenHour, occasion == Occasion::OperatorRequest);
         let now = Millis(1_700_000_000_000);
-        let hour = hour_of(now).unwrap();
-        let options = options(vec![if at_hour { hour } else { (hour + 1) % 24 }]);
+        let hour = local_hour(now).unwrap();
+        let options = options(vec![if is_delete_hour { hour } else { (hour + 1) % 24 }]);
         let decision =
-            decide(&options, &segments(now.0), 500, used(used_percent * 100), (now, &ClockJumps::default()), is_manual);
+            decide(&options, &segments(now.0), 500, disk_with_used_bytes(used_percent * 100), (now, &ClockJumps::default()), is_manual);
         let found = (&*decision.to_delete, decision.full_disk.is_some());
-        assert_eq!(found, (expected, false), "hour {at_hour}, {used_percent} %");
+        assert_eq!(found, (expected, false), "in the deleteWhen hour: {is_delete_hour}, disk usage: {used_percent} %");
     }
 
     /// Returns a single disk of 10,000 bytes, of which `bytes` are used.
-    fn used(bytes: u64) -> Disks {
+    fn disk_with_used_bytes(bytes: u64) -> Disks {
         Disks { log: DiskSpace { total: 10_000, available: 10_000 - bytes }, queues: None }
     }
 
@@ -279,7 +279,7 @@ mod tests {
         let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentInfo { modified: now, ..s }).collect();
         // Takes the used bytes. Returns the files to delete, and whether the disk counts as full.
         let decide = |bytes| {
-            let decision = decide(&options(vec![]), &fresh, 500, used(bytes), (now, &ClockJumps::default()), false);
+            let decision = decide(&options(vec![]), &fresh, 500, disk_with_used_bytes(bytes), (now, &ClockJumps::default()), false);
             (decision.to_delete, decision.full_disk.is_some())
         };
         assert_eq!(decide(8_500), (vec![], false));
@@ -294,7 +294,7 @@ mod tests {
         let fresh: Vec<_> = segments(now.0).into_iter().map(|s| SegmentInfo { modified: now, ..s }).collect();
         let decide = |segments: &[SegmentInfo], percent: u64| {
             let queues = Some(DiskSpace { total: 100, available: 100 - percent });
-            let (disks, now) = (Disks { queues, ..used(5_000) }, (now, &ClockJumps::default()));
+            let (disks, now) = (Disks { queues, ..disk_with_used_bytes(5_000) }, (now, &ClockJumps::default()));
             let decision = decide(&options(vec![]), segments, 500, disks, now, false);
             (decision.to_delete, decision.full_disk)
         };
@@ -366,7 +366,7 @@ mod tests {
         let old: Vec<_> =
             segments(now.0).into_iter().map(|s| SegmentInfo { modified: Millis(0), ..s }).skip(4).collect();
         let decide = |segments: &[SegmentInfo], first_retained_base| {
-            decide(&options(vec![]), segments, first_retained_base, used(9_900), (now, &ClockJumps::default()), false)
+            decide(&options(vec![]), segments, first_retained_base, disk_with_used_bytes(9_900), (now, &ClockJumps::default()), false)
                 .to_delete
         };
         assert_eq!(decide(&old, 500), [400]);

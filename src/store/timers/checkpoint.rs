@@ -2,15 +2,16 @@
 //! request code 60).
 //!
 //! Both begin with Java's seven fields, and Java reads no further. In the file, mqcontainer adds a checksum that also
-//! covers those fields, so that the store detects at startup whether a Java broker has written them since.
+//! covers those fields, so that the store detects at startup whether a Java broker has rewritten them since mqcontainer
+//! saved the file.
 //!
 //! This file uses the following terms:
 //!
-//! - Progress is the set of timers that need no further delivery. External progress covers the timers whose delivery is
-//!   not recorded in this commit log.
-//! - A slave that is acting master escapes due timers, which means that it sends them to other masters.
-//! - The timer topic holds the timer messages, and the timer log indexes them with one entry (a unit) each.
-//! - A slot groups the timers that are due in the same interval, and a tick is one half of a slot.
+//! - *Progress* is the set of timers that need no further delivery. *External progress* covers the timers whose
+//!   delivery is not recorded in this commit log.
+//! - A slave that is acting master *escapes* due timers, which means that it sends them to other masters.
+//! - The timer topic holds the timer messages, and the timer log indexes them with one entry (a *unit*) each.
+//! - A *slot* groups the timers that are due in the same interval, and a *tick* is one half of a slot.
 
 use std::path::PathBuf;
 
@@ -83,7 +84,7 @@ impl From<TimerProgress> for ExternalProgress {
 }
 
 impl ExternalProgress {
-    /// Parses another broker's response to request code 60. Returns `None` if it is not a checkpoint.
+    /// Parses another broker's response to GET_TIMER_CHECK_POINT. Returns `None` if it is not a checkpoint.
     #[must_use]
     pub fn decode(body: &[u8]) -> Option<ExternalProgress> {
         let (java, mut extension) = TimerCheckpoint::decode(body)?;
@@ -136,6 +137,8 @@ pub(super) struct TimerCheckpointFile {
 }
 
 impl TimerCheckpointFile {
+    /// Loads the file. If it is missing, corrupt or was last written by Java, the progress is taken from Java's fields
+    /// and the timer log must be rebuilt.
     pub(super) fn load(shared: &Shared, disk: &dyn Disk) -> Result<TimerCheckpointFile, Error> {
         let path = path(shared);
         let bytes = if disk.exists(&path) { disk.read(&path).map_err(Error::io("read", &path))? } else { Vec::new() };
@@ -193,8 +196,8 @@ impl TimerCheckpointFile {
         }
     }
 
-    /// Encodes the response to request code 60 for a broker whose timer topic starts at `min_offset`. It carries only
-    /// external progress: mqcontainer brokers learn of all other deliveries by replicating the commit log.
+    /// Encodes the response to GET_TIMER_CHECK_POINT for a broker whose timer topic starts at `min_offset`. It carries
+    /// only external progress: mqcontainer brokers learn of all other deliveries by replicating the commit log.
     pub(super) fn encode_response(&self, min_offset: QueueOffset) -> Vec<u8> {
         let mut java = self.java;
         // A Java master cannot represent delivery gaps, the time ranges in which this slave has not delivered every

@@ -2,7 +2,7 @@
 //!
 //! `remoting::Client` lets any task make a call, and pays for that with a channel, a timer and several wakeups per
 //! request. The load generator must cost less than the server that it measures, so its tasks own their sockets: they
-//! queue requests into one buffer, write it at once, and decode all responses of a read in a row.
+//! queue requests into one buffer, write it at once, and decode all responses from one socket read together.
 //!
 //! Every queued request has exactly one outcome: its response, a timeout or the loss of the connection. The opaque is
 //! the request ID that a response repeats.
@@ -50,8 +50,8 @@ pub(super) struct Endpoint {
     pub(super) unregister: Command,
 }
 
-/// One client's connection to one broker. It reconnects when needed. `T` is the caller's data about a request, which it
-/// gets back with the outcome. All times are monotonic.
+/// One client's connection to one broker. It reconnects when needed. `T` is the caller's data about a request, which
+/// the caller gets back with the outcome. All times are monotonic.
 pub(super) struct Pipeline<T> {
     endpoint: Endpoint,
     clock: Arc<dyn Clock>,
@@ -174,6 +174,7 @@ impl<T> Pipeline<T> {
         std::iter::from_fn(|| self.take_outcome()).find_map(|(data, outcome)| Some((data?, outcome)))
     }
 
+    /// Like `next_outcome`, but also returns the outcome of the pipeline's own request, which has no data.
     fn take_outcome(&mut self) -> Option<(Option<T>, Result<Command, CallError>)> {
         loop {
             match frame::decode(&mut self.input) {
@@ -239,7 +240,7 @@ impl<T> Pipeline<T> {
     }
 
     /// Writes the queued requests and waits until there may be outcomes, a full pipeline has capacity again, or
-    /// `wait_max` has passed. Dropping the future loses nothing.
+    /// `wait_max` has passed. This method is cancellation safe.
     pub(super) async fn exchange(&mut self, wait_max: Option<Duration>) {
         if self.stream.is_none()
             && !self.output.is_empty()
@@ -266,7 +267,8 @@ impl<T> Pipeline<T> {
         .await;
     }
 
-    /// Writes what the socket accepts, and reads once. It is ready if it has read bytes or regained capacity.
+    /// Writes what the socket accepts, and reads once. Returns `Ready` if bytes were read, or if the output buffer was
+    /// full and has capacity again.
     fn poll_socket(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let was_full = !self.has_capacity();
         let Some(stream) = &mut self.stream else { return Poll::Pending };
@@ -343,7 +345,7 @@ mod tests {
 
     /// Returns a connected pipeline, the broker's end of its connection, and the broker's listener. The data of each
     /// request is a name.
-    async fn connected(request_timeout: Duration) -> (Pipeline<&'static str>, TcpStream, TcpListener) {
+    async fn connected_pipeline(request_timeout: Duration) -> (Pipeline<&'static str>, TcpStream, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string().into();
         let (heartbeat, unregister) = Default::default();
@@ -375,7 +377,7 @@ mod tests {
 
     #[tokio::test]
     async fn responses_are_matched_by_opaque_and_unknown_ones_are_ignored() {
-        let (mut pipeline, mut broker, _listener) = connected(NEVER).await;
+        let (mut pipeline, mut broker, _listener) = connected_pipeline(NEVER).await;
         queue(&mut pipeline, "first", 0);
         queue(&mut pipeline, "second", 0);
         for (opaque, code) in [(2, 20), (2, 21), (99, 0), (1, 10)] {
@@ -388,7 +390,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_from_the_broker_is_rejected() {
-        let (mut pipeline, mut broker, _listener) = connected(NEVER).await;
+        let (mut pipeline, mut broker, _listener) = connected_pipeline(NEVER).await;
+        // Only the second request expects a response.
         write_frame(&mut broker, 6, FLAG_ONEWAY, 40).await;
         write_frame(&mut broker, 7, 0, 307).await;
         let read_frame = async {
@@ -408,7 +411,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_invalid_frame_fails_the_pending_requests_and_the_next_request_reconnects() {
-        let (mut pipeline, mut broker, listener) = connected(NEVER).await;
+        let (mut pipeline, mut broker, listener) = connected_pipeline(NEVER).await;
         queue(&mut pipeline, "lost", 0);
         broker.write_all(b"HTTP/1.1 400").await.unwrap();
         assert_eq!(outcome(&mut pipeline).await, ("lost", Err(CallError::Closed(CloseReason::BadFrame))));
@@ -423,7 +426,7 @@ mod tests {
 
     #[tokio::test]
     async fn requests_keep_timing_out_at_a_broker_that_does_not_read() {
-        let (mut pipeline, _broker, _listener) = connected(Duration::from_millis(20)).await;
+        let (mut pipeline, _broker, _listener) = connected_pipeline(Duration::from_millis(20)).await;
         // Together, the requests exceed the socket buffers.
         for _ in 0..8 {
             assert!(pipeline.has_capacity());

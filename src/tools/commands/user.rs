@@ -161,8 +161,8 @@ fn may_have_set_password(error: &admin::Error) -> bool {
     match error {
         admin::Error::Unconfirmed { .. } => true,
         // A master responds with this code if it has applied the change, but too few replicas have confirmed it.
-        admin::Error::Rejected { request: sent, code: response::SYSTEM_ERROR, .. } => {
-            matches!(*sent, request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER)
+        admin::Error::Rejected { request: request_code, code: response::SYSTEM_ERROR, .. } => {
+            matches!(*request_code, request::AUTH_CREATE_USER | request::AUTH_UPDATE_USER)
         }
         _ => false,
     }
@@ -182,7 +182,7 @@ fn read_password(path: &Path) -> Result<Secret, Error> {
     } else if io::stdin().is_terminal() {
         return Err(invalid("the terminal would display it; use a pipe or a file"));
     } else {
-        // The limit leaves room for a line ending, and for the byte that shows that the input is too long.
+        // Read 3 extra bytes: 2 for a line ending, and 1 to detect input that is too long.
         let mut content = Vec::new();
         io::stdin().take(SECRET_BYTES_MAX as u64 + 3).read_to_end(&mut content).map(|_| content)
     };

@@ -74,24 +74,25 @@ pub(super) fn find_entry_after(files: &LogFiles, end: &ScanEnd) -> Result<Option
     while !reader.is_at_end() {
         while reader.remaining_in_file() >= HEADER_BYTES && reader.fill(HEADER_BYTES)? {
             let chunk = reader.bytes();
-            let (bytes, header_positions) = (&chunk[..], chunk.len() - HEADER_BYTES + 1);
+            // Every index at which a whole header fits into the chunk is a candidate.
+            let (bytes, candidate_count) = (&chunk[..], chunk.len() - HEADER_BYTES + 1);
             if bytes.iter().all(|byte| *byte == 0) {
-                reader.skip(header_positions);
+                reader.skip(candidate_count);
                 continue;
             }
-            let is_later_entry = |at: &usize| {
-                let bytes = &bytes[*at..];
+            let is_later_entry = |index: &usize| {
+                let bytes = &bytes[*index..];
                 // An entry starts with a small nonzero magic number in four big-endian bytes. Testing for that is cheap
                 // and rejects nearly all positions.
                 bytes[..3] == [0; 3] && bytes[3] != 0 && {
-                    let position = reader.position() + i64::try_from(*at).unwrap_or(0);
+                    let position = reader.position() + i64::try_from(*index).unwrap_or(0);
                     dledger_entry::looks_like_later_entry(bytes, position, end.last)
                 }
             };
-            if let Some(at) = (0..header_positions).find(is_later_entry) {
-                return Ok(Some(reader.position() + i64::try_from(at).unwrap_or(0)));
+            if let Some(index) = (0..candidate_count).find(is_later_entry) {
+                return Ok(Some(reader.position() + i64::try_from(index).unwrap_or(0)));
             }
-            reader.skip(header_positions);
+            reader.skip(candidate_count);
         }
         reader.next_file();
     }

@@ -13,7 +13,7 @@ use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset};
 use crate::protocol::record;
 use crate::store::Error;
 use crate::store::Options;
-use crate::store::Progress;
+use crate::store::Progress as RecoveryProgress;
 use crate::store::layout;
 use crate::store::{Event, Store};
 use crate::tools::progress::Progress as ProgressBar;
@@ -29,7 +29,7 @@ const BAR_INTERVAL: Duration = Duration::from_millis(100);
 /// The staging directory and the final path of the new store.
 pub(super) struct Target {
     disk: Arc<dyn Disk>,
-    to: PathBuf,
+    final_dir: PathBuf,
     staging_dir: PathBuf,
 }
 
@@ -57,7 +57,7 @@ impl Target {
                 return Err(ImportError::MountPoint(to.to_owned()));
             }
         }
-        Ok(Target { disk: Arc::clone(disk), to: to.to_owned(), staging_dir })
+        Ok(Target { disk: Arc::clone(disk), final_dir: to.to_owned(), staging_dir })
     }
 
     /// Returns the staging directory.
@@ -70,14 +70,14 @@ impl Target {
         self.staging_dir.join("commitlog")
     }
 
-    /// Creates the directories and checks that `needed` bytes are free.
-    pub(super) fn create_dirs(&self, needed: u64) -> Result<(), ImportError> {
+    /// Creates the directories and checks that `needed_bytes` are free.
+    pub(super) fn create_dirs(&self, needed_bytes: u64) -> Result<(), ImportError> {
         let commit_log = self.commit_log_dir();
         self.disk.create_dir(&commit_log).map_err(ImportError::io("create", &commit_log))?;
         let space = self.disk.space(&self.staging_dir).map_err(ImportError::io("inspect", &self.staging_dir))?;
-        if space.available < needed {
+        if space.available < needed_bytes {
             let path = self.staging_dir.parent().unwrap_or(&self.staging_dir).to_owned();
-            return Err(ImportError::InsufficientSpace { path, needed, available: space.available });
+            return Err(ImportError::InsufficientSpace { path, needed: needed_bytes, available: space.available });
         }
         Ok(())
     }
@@ -106,11 +106,11 @@ impl Target {
     ) -> Result<(u64, PhysicalOffset), ImportError> {
         // No step here depends on elapsed time, so a constant monotonic time is enough.
         let now = Now { wall: now, steady: Moment(0) };
-        let progress = Arc::new(Progress::default());
+        let progress = Arc::new(RecoveryProgress::default());
         let mut store = self.open_store(options, now, &progress, log)?;
-        let (found, end) = (progress.records(), store.written());
+        let (message_count, end) = (progress.records(), store.written());
         shut_down(&mut store, self.disk.as_ref(), now)?;
-        Ok((found, end))
+        Ok((message_count, end))
     }
 
     /// Opens the store on another thread, so that this thread can report progress.
@@ -118,10 +118,10 @@ impl Target {
         &self,
         options: Options,
         now: Now,
-        progress: &Arc<Progress>,
+        progress: &Arc<RecoveryProgress>,
         log: &mut dyn FnMut(&str),
     ) -> Result<Store, ImportError> {
-        let (sender, opened) = crossbeam_channel::bounded(1);
+        let (sender, receiver) = crossbeam_channel::bounded(1);
         let (disk, job_progress) = (Arc::clone(&self.disk), Arc::clone(progress));
         let job = move || drop(sender.send(Store::open(options, disk, now, &job_progress)));
         // One thread runs this single job. If the pool rejects the job, it runs on the calling thread instead.
@@ -131,7 +131,7 @@ impl Target {
         }
         let bar = ProgressBar::bytes("consume queues and index", 0);
         loop {
-            match opened.recv_timeout(if bar.is_enabled() { BAR_INTERVAL } else { PROGRESS_INTERVAL }) {
+            match receiver.recv_timeout(if bar.is_enabled() { BAR_INTERVAL } else { PROGRESS_INTERVAL }) {
                 Ok(store) => return Ok(store?),
                 Err(crossbeam_channel::RecvTimeoutError::Timeout) if bar.is_enabled() => {
                     let (done, total) = progress.bytes();
@@ -153,8 +153,8 @@ impl Target {
     /// Renames the staging directory to its final name and makes the rename durable.
     pub(super) fn finish(&self) -> Result<(), ImportError> {
         self.disk.sync_dir(&self.staging_dir).map_err(ImportError::io("sync", &self.staging_dir))?;
-        self.disk.rename(&self.staging_dir, &self.to).map_err(ImportError::io("rename to", &self.to))?;
-        let parent = self.to.parent().unwrap_or(&self.to);
+        self.disk.rename(&self.staging_dir, &self.final_dir).map_err(ImportError::io("rename to", &self.final_dir))?;
+        let parent = self.final_dir.parent().unwrap_or(&self.final_dir);
         self.disk.sync_dir(parent).map_err(ImportError::io("sync", parent))
     }
 }
@@ -188,22 +188,22 @@ pub(super) struct CommitLogWriter {
     file: Option<Arc<dyn File>>,
     buffer: BytesMut,
     /// The log offset at which the buffer will be written.
-    at: PhysicalOffset,
+    buffer_start: PhysicalOffset,
 }
 
 impl CommitLogWriter {
     /// Creates a writer at `start`, which must be the start of a file.
     pub(super) fn new(disk: &Arc<dyn Disk>, dir: &Path, start: PhysicalOffset, segment_bytes: i64) -> CommitLogWriter {
         let (disk, dir) = (Arc::clone(disk), dir.to_owned());
-        CommitLogWriter { disk, dir, segment_bytes, file: None, buffer: BytesMut::new(), at: start }
+        CommitLogWriter { disk, dir, segment_bytes, file: None, buffer: BytesMut::new(), buffer_start: start }
     }
 
     fn path(&self) -> PathBuf {
-        self.dir.join(layout::offset_name(self.at.0 - self.file_offset()))
+        self.dir.join(layout::offset_name(self.buffer_start.0 - self.file_offset()))
     }
 
     fn file_offset(&self) -> i64 {
-        self.at.0.rem_euclid(self.segment_bytes)
+        self.buffer_start.0.rem_euclid(self.segment_bytes)
     }
 
     /// Returns the buffer to append records to, after writing it out if it is full. The caller must not append beyond
@@ -226,7 +226,7 @@ impl CommitLogWriter {
         };
         file.write_all_at(self.file_offset().unsigned_abs(), &self.buffer).map_err(Error::io("write", &path))?;
         self.file = Some(file);
-        self.at = self.at + i64::try_from(self.buffer.len()).unwrap_or(0);
+        self.buffer_start = self.buffer_start + i64::try_from(self.buffer.len()).unwrap_or(0);
         self.buffer.clear();
         Ok(())
     }
@@ -236,13 +236,13 @@ impl CommitLogWriter {
     pub(super) fn end_file(&mut self) -> Result<(), Error> {
         self.write()?;
         let (path, remaining) = (self.path(), self.segment_bytes - self.file_offset());
-        let end = self.at + remaining;
+        let end = self.buffer_start + remaining;
         self.buffer.extend_from_slice(&record::blank(i32::try_from(remaining).unwrap_or(i32::MAX)));
         self.write()?;
         if let Some(file) = self.file.take() {
             file.sync().map_err(Error::io("sync", &path))?;
         }
-        self.at = end;
+        self.buffer_start = end;
         Ok(())
     }
 

@@ -23,8 +23,8 @@ impl Selection {
         Scope { cluster: self.cluster.clone(), brokers: Vec::new() }
     }
 
-    /// Returns the broker of `-b`, or else the masters of the cluster. It warns about each broker name without a
-    /// master.
+    /// Returns the broker of `-b`, or else the masters of the cluster. Warns about each broker name without a master,
+    /// and fails if there is no master at all.
     pub async fn masters(&self, admin: &AdminClient, out: &mut Output) -> Result<Vec<Broker>, Error> {
         if let Some(address) = &self.address {
             return Ok(vec![Broker::from_address(address)]);

@@ -82,6 +82,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     out.line(describe(&config))
 }
 
+/// Formats the group like Java's `SubscriptionGroupConfig.toString`.
 fn describe(config: &SubscriptionGroupConfig) -> String {
     let fields = [
         format!("groupName={}", config.group_name),

@@ -76,7 +76,7 @@ pub enum Fetched {
 pub(super) enum Outcome {
     /// There is no new table for the slave to apply. The next request follows when it is due.
     Continue,
-    /// A complete table has arrived, which differs or may differ from the previous one.
+    /// A complete table has arrived and may differ from the one that was fetched before.
     Fetched(Fetched),
     /// The fetch failed.
     Failed {
@@ -249,23 +249,23 @@ impl TableProgress {
         match table {
             Table::Topics => {
                 let page: TopicConfigAndMapping = parse(&body)?;
-                let total = AllTopicConfigResponse::decode(&response.ext).map_err(|error| error.to_string())?;
+                let header = AllTopicConfigResponse::decode(&response.ext).map_err(|error| error.to_string())?;
                 let version = page.data_version;
                 self.restart_if_changed(table, version)?;
                 self.pages.topics.data_version = version;
                 self.pages.topics.topic_config_table.extend(page.topic_config_table);
-                self.check_complete(table, total.total_topic_num, TOPICS_MAX)
+                self.check_complete(table, header.total_topic_num, TOPICS_MAX)
             }
             Table::Groups => {
                 let page: SubscriptionGroupTable = parse(&body)?;
-                let total = AllGroupConfigResponse::decode(&response.ext).map_err(|error| error.to_string())?;
+                let header = AllGroupConfigResponse::decode(&response.ext).map_err(|error| error.to_string())?;
                 let version = page.data_version;
                 self.restart_if_changed(table, version)?;
                 let groups = &mut self.pages.groups;
                 groups.data_version = version;
                 groups.subscription_group_table.extend(page.subscription_group_table);
                 groups.forbidden_table.extend(page.forbidden_table);
-                self.check_complete(table, total.total_group_num, GROUPS_MAX)
+                self.check_complete(table, header.total_group_num, GROUPS_MAX)
             }
             Table::ConsumerOffsets => {
                 let offsets = ConsumerOffsets::from_json(&body).map_err(|error| error.to_string())?;
@@ -313,8 +313,9 @@ impl TableProgress {
     }
 }
 
-/// Builds the request for the next page of a table. The first request asks for one entry only, to probe the version. As
-/// in the Java client, each later request carries the version of the first page.
+/// Builds the request for the next page of a table. The first request asks for one entry only, which is enough to learn
+/// whether the table's version has changed. As in the Java client, each later request carries the version of the first
+/// page.
 fn build_request(table: Table, pages: &Pages) -> Command {
     let code = match table {
         Table::Topics => request::GET_ALL_TOPIC_CONFIG,

@@ -93,7 +93,7 @@ impl TableWatch {
             self.due = now + if is_unsupported { UNSUPPORTED_RETRY_DELAY } else { FAILURE_RETRY_DELAY };
             return Vec::new();
         };
-        let before = if reported.life == self.incarnation && self.is_active { Some(self.reported) } else { None };
+        let previous_revisions = if reported.life == self.incarnation && self.is_active { Some(self.reported) } else { None };
         (self.is_active, self.incarnation, self.due) = (true, reported.life, now);
         self.reported = TableRevisions {
             topics: reported.topics,
@@ -101,7 +101,7 @@ impl TableWatch {
             consumer_offsets: reported.consumer_offsets,
             delay_offsets: reported.delay_offsets,
         };
-        let revisions = |revisions: TableRevisions| {
+        let by_table = |revisions: TableRevisions| {
             [
                 (Table::Topics, revisions.topics),
                 (Table::Groups, revisions.groups),
@@ -109,11 +109,11 @@ impl TableWatch {
                 (Table::DelayOffsets, revisions.delay_offsets),
             ]
         };
-        let Some(before) = before else {
+        let Some(previous_revisions) = previous_revisions else {
             self.fetched = TableRevisions { topics: -1, groups: -1, ..TableRevisions::default() };
             return Table::ALL.into();
         };
-        let changed = revisions(self.reported).into_iter().zip(revisions(before)).filter(|(new, old)| new != old);
+        let changed = by_table(self.reported).into_iter().zip(by_table(previous_revisions)).filter(|(new, old)| new != old);
         changed.map(|((table, _), _)| table).collect()
     }
 

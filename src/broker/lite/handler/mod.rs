@@ -1,5 +1,4 @@
-//! Connects lite topics to the broker: requests, newly dispatched messages and the work of each turn (one batch of
-//! events processed by the broker's actor).
+//! Connects lite topics to the broker: requests, newly dispatched messages and the work of each turn.
 //!
 //! The *journal* is an internal topic that records deletions of lite topics and *evictions*, in which a client loses a
 //! lite topic to another client (`journal.rs`). A *lease* is a delivered batch of messages that is not fully
@@ -73,7 +72,7 @@ pub(in crate::broker) fn is_lite_request(command: &Command) -> bool {
 /// Handles a request that `is_lite_request` has accepted.
 pub(in crate::broker) fn request(
     core: &mut Core,
-    to: RequestId,
+    request_id: RequestId,
     connection: ConnectionId,
     command: &Command,
     actions: &mut Vec<Action>,
@@ -81,23 +80,24 @@ pub(in crate::broker) fn request(
     let (lite, context) = &mut lite_and_context(core, actions);
     match command.code {
         request::GET_BROKER_LITE_INFO..=request::TRIGGER_LITE_DISPATCH => {
-            lite.handle_admin_query(context, to, command).map(respond_or_defer)
+            lite.handle_admin_query(context, request_id, command).map(respond_or_defer)
         }
         _ if !lite.is_serving => Err(not_serving_error(context.turn)),
         request::POP_LITE_MESSAGE => {
             let header = PopLiteRequest::decode(&command.ext)?;
             let invisible_time = LeaseTime::decode(&command.ext)?.lease_time.unwrap_or(header.invisible_time);
-            let (consumer, poll) = check_poll(context, to, connection, &PopLiteRequest { invisible_time, ..header })?;
+            let (consumer, poll) = validated_poll(context, request_id, connection, &PopLiteRequest { invisible_time, ..header })?;
             lite.register_poll(context, consumer, poll);
             Ok(Outcome::Deferred)
         }
-        request::ACK_MESSAGE => lite.acknowledge(context, to, &AckRequest::decode(&command.ext)?).map(respond_or_defer),
+        request::ACK_MESSAGE => lite.acknowledge(context, request_id, &AckRequest::decode(&command.ext)?).map(respond_or_defer),
         request::CHANGE_MESSAGE_INVISIBLETIME => Ok(lite.change_invisible_time(context, command)?.into()),
+        // LITE_SUBSCRIPTION_CTL.
         _ => {
             let changes = body::decode_body::<LiteSubscriptions>(command)?.subscription_set;
             lite.subscribe(
                 context,
-                SubscriptionRequest { request_id: to, connection, changes, start_offsets: Vec::new() },
+                SubscriptionRequest { request_id, connection, changes, start_offsets: Vec::new() },
             );
             Ok(Outcome::Deferred)
         }
@@ -105,9 +105,9 @@ pub(in crate::broker) fn request(
 }
 
 /// Validates a POP_LITE_MESSAGE request, and converts it into the consumer and its long poll.
-fn check_poll(
+fn validated_poll(
     context: &LiteContext<'_>,
-    to: RequestId,
+    request_id: RequestId,
     connection: ConnectionId,
     header: &PopLiteRequest<'_>,
 ) -> Result<(LiteConsumer, LitePoll), Error> {
@@ -130,7 +130,7 @@ fn check_poll(
         });
     }
     let poll = LitePoll {
-        request_id: to,
+        request_id,
         connection,
         topic: Arc::clone(topic),
         messages_max,
@@ -157,13 +157,13 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     if !core.ha.performs_master_duties(&core.turn) {
         return;
     }
-    // No group can have consumed a new message, so a consumer offset beyond it is stale: the queue has expired or the
-    // commit log was truncated. Move such offsets back to the message. However, groups may already have consumed a
-    // message that an earlier master wrote and that this broker dispatches only now. For such a message, only offsets
-    // beyond the end of the queue are stale.
+    // A consumer offset becomes stale when its queue expires or the commit log is truncated. Move such offsets back to
+    // this message. Normally no group can have consumed the message yet, so every offset beyond it is stale. But if an
+    // earlier master wrote the message, groups may have consumed it there, and only offsets beyond the end of the queue
+    // are stale.
     let epoch = core.ha.log.epoch_log.epochs().newest();
     let is_from_earlier_master = epoch.is_some_and(|epoch| arrival.physical < epoch.start);
-    let max_valid = if is_from_earlier_master {
+    let max_valid_offset = if is_from_earlier_master {
         core.turn.view.next_queue_offset(&arrival.topic, LMQ_QUEUE_ID)
     } else {
         arrival.queue_offset
@@ -171,8 +171,8 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     // Offsets are sorted by (queue name, group) pair, so the empty group name precedes all pairs of this queue.
     let first = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
     let pairs = core.consumption.offsets.iter_after(Some(&first)).take_while(|(pair, ..)| pair.topic == arrival.topic);
-    let ahead = pairs.filter(|(_, offsets, _)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid));
-    for pair in ahead.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
+    let stale_pairs = pairs.filter(|(_, offsets, _)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid_offset));
+    for pair in stale_pairs.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
         core.consumption.offsets.commit(
             core.turn.time.wall,
             &pair.topic,
@@ -196,13 +196,13 @@ pub(in crate::broker) fn on_read_result(
         ReadOutcome::Popped(popped) => lite.on_pop_result(context, popped),
         // An ack is inherited if its receipt handle was issued before a restart or failover.
         ReadOutcome::InheritedAck(ack, is_same_message) => lite.acknowledge_inherited(context, ack, is_same_message),
-        ReadOutcome::Response(to, response) => context.effects.push(LiteEffect::Reply { to, response: *response }),
+        ReadOutcome::Response(request_id, response) => context.effects.push(LiteEffect::Reply { to: request_id, response: *response }),
         ReadOutcome::Subscription(request) if lite.is_serving => lite.subscribe(context, request),
-        ReadOutcome::Subscription(SubscriptionRequest { request_id: to, .. }) => {
-            context.effects.push(LiteEffect::Reply { to, response: not_serving_error(context.turn).to_response() });
+        ReadOutcome::Subscription(SubscriptionRequest { request_id, .. }) => {
+            context.effects.push(LiteEffect::Reply { to: request_id, response: not_serving_error(context.turn).to_response() });
         }
         ReadOutcome::Reset(search, result) => {
-            let to = search.request_id;
+            let request_id = search.request_id;
             let reset_result = match result {
                 Ok(result) if lite.is_serving => lite.reset(context, search, result),
                 Ok(_) => Err(not_serving_error(context.turn)),
@@ -210,7 +210,7 @@ pub(in crate::broker) fn on_read_result(
             };
             context
                 .effects
-                .extend(reset_result.err().map(|error| LiteEffect::Reply { to, response: error.to_response() }));
+                .extend(reset_result.err().map(|error| LiteEffect::Reply { to: request_id, response: error.to_response() }));
         }
         // Ignore the result if the broker has started or stopped serving consumers since the read began.
         ReadOutcome::Expired(generation, _)
@@ -234,7 +234,8 @@ pub(in crate::broker) fn on_journal_appended(turn: &Turn, result: Result<Appende
     }
 }
 
-/// Runs the journal replay, deferred subscriptions and expiry sweep if they are due, and serves suspended polls.
+/// Continues the journal replay and serves suspended polls. Once the journal is replayed, also handles the subscription
+/// requests that waited for it, and starts the periodic sweep for expired lite topics if it is due.
 pub(in crate::broker) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
     let (lite, context) = &mut lite_and_context(core, actions);
     if !lite.is_serving {
@@ -250,8 +251,8 @@ pub(in crate::broker) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
     lite.serve_polls(context);
 }
 
-/// Releases the waiting requests of a closed connection. At shutdown, `connection` is `None`, which releases the
-/// requests of all connections.
+/// Responds to the waiting requests of a closed connection. At shutdown, `connection` is `None`, which selects all
+/// connections.
 pub(in crate::broker) fn on_connection_closed(
     core: &mut Core,
     connection: Option<ConnectionId>,

@@ -46,7 +46,7 @@ pub mod name {
     pub const BROKER_PUT_NUMS: &str = "BROKER_PUT_NUMS";
     /// Messages delivered by the whole broker. The key is the cluster name.
     pub const BROKER_GET_NUMS: &str = "BROKER_GET_NUMS";
-    /// Checkpoints of pops per `topic@group`.
+    /// POP checkpoints per `topic@group`.
     pub const GROUP_CK_NUMS: &str = "GROUP_CK_NUMS";
     /// Messages acknowledged per `topic@group`.
     pub const GROUP_ACK_NUMS: &str = "GROUP_ACK_NUMS";
@@ -131,7 +131,7 @@ pub struct Stats {
     groups: BTreeMap<TopicGroup, GroupStats>,
     /// The keys of `groups` as (group, topic), so that deleting a group visits only its own pairs.
     pairs_by_group: BTreeSet<(Arc<str>, Arc<str>)>,
-    /// The round of sampling that is in progress, if any.
+    /// The pass that samples the windowed counters of all keys, if one is in progress. It may take several turns.
     sampling: Option<SamplingRound>,
     /// The topics that have their own series.
     topic_slots: BTreeSet<Arc<str>>,
@@ -296,7 +296,7 @@ impl Stats {
     fn add_group_totals(&mut self, topic: &Arc<str>, group: &Arc<str>, delta: &GroupTotals) -> &mut GroupStats {
         let key = TopicGroup { topic: series_name(topic), group: series_name(group) };
         let counts = self.groups.entry(key).or_insert_with_key(|pair| {
-            self.pairs_by_group.insert(group_first(pair));
+            self.pairs_by_group.insert(group_topic_key(pair));
             new_pair_stats(&mut self.pair_slots_used)
         });
         counts.totals.add(delta);
@@ -306,8 +306,8 @@ impl Stats {
         counts
     }
 
-    /// Creates the series of a topic that is likely in use, if a slot is free, so that its first messages show as an
-    /// increase from 0.
+    /// Creates a topic's series before its first message, so that Prometheus sees that message as an increase from 0.
+    /// Does so only if a slot is free and `is_likely_used` returns true.
     pub fn preregister_topic(&mut self, topic: &Arc<str>, is_likely_used: impl FnOnce() -> bool) {
         if self.topic_slots.len() < TOPIC_SERIES_MAX && !self.topics.contains_key(topic) && is_likely_used() {
             self.topic_names.insert(Arc::clone(topic));
@@ -318,7 +318,7 @@ impl Stats {
     /// Like `preregister_topic`, for a topic and a group that consumes it.
     pub fn preregister_pair(&mut self, pair: &TopicGroup, is_likely_used: impl FnOnce() -> bool) {
         if self.pair_slots_used < PAIR_SERIES_MAX && !self.groups.contains_key(pair) && is_likely_used() {
-            self.pairs_by_group.insert(group_first(pair));
+            self.pairs_by_group.insert(group_topic_key(pair));
             self.groups.insert(pair.clone(), new_pair_stats(&mut self.pair_slots_used));
         }
     }
@@ -417,7 +417,7 @@ impl Stats {
 
     /// Removes a pair's counts, and frees its series slot for a new key.
     fn remove_pair_key(&mut self, pair: &TopicGroup) {
-        self.pairs_by_group.remove(&group_first(pair));
+        self.pairs_by_group.remove(&group_topic_key(pair));
         self.pair_slots_used -= usize::from(self.groups.remove(pair).is_some_and(|stats| stats.has_own_series));
     }
 
@@ -436,9 +436,9 @@ impl Stats {
         RATE_WINDOWS_MILLIS.map(|window| {
             let start =
                 self.recent_totals.iter().rfind(|(at, _)| now.since(*at) >= window).or(self.recent_totals.front());
-            let Some((at, then)) = start else { return 0.0 };
+            let Some((at, start_totals)) = start else { return 0.0 };
             let millis = now.since(*at);
-            if millis <= 0 { 0.0 } else { (current - counter(then)) as f64 * 1000.0 / millis as f64 }
+            if millis <= 0 { 0.0 } else { (current - counter(start_totals)) as f64 * 1000.0 / millis as f64 }
         })
     }
 
@@ -551,7 +551,7 @@ fn series_name(name: &Arc<str>) -> Arc<str> {
     if is_lmq(name) { LMQ_PREFIX.into() } else { Arc::clone(name) }
 }
 
-fn group_first(pair: &TopicGroup) -> (Arc<str>, Arc<str>) {
+fn group_topic_key(pair: &TopicGroup) -> (Arc<str>, Arc<str>) {
     (Arc::clone(&pair.group), Arc::clone(&pair.topic))
 }
 
@@ -591,8 +591,8 @@ mod tests {
             run_maintenance(&mut stats, 10_000_000 + sample * 10_000, 1);
         }
         let read = stats.find(name::TOPIC_PUT_NUMS, "t").unwrap().read();
-        let expect = BrokerStatsItem { sum: 60, tps: 1.0, avgpt: 10.0 };
-        assert_eq!(read.stats_minute, expect);
+        let expected = BrokerStatsItem { sum: 60, tps: 1.0, avgpt: 10.0 };
+        assert_eq!(read.stats_minute, expected);
         assert_eq!(read.stats_day, BrokerStatsItem { sum: 50, tps: 50.0 / 3600.0, avgpt: 50.0 });
         assert!(stats.find(name::TOPIC_PUT_NUMS, "u").is_none());
     }
@@ -691,6 +691,6 @@ mod tests {
         assert_eq!((stats.groups.len(), stats.pair_slots_used), (4, 4));
         stats.remove_topic("u");
         assert_eq!(stats.groups.keys().cloned().collect::<Vec<_>>(), [pair("t", "f"), pair("t", "g2")]);
-        assert_eq!(stats.pairs_by_group, stats.groups.keys().map(group_first).collect::<BTreeSet<_>>());
+        assert_eq!(stats.pairs_by_group, stats.groups.keys().map(group_topic_key).collect::<BTreeSet<_>>());
     }
 }

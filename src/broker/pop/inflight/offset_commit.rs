@@ -1,9 +1,9 @@
 //! Commit rounds, which turn the cursors of POP groups into committed consumer offsets. A *cursor* holds a group's next
 //! offset to pop in one queue, and its *leases*, one per in-flight message.
 //!
-//! The offset table is saved and replicated independently, possibly ahead of the commit log. If a committed offset
-//! moved past an in-flight message and a crash then lost that message's checkpoint, the message would never be
-//! redelivered. Offsets are therefore committed in rounds:
+//! The consumer offset table is saved and replicated independently of the commit log, so it can be ahead of the log. If
+//! a committed offset moved past an in-flight message and a crash then lost that message's checkpoint, the message
+//! would never be redelivered. Offsets are therefore committed in rounds:
 //!
 //! 1. Note the offsets of the cursors that moved.
 //! 2. Append their checkpoints and acks to the commit log.
@@ -26,18 +26,18 @@ pub struct CommitRound {
     pub replay_starts: Vec<RevivePosition>,
     /// The end of the commit log including the round's records. It is known once they are appended.
     end: Option<PhysicalOffset>,
-    /// The value of `OffsetCommits::oldest_copied` when the round began.
-    oldest_copied: Option<PhysicalOffset>,
+    /// The value of `OffsetCommits::oldest_copied_offset` when the round began.
+    oldest_copied_offset: Option<PhysicalOffset>,
 }
 
 /// The commit rounds of a broker. At most one round is in progress.
 #[derive(Debug, Default)]
 pub struct OffsetCommits {
     /// The queues whose cursors have moved since the last round began.
-    moved: BTreeSet<GroupQueue>,
+    moved_queues: BTreeSet<GroupQueue>,
     /// The commit log offset of the oldest message that was copied (to a retry topic, for example) since the last round
     /// began.
-    oldest_copied: Option<PhysicalOffset>,
+    oldest_copied_offset: Option<PhysicalOffset>,
     round: Option<CommitRound>,
     rounds_started: u64,
     rounds_finished: u64,
@@ -55,17 +55,17 @@ impl OffsetCommits {
     ) {
         let can_commit_now = !cursor.relies_on_log() && self.rounds_finished >= cursor.durable_in_round;
         let is_committed = can_commit_now && commit(now, queue, cursor.committable_offset(), cursor, offsets);
-        if !is_committed && !self.moved.contains(queue) {
-            self.moved.insert(queue.clone());
+        if !is_committed && !self.moved_queues.contains(queue) {
+            self.moved_queues.insert(queue.clone());
         }
     }
 
-    /// Until the next round has finished, defers the cursor's offset commits and keeps retention from deleting the
-    /// commit log at or after `message_offset`. This is needed, for example, after the message at that offset was
-    /// copied to a retry topic: the original is needed until the copy is durable.
+    /// Keeps the message at `message_offset` available until the next round has finished: the cursor's offset is not
+    /// committed before then, and retention keeps the commit log from that message on. For example, a message that was
+    /// copied to a retry topic is needed until the copy is durable.
     pub fn retain_until_next_round(&mut self, cursor: &mut Cursor, message_offset: PhysicalOffset) {
         cursor.durable_in_round = self.rounds_started + 1;
-        self.oldest_copied = Some(self.oldest_copied.map_or(message_offset, |from| from.min(message_offset)));
+        self.oldest_copied_offset = Some(self.oldest_copied_offset.map_or(message_offset, |from| from.min(message_offset)));
     }
 
     /// Drops the offset noted for a queue, because something other than POP, such as a reset, changed the group's
@@ -80,13 +80,13 @@ impl OffsetCommits {
     /// from there on.
     #[must_use]
     pub fn retention_pin(&self) -> Option<PhysicalOffset> {
-        self.oldest_copied.into_iter().chain(self.round.as_ref().and_then(|round| round.oldest_copied)).min()
+        self.oldest_copied_offset.into_iter().chain(self.round.as_ref().and_then(|round| round.oldest_copied_offset)).min()
     }
 
     /// Returns the number of offsets that wait for this round or the next.
     #[must_use]
     pub fn pending_count(&self) -> usize {
-        self.moved.len() + self.round.as_ref().map_or(0, |round| round.offsets.len())
+        self.moved_queues.len() + self.round.as_ref().map_or(0, |round| round.offsets.len())
     }
 
     /// Returns whether a round is waiting for the commit log to become durable.
@@ -98,19 +98,20 @@ impl OffsetCommits {
     /// Returns whether there are changes for another round to commit.
     #[must_use]
     pub fn has_changes(&self) -> bool {
-        !self.moved.is_empty() || self.oldest_copied.is_some()
+        !self.moved_queues.is_empty() || self.oldest_copied_offset.is_some()
     }
 
-    /// Starts a round with the current offsets of the cursors that moved, absorbing any round in progress. The caller
-    /// must append the matching records before the next [`OffsetCommits::finish_if_durable`].
+    /// Starts a round with the current offsets of the cursors that moved, plus the offsets of any round in progress,
+    /// which it replaces. The caller must append the checkpoints and acks of these cursors before the next
+    /// [`OffsetCommits::finish_if_durable`].
     pub fn begin(&mut self, leases: &LeaseTable, replay_starts: Vec<RevivePosition>) {
-        let oldest_copied = self.retention_pin();
+        let oldest_copied_offset = self.retention_pin();
         let mut offsets = self.round.take().map(|round| round.offsets).unwrap_or_default();
-        let moved = std::mem::take(&mut self.moved).into_iter();
+        let moved_queues = std::mem::take(&mut self.moved_queues).into_iter();
         offsets
-            .extend(moved.filter_map(|queue| leases.cursor(&queue).map(|cursor| (queue, cursor.committable_offset()))));
-        self.round = Some(CommitRound { offsets, replay_starts, end: None, oldest_copied });
-        self.oldest_copied = None;
+            .extend(moved_queues.filter_map(|queue| leases.cursor(&queue).map(|cursor| (queue, cursor.committable_offset()))));
+        self.round = Some(CommitRound { offsets, replay_starts, end: None, oldest_copied_offset });
+        self.oldest_copied_offset = None;
         self.rounds_started += 1;
     }
 

@@ -165,7 +165,7 @@ fn restart_keeping_offsets_if(broker: &mut TestBroker, keeps_offsets: bool) {
     broker.advance_millis(1);
 }
 
-/// Restarts the broker like `restart_keeping_offsets_if`, but does not let it process its first batch of events (turn).
+/// Restarts the broker like `restart_keeping_offsets_if`, but does not let it run its first turn.
 fn restart_paused_keeping_offsets_if(broker: &mut TestBroker, keeps_offsets: bool) {
     let core = &broker.machine.core;
     let loaded = LoadedMetadata {
@@ -174,5 +174,7 @@ fn restart_paused_keeping_offsets_if(broker: &mut TestBroker, keeps_offsets: boo
         consumer_offsets: keeps_offsets.then(|| core.consumption.offsets.to_json()),
         ..LoadedMetadata::default()
     };
-    broker.machine.core = Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, broker.now, 8).unwrap();
+    let seed = 8;
+    broker.machine.core =
+        Core::new(core.turn.config.clone(), core.turn.view.clone(), &loaded, broker.now, seed).unwrap();
 }

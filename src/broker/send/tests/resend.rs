@@ -3,7 +3,7 @@
 
 use crate::broker::testing::messages::{advance_seconds, bodies, broker_with_topic, messages, property, send};
 use crate::broker::testing::{TestBroker, send_fields};
-use crate::broker::transactions::tests::{COMMIT, end, prepare};
+use crate::broker::transactions::tests::{COMMIT, end as end_transaction, prepare as send_half_message};
 use crate::protocol::codes::request;
 use crate::protocol::properties::{self, key};
 use crate::protocol::topic_name::TRANSACTION_HALF;
@@ -70,8 +70,8 @@ fn a_committed_message_is_forwarded_as_an_ordinary_one() {
     // become visible in topic `u`).
     for (from, group, expected) in [("t", "relay", "again"), ("t", "p", ""), (TRANSACTION_HALF, "relay", "")] {
         let mut broker = broker_with_topic("");
-        let half = prepare(&mut broker, "a", &[]);
-        assert_eq!(end(&mut broker, &half, COMMIT), 0);
+        let half = send_half_message(&mut broker, "a", &[]);
+        assert_eq!(end_transaction(&mut broker, &half, COMMIT), 0);
         forward(&mut broker, from, group, &[]);
         assert_eq!(bodies(&broker, "u"), expected, "from {from} by {group}");
     }

@@ -1,5 +1,5 @@
 //! `/api/v1/config`: the configuration in force. `effective()` returns every key of a component with its current value,
-//! except secrets. The same functions serve GET_BROKER_CONFIG and the corresponding NameServer and Controller requests.
+//! except secrets. GET_BROKER_CONFIG and the corresponding NameServer and Controller requests report the same values.
 
 use std::collections::BTreeMap;
 
