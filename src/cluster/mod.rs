@@ -11,9 +11,9 @@
 //! A broker's lifecycle task is the container's task that starts, supervises and stops that broker. To escape is to
 //! forward a message that an acting master may not store (Java: `EscapeBridge`).
 //!
-//! Invariants: an unresponsive NameServer or member delays no other. This module only relays information and makes no
-//! decisions for a broker. It does not depend on the container's configuration file, ports or restarts, or on what a
-//! broker does with the information.
+//! Invariants: an unresponsive NameServer or member does not delay communication with the others. This module only
+//! relays information and makes no decisions for a broker. It does not depend on the container's configuration file,
+//! ports or restarts, or on what a broker does with the information.
 
 pub(crate) mod dledger_transport;
 pub(crate) mod escape;

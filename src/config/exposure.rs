@@ -6,13 +6,13 @@ use std::net::IpAddr;
 use super::checked::{Broker, Config};
 use super::error::{SourceLocation, Warnings};
 
-const OPEN_CLIENT_PORT: &str = "not set although the port listens beyond loopback, so anyone who reaches it can read, \
+const OPEN_CLIENT_PORT_WARNING: &str = "not set although the port listens beyond loopback, so anyone who reaches it can read, \
     send and delete messages; run `mqcontainer secure`, or set bindAddress to 127.0.0.1";
 
-const OPEN_OTHER_PORT: &str = "not set although these ports listen beyond loopback, so anyone who reaches them can use \
+const OPEN_INFRASTRUCTURE_PORTS_WARNING: &str = "not set although these ports listen beyond loopback, so anyone who reaches them can use \
     them; run `mqcontainer secure`, or set bindAddress to 127.0.0.1";
 
-const OPEN_NAMESRV: &str = "not set although access control is on, so anyone who reaches the NameServer can register a \
+const OPEN_NAMESRV_WARNING: &str = "not set although access control is on, so anyone who reaches the NameServer can register a \
     false broker, collect the signed requests of clients and tools, and replay them with their rights; set it";
 
 impl Config {
@@ -22,27 +22,27 @@ impl Config {
             self.warn_if_broker_unprotected(broker, warnings);
         }
         if let Some(proxy) = self.proxy.as_ref().filter(|proxy| is_exposed(proxy.bind) && !proxy.access.is_enabled()) {
-            warnings.push(&proxy.values.location, "authenticationEnabled", OPEN_CLIENT_PORT);
+            warnings.push(&proxy.values.location, "authenticationEnabled", OPEN_CLIENT_PORT_WARNING);
         }
         let open_ports = self.open_infrastructure_ports();
         let has_access_control = self.brokers.iter().any(|broker| broker.access.is_enabled())
             || self.proxy.as_ref().is_some_and(|proxy| proxy.access.is_enabled());
         if has_access_control && let Some((_, location)) = open_ports.iter().find(|(name, _)| *name == "namesrv") {
-            warnings.push(location, "namesrv.require_credentials of [security]", OPEN_NAMESRV);
+            warnings.push(location, "namesrv.require_credentials of [security]", OPEN_NAMESRV_WARNING);
         }
         if let Some((_, location)) = open_ports.first() {
             let names: Vec<&str> = open_ports.iter().map(|(name, _)| *name).collect();
             warnings.push(
                 location,
                 &format!("require_credentials of [security] ({})", names.join(", ")),
-                OPEN_OTHER_PORT,
+                OPEN_INFRASTRUCTURE_PORTS_WARNING,
             );
         }
     }
 
     pub(super) fn warn_if_broker_unprotected(&self, broker: &Broker, warnings: &mut Warnings) {
         if is_exposed(self.container.bind) && !broker.access.is_enabled() {
-            warnings.push(&broker.values.location("brokerName"), "authenticationEnabled", OPEN_CLIENT_PORT);
+            warnings.push(&broker.values.location("brokerName"), "authenticationEnabled", OPEN_CLIENT_PORT_WARNING);
         }
     }
 
@@ -50,19 +50,21 @@ impl Config {
     /// the place in the configuration where its bind address is set.
     fn open_infrastructure_ports(&self) -> Vec<(&'static str, SourceLocation)> {
         let (container, security) = (&self.container, &self.security);
-        let container_address = |is_used: bool| is_used.then_some((container.bind, &container.values));
+        // A listener is a bind address paired with the `values` of its configuration table, which record where each key
+        // is set.
+        let container_listener_if = |is_used: bool| is_used.then_some((container.bind, &container.values));
         // `has_broker(true)` looks for a DLedger member, which has a Raft port, and `has_broker(false)` for any other
         // broker, which has an HA port.
         let has_broker = |is_dledger| self.brokers.iter().any(|broker| broker.dledger.is_some() == is_dledger);
-        let controller = self.controller.as_ref().map(|it| (it.bind, &it.values));
+        let controller = self.controller.as_ref().map(|settings| (settings.bind, &settings.values));
         let ports = [
-            ("namesrv", &security.namesrv, self.namesrv.as_ref().map(|it| (it.bind, &it.values))),
+            ("namesrv", &security.namesrv, self.namesrv.as_ref().map(|settings| (settings.bind, &settings.values))),
             ("controller", &security.controller, controller),
             // `container.ports` are the container's own admin ports.
-            ("admin", &security.admin, container_address(container.ports.are_enabled())),
-            ("ha", &security.ha, container_address(has_broker(false))),
-            ("raft", &security.raft, container_address(has_broker(true)).or(controller)),
-            ("http", &security.http, self.http.as_ref().map(|it| (it.listen.ip(), &it.values))),
+            ("admin", &security.admin, container_listener_if(container.ports.are_enabled())),
+            ("ha", &security.ha, container_listener_if(has_broker(false))),
+            ("raft", &security.raft, container_listener_if(has_broker(true)).or(controller)),
+            ("http", &security.http, self.http.as_ref().map(|settings| (settings.listen.ip(), &settings.values))),
         ];
         let open_ports = ports.into_iter().filter_map(|(name, access, listener)| {
             let (_, values) = listener.filter(|(ip, _)| is_exposed(*ip) && !access.is_required)?;

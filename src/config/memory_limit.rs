@@ -7,9 +7,9 @@ use super::values::{Value, Values};
 
 /// At or above this memory limit, the budgets keep their full defaults. The defaults add up to less than half of this
 /// limit, which leaves the rest to the page cache and to the brokers' tables.
-const FULL_BUDGETS_LIMIT: i64 = 4 << 30;
+const MEMORY_FOR_FULL_BUDGETS: i64 = 4 << 30;
 
-/// The smallest scaled budget. It holds two frames of the maximum size.
+/// The smallest scaled budget. It holds two remoting frames of the maximum size.
 const BUDGET_MIN: i64 = 32 << 20;
 
 /// The keys of `[container]` and `[proxy]` that budget memory for the whole process.
@@ -22,14 +22,14 @@ const BUDGET_KEYS: [&str; 5] = [
 ];
 
 /// Scales the budgets that are not set explicitly in proportion to the cgroup's memory limit, if that limit is below
-/// `FULL_BUDGETS_LIMIT`.
+/// `MEMORY_FOR_FULL_BUDGETS`.
 pub(super) fn scale_default_budgets(values: &mut Values, host_env: &HostEnv) {
-    let Some(limit) = memory_limit(host_env).filter(|limit| *limit < FULL_BUDGETS_LIMIT) else { return };
+    let Some(limit) = memory_limit(host_env).filter(|limit| *limit < MEMORY_FOR_FULL_BUDGETS) else { return };
     for key in BUDGET_KEYS {
         // An entry without a location in a configuration file holds the default value.
         let default = values.entries.get_mut(key).filter(|entry| entry.location.is_none());
         if let Some(Value::Int(bytes)) = default.map(|entry| &mut entry.value) {
-            *bytes = (bytes.saturating_mul(limit) / FULL_BUDGETS_LIMIT).max(BUDGET_MIN);
+            *bytes = (bytes.saturating_mul(limit) / MEMORY_FOR_FULL_BUDGETS).max(BUDGET_MIN);
         }
     }
 }

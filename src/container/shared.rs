@@ -29,7 +29,7 @@ pub(crate) struct Shared {
     pub(crate) embedded_namesrv_since: Option<Duration>,
     /// The masters in this process, so that local slaves can find them.
     pub(crate) masters: LocalMasters,
-    /// The TLS and credentials of replication links.
+    /// The TLS settings and credentials of replication links.
     pub(crate) link_security: LinkSecurity,
     /// Carries messages between the members of DLedger groups.
     pub(crate) dledger_transport: DledgerTransport,
@@ -51,7 +51,8 @@ const NAMESRV_WARMUP_MILLIS: u64 = 10_000;
 
 impl Shared {
     /// Returns whether the NameServers' view of other brokers can be trusted. It cannot be trusted while the only
-    /// NameServer is the embedded one and has just started.
+    /// NameServer is the embedded one and has just started, because brokers of other processes may not have registered
+    /// yet.
     pub(crate) fn is_namesrv_warm(&self) -> bool {
         let age = |started_at| self.env.clock.monotonic().saturating_sub(started_at);
         self.embedded_namesrv_since
@@ -63,8 +64,8 @@ impl Shared {
         self.client.with_credentials(self.security.credentials_for_brokers(&broker.access))
     }
 
-    /// Returns what `broker` needs to manage its ACL users. The broker publishes them in `table`, from which the guard
-    /// of its ports reads them.
+    /// Returns what `broker` needs to manage its ACL users. The broker publishes its users in `table`, and access
+    /// control on its ports reads them from there.
     pub(crate) fn access_context(&self, broker: &Broker, table: &SharedTable) -> AccessContext {
         AccessContext {
             table: table.clone(),

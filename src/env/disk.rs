@@ -66,7 +66,7 @@ pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Identifies a device. Files on the same device can share one physical sync.
+/// Identifies a device. The fsyncs of files on the same device can be combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeviceId(pub u64);
 
@@ -98,7 +98,7 @@ pub trait Disk: Send + Sync {
     /// Replaces a file atomically: writes and fsyncs a temporary file, renames it over the target and fsyncs the
     /// directory.
     ///
-    /// With `keep_previous`, the old content is kept under that name (Java's `.bak`).
+    /// If `keep_previous` is given, the old content is kept in that file (Java's `.bak`).
     fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()>;
 
     /// Replaces a file that holds secrets, like [`Disk::replace`]. The file and its temporary file have mode 0600 from
@@ -150,7 +150,7 @@ pub trait Disk: Send + Sync {
     /// Space of the file system that holds the path.
     fn space(&self, path: &Path) -> io::Result<DiskSpace>;
 
-    /// Inodes of the file system that holds the path; none if it has no fixed number of them, like Btrfs.
+    /// Inodes of the file system that holds the path, or `None` if it has no fixed number of inodes, like Btrfs.
     fn inodes(&self, _path: &Path) -> io::Result<Option<Inodes>> {
         Ok(None)
     }
@@ -205,8 +205,8 @@ pub trait Disk: Send + Sync {
 /// A mounted file system.
 pub trait Volume: Send + Sync {
     /// Writes back all data and directory entries of the file system (`syncfs`), which is cheaper than an fsync of each
-    /// of very many files. Some file systems leave the data in the device's cache until some file is fsynced. Reports
-    /// errors that occurred since the volume was opened (Linux 5.8 and later).
+    /// of very many files. On some file systems, the data then stays in the device's volatile cache until the next
+    /// fsync of any file. Reports errors that occurred since the volume was opened (Linux 5.8 and later).
     fn sync(&self) -> io::Result<()>;
 
     /// Returns whether `sync` can replace per-file fsyncs: it makes every file durable, costs no more than they do, and
@@ -228,7 +228,8 @@ pub trait File: Send + Sync {
     /// Writes all of the buffer.
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()>;
 
-    /// Hints that this range, which holds no data yet, will be written soon. May block.
+    /// Hints that this range, which holds no data yet, will be written soon, so that its pages can be allocated in the
+    /// page cache beforehand. May block.
     fn prefault(&self, _range: std::ops::Range<u64>) {}
 
     /// Makes all written bytes durable (`fdatasync`).

@@ -22,17 +22,18 @@ pub fn with_write_advice(error: impl ToString, dirs: &[&Path]) -> String {
     }
 }
 
+/// Returns advice on how to make `dir` writable, or `None` if no problem is found.
 fn advice(dir: &Path) -> Option<String> {
     let dir = std::path::absolute(dir).ok()?;
-    let existing = dir.ancestors().find(|ancestor| ancestor.exists())?;
-    let (path, cause) = first_unwritable(existing, if existing == dir { DEPTH_MAX } else { 0 })?;
-    let (path, quoted, user, group) = (path.display(), shell_word(&dir), geteuid().as_raw(), getegid().as_raw());
+    let nearest_existing = dir.ancestors().find(|ancestor| ancestor.exists())?;
+    let (path, cause) = first_unwritable(nearest_existing, if nearest_existing == dir { DEPTH_MAX } else { 0 })?;
+    let (path, quoted_dir, user, group) = (path.display(), shell_quote(&dir), geteuid().as_raw(), getegid().as_raw());
     if cause == Errno::ROFS {
         return Some(format!("{path} is on a read-only file system: mount a writable volume at {}", dir.display()));
     }
     // The advised command changes the owner of only the data directory, never of a parent such as /var/lib.
-    let create = if existing == dir { String::new() } else { format!("mkdir -p {quoted} && ") };
-    Some(format!("user {user} may not write to {path}: as root, run: {create}chown -R {user}:{group} {quoted}"))
+    let mkdir_prefix = if nearest_existing == dir { String::new() } else { format!("mkdir -p {quoted_dir} && ") };
+    Some(format!("user {user} may not write to {path}: as root, run: {mkdir_prefix}chown -R {user}:{group} {quoted_dir}"))
 }
 
 /// Checks `path` and the entries up to `depth` levels below it. Returns the first one that this process cannot write,
@@ -48,7 +49,7 @@ fn first_unwritable(path: &Path, depth: usize) -> Option<(PathBuf, Errno)> {
 }
 
 /// Quotes a path for a POSIX shell, if it needs quoting.
-fn shell_word(path: &Path) -> String {
+fn shell_quote(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
     if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }

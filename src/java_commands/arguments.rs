@@ -95,8 +95,8 @@ impl Arguments {
             } else if word == "-" || !word.starts_with('-') {
                 arguments.positional.push(word.clone());
             } else {
-                let (flag, attached) = find_flag(flags, word).ok_or_else(|| Error::Unknown(word.clone()))?;
-                let value = match (flag.value_name, attached) {
+                let (flag, attached_value) = find_flag(flags, word).ok_or_else(|| Error::Unknown(word.clone()))?;
+                let value = match (flag.value_name, attached_value) {
                     (None, _) => "",
                     (Some(_), Some(value)) => value,
                     (Some(_), None) => words
@@ -120,7 +120,7 @@ impl Arguments {
     }
 }
 
-/// Returns the option that `word` names, and the value within the word if there is one.
+/// Returns the option that `word` names, and its value if that is part of the same word, as in `-c=FILE` or `-cFILE`.
 fn find_flag<'w>(flags: &[Flag], word: &'w str) -> Option<(Flag, Option<&'w str>)> {
     let text = word.strip_prefix('-')?;
     let (is_long, text) = text.strip_prefix('-').map_or((false, text), |text| (true, text));
@@ -153,8 +153,8 @@ pub(super) fn help(command: &str, flags: &[Flag]) -> String {
     for flag in flags {
         let short = flag.short.map(|short| format!("-{short},")).unwrap_or_default();
         let value_name = flag.value_name.map(|name| format!(" <{name}>")).unwrap_or_default();
-        let wrote = writeln!(text, "  {short:<4} {:<28} {}", format!("--{}{value_name}", flag.long), flag.help);
-        debug_assert!(wrote.is_ok(), "writing into a String does not fail");
+        let write_result = writeln!(text, "  {short:<4} {:<28} {}", format!("--{}{value_name}", flag.long), flag.help);
+        debug_assert!(write_result.is_ok(), "writing into a String does not fail");
     }
     text
 }

@@ -15,13 +15,14 @@ const SUCCESS: &str = "boot success. serializeType=JSON";
 pub(super) struct BootLines {
     /// Each line with the broker, if any, that must be running before it is printed.
     pending: Vec<(Option<BrokerIdentity>, String)>,
-    /// The Proxy's line comes last and begins with the time.
+    /// Whether the Proxy's line still has to be printed. It is not in `pending`, because it comes last and begins with
+    /// the time at which it is printed.
     is_proxy_pending: bool,
 }
 
 impl BootLines {
     pub(super) fn new(server: JavaServer, config: &Config) -> BootLines {
-        let name_servers = match config.container.namesrv_addrs.as_slice() {
+        let namesrv_suffix = match config.container.namesrv_addrs.as_slice() {
             [] => String::new(),
             addresses => format!(" and name server is {}", addresses.join(";")),
         };
@@ -34,14 +35,14 @@ impl BootLines {
                 lines.push(format!("The ControllerManager {SUCCESS}"));
             }
             JavaServer::Controller => lines.push(format!("The Controller Server {SUCCESS}")),
-            JavaServer::Container => lines.push(format!("The broker container {SUCCESS}{name_servers}")),
+            JavaServer::Container => lines.push(format!("The broker container {SUCCESS}{namesrv_suffix}")),
             _ => {}
         }
         let broker_lines = config.brokers.iter().map(|broker| {
             let BrokerIdentity { name, id, .. } = &broker.identity;
             let line = match server {
                 JavaServer::Container => format!("Broker [{name}-{id}] {SUCCESS}"),
-                _ => format!("The broker[{name}, {}] {SUCCESS}{name_servers}", broker.client_endpoint()),
+                _ => format!("The broker[{name}, {}] {SUCCESS}{namesrv_suffix}", broker.client_endpoint()),
             };
             (Some(broker.identity.clone()), line)
         });
@@ -51,7 +52,7 @@ impl BootLines {
 
     /// Removes and returns the lines that are due, given the brokers that are running.
     pub(super) fn take_due(&mut self, running: &[&BrokerIdentity], now_millis: i64) -> String {
-        let due = self.pending.extract_if(.., |(broker, _)| broker.as_ref().is_none_or(|it| running.contains(&it)));
+        let due = self.pending.extract_if(.., |(broker, _)| broker.as_ref().is_none_or(|broker| running.contains(&broker)));
         let mut text: String = due.map(|(_, line)| line + "\n").collect();
         if self.pending.is_empty() && std::mem::take(&mut self.is_proxy_pending) {
             let now = DateTime::from_timestamp_millis(now_millis).unwrap_or_default();

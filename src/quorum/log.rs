@@ -1,5 +1,5 @@
-//! Metadata of a replicated log: its epochs, follower progress and Raft member. Methods do no I/O; they append
-//! `Effect`s, which are actions for the caller to carry out.
+//! Metadata of a replicated log: its epochs, follower progress and Raft member. The methods do no I/O. Instead, they
+//! push the actions that the caller must carry out onto `effects`.
 
 use crate::config::Dledger;
 use crate::protocol::ids::{Moment, PhysicalOffset};
@@ -15,7 +15,7 @@ use super::member::{Effect, Member};
 pub struct LogExtent {
     /// End offset of the written bytes.
     pub end: PhysicalOffset,
-    /// Offset up to which the bytes are durable, as this replica's flush mode defines it.
+    /// End offset of the durable bytes. On a broker, durable means written (`ASYNC_FLUSH`) or fsynced (`SYNC_FLUSH`).
     pub durable: PhysicalOffset,
     /// Whether the disk has space for more messages.
     pub has_disk_space: bool,
@@ -54,7 +54,8 @@ impl ReplicatedLog {
         }
     }
 
-    /// Runs the timers that are due and advances a promotion to leader that is in progress.
+    /// Handles Raft's election and heartbeat timeouts. On a newly elected member, also takes the next step towards
+    /// becoming leader.
     pub fn tick(&mut self, extent: LogExtent, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
         let are_epochs_saved = self.epoch_log.is_saved();
@@ -63,8 +64,8 @@ impl ReplicatedLog {
         }
     }
 
-    /// On a leader, moves the group towards its configuration: adds or removes learners, and transfers leadership to a
-    /// preferred leader. Also transfers leadership if the disk is full.
+    /// On a leader, brings the Raft group in line with `config`: adds or removes learners, and transfers leadership to
+    /// a preferred leader. Also transfers leadership if the disk is full.
     pub fn reconcile(&mut self, extent: LogExtent, config: &Dledger, effects: &mut Vec<Effect>) {
         let end = self.log_end(extent.end);
         if let Some(member) = &mut self.raft_member {

@@ -31,7 +31,7 @@ use crate::protocol::topic_name;
 /// How long a broker may hold a pull. A broker that hangs is noticed after this time plus the request timeout.
 const LONG_POLL_TIME: Duration = Duration::from_secs(5);
 
-/// After a pull that makes no progress, the queue's next pull starts at least this long after that one started.
+/// The minimum time between the starts of two pulls of a queue, if the first one made no progress.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval at which a reader with `follow` refreshes the route.
@@ -75,8 +75,8 @@ pub enum ReadEvent {
     Interrupted(Error),
 }
 
-/// The order of the backlog: store time, message id and cursor index. Each producer generates ascending ids, so its
-/// messages of the same millisecond are yielded in the order in which it sent them.
+/// The sort key for merging the backlog: store time, message id and cursor index. Each producer generates ascending
+/// ids, so its messages of the same millisecond are yielded in the order in which it sent them.
 type MergeKey = Reverse<(i64, String, usize)>;
 
 /// A [`Reader`]'s progress through the messages that the topic held when the reader was created.
@@ -93,7 +93,7 @@ impl ReadProgress {
         self.total
     }
 
-    /// Returns how many of them have been scanned.
+    /// Returns the number of messages that have been scanned.
     #[must_use]
     pub fn scanned(&self) -> u64 {
         self.scanned.load(Ordering::Relaxed).min(self.total)
@@ -122,23 +122,24 @@ pub struct Reader {
     /// Where to start in a queue that appears later.
     new_queue_start: Position,
     /// The events that `next` returns first.
-    ready: VecDeque<ReadEvent>,
+    ready_events: VecDeque<ReadEvent>,
     backlog: Vec<Cursor>,
     /// The next message of each backlog cursor, oldest first.
     next_messages: BinaryHeap<MergeKey>,
     /// The index of the backlog cursor whose message was yielded last. It must be refilled before the merge continues.
     cursor_to_refill: Option<usize>,
+    /// The number of messages in the backlog at the start.
     total: u64,
     phase: Phase,
     /// The running long polls and the next route refresh.
-    live: FuturesUnordered<BoxFuture<'static, LiveEvent>>,
+    live_requests: FuturesUnordered<BoxFuture<'static, LiveEvent>>,
     /// The broker names and queue ids that have a cursor.
     queues: BTreeSet<(String, i32)>,
     /// The broker to read from for each broker name: the master, or else a slave.
     primaries: BTreeMap<String, Broker>,
     /// The brokers whose current failure has been reported. The empty name stands for a failure to fetch the route or
     /// open the queues. The value is whether access was denied.
-    failing: BTreeMap<String, bool>,
+    reported_failures: BTreeMap<String, bool>,
 }
 
 impl AdminClient {
@@ -162,7 +163,7 @@ impl AdminClient {
         if let Some(found) = found {
             let mut messages = found.collect_errors_into(&mut errors);
             messages.retain(|message| !matches!(new_queue_start, Position::Time(time) if message.stored_at < time.0));
-            reader.ready.extend(messages.into_iter().map(ReadEvent::Message));
+            reader.ready_events.extend(messages.into_iter().map(ReadEvent::Message));
         } else {
             let cursors =
                 open_cursors(&source, &brokers, from, &BTreeSet::new()).await.collect_errors_into(&mut errors);
@@ -177,27 +178,27 @@ impl AdminClient {
     }
 }
 
-/// Opens a cursor for each readable queue of `brokers` that is not in `known`.
+/// Opens a cursor for each readable queue of `brokers` that is not in `known_queues`.
 async fn open_cursors(
     source: &Arc<Source>,
     brokers: &[Broker],
     from: Position,
-    known: &BTreeSet<(String, i32)>,
+    known_queues: &BTreeSet<(String, i32)>,
 ) -> Partial<Vec<Cursor>> {
     let route = match source.admin.route(&source.topic).await {
         Ok(route) => route.unwrap_or_default(),
         Err(error) => return Partial { value: Vec::new(), errors: vec![error] },
     };
-    let mut openings = Vec::new();
+    let mut open_futures = Vec::new();
     for broker in brokers {
         let data = route.queue_datas.iter().find(|data| data.broker_name == broker.name);
         let queues = (0..data.map_or(0, |data| data.read_queue_nums))
-            .filter(|queue| !known.contains(&(broker.name.clone(), *queue)))
+            .filter(|queue| !known_queues.contains(&(broker.name.clone(), *queue)))
             .map(|queue| Cursor::open(Arc::clone(source), broker.clone(), queue, from));
-        openings.push(try_concurrently(queues.collect()));
+        open_futures.push(try_concurrently(queues.collect()));
     }
     let mut errors = Vec::new();
-    let cursors = successes(concurrently(openings).await, &mut errors);
+    let cursors = successes(concurrently(open_futures).await, &mut errors);
     Partial { value: cursors.into_iter().flatten().collect(), errors }
 }
 
@@ -207,38 +208,38 @@ impl Reader {
             source,
             follow,
             new_queue_start,
-            ready: VecDeque::new(),
+            ready_events: VecDeque::new(),
             backlog: Vec::new(),
             next_messages: BinaryHeap::new(),
             cursor_to_refill: None,
             total: 0,
             phase: Phase::Opened,
-            live: FuturesUnordered::new(),
+            live_requests: FuturesUnordered::new(),
             queues: BTreeSet::new(),
             primaries: BTreeMap::new(),
-            failing: BTreeMap::new(),
+            reported_failures: BTreeMap::new(),
         }
     }
 
     /// Returns the next event, or `None` at the end. A reader with `follow` never ends.
     pub async fn next(&mut self) -> Option<ReadEvent> {
         loop {
-            if let Some(event) = self.ready.pop_front() {
+            if let Some(event) = self.ready_events.pop_front() {
                 return Some(event);
             }
             if self.phase == Phase::Opened {
                 self.start_backlog().await;
             } else if let Some(index) = self.cursor_to_refill {
-                let filled = self.backlog[index].fill().await;
+                let fill_result = self.backlog[index].fill().await;
                 self.cursor_to_refill = None;
-                self.on_filled(index, filled);
+                self.on_filled(index, fill_result);
             } else if let Some(Reverse((_, _, index))) = self.next_messages.pop() {
                 self.cursor_to_refill = Some(index);
-                self.ready.extend(self.backlog[index].buffer.pop_front().map(ReadEvent::Message));
+                self.ready_events.extend(self.backlog[index].buffer.pop_front().map(ReadEvent::Message));
             } else if self.follow && self.phase == Phase::Backlog {
                 self.start_live();
             } else {
-                let event = self.live.next().await?;
+                let event = self.live_requests.next().await?;
                 self.on_live_event(event);
             }
         }
@@ -253,15 +254,16 @@ impl Reader {
     async fn start_backlog(&mut self) {
         let results = concurrently(self.backlog.iter_mut().map(Cursor::fill).collect()).await;
         self.phase = Phase::Backlog;
-        for (index, filled) in results.into_iter().enumerate() {
-            self.on_filled(index, filled);
+        for (index, fill_result) in results.into_iter().enumerate() {
+            self.on_filled(index, fill_result);
         }
     }
 
-    /// Puts a cursor's next message into the merge. A cursor that has failed drops out until the live phase.
-    fn on_filled(&mut self, index: usize, filled: Result<Vec<Error>, Error>) {
-        match filled {
-            Ok(gaps) => self.ready.extend(gaps.into_iter().map(ReadEvent::Gap)),
+    /// Handles the result of `Cursor::fill`, which pulls until the cursor has a message, and adds that message to
+    /// `next_messages`. A cursor that has failed is not read again until the live phase.
+    fn on_filled(&mut self, index: usize, fill_result: Result<Vec<Error>, Error>) {
+        match fill_result {
+            Ok(gaps) => self.ready_events.extend(gaps.into_iter().map(ReadEvent::Gap)),
             Err(error) => self.report_failure(&self.backlog[index].broker.name.clone(), error),
         }
         if let Some(message) = self.backlog[index].buffer.front() {
@@ -274,10 +276,10 @@ impl Reader {
     fn report_failure(&mut self, broker: &str, error: Error) {
         // Retrying does not fix denied access, so it is reported even if the broker was already failing.
         let is_denied = error.response_code() == Some(response::NO_PERMISSION);
-        let is_new = self.failing.get(broker).is_none_or(|was_denied| is_denied && !was_denied);
-        *self.failing.entry(broker.to_owned()).or_default() |= is_denied;
+        let is_new = self.reported_failures.get(broker).is_none_or(|was_denied| is_denied && !was_denied);
+        *self.reported_failures.entry(broker.to_owned()).or_default() |= is_denied;
         if is_new || self.phase == Phase::Opened {
-            self.ready.push_back(if self.follow { ReadEvent::Interrupted(error) } else { ReadEvent::Gap(error) });
+            self.ready_events.push_back(if self.follow { ReadEvent::Interrupted(error) } else { ReadEvent::Gap(error) });
         }
     }
 
@@ -286,7 +288,7 @@ impl Reader {
         for cursor in std::mem::take(&mut self.backlog) {
             self.start_long_poll(cursor);
         }
-        self.refresh_later();
+        self.schedule_route_refresh();
     }
 
     fn start_long_poll(&mut self, mut cursor: Cursor) {
@@ -301,44 +303,44 @@ impl Reader {
             }
             LiveEvent::Pulled(cursor, step)
         };
-        self.live.push(long_poll.boxed());
+        self.live_requests.push(long_poll.boxed());
     }
 
-    fn refresh_later(&mut self) {
-        let (source, from, known) = (Arc::clone(&self.source), self.new_queue_start, self.queues.clone());
+    fn schedule_route_refresh(&mut self) {
+        let (source, from, known_queues) = (Arc::clone(&self.source), self.new_queue_start, self.queues.clone());
         let refresh = async move {
             tokio::time::sleep(ROUTE_REFRESH_INTERVAL).await;
             let primaries = source.admin.brokers_to_query_for(&source.topic, &Scope::default()).await;
             let Partial { value: brokers, mut errors } =
                 primaries.unwrap_or_else(|error| Partial { value: Vec::new(), errors: vec![error] });
-            let cursors = open_cursors(&source, &brokers, from, &known).await.collect_errors_into(&mut errors);
+            let cursors = open_cursors(&source, &brokers, from, &known_queues).await.collect_errors_into(&mut errors);
             LiveEvent::Refreshed(Partial { value: (brokers, cursors), errors })
         };
-        self.live.push(refresh.boxed());
+        self.live_requests.push(refresh.boxed());
     }
 
     fn on_live_event(&mut self, event: LiveEvent) {
         match event {
             LiveEvent::Pulled(mut cursor, step) => {
                 match step {
-                    Ok(Step::OffsetOutOfRange(gap)) => self.ready.push_back(ReadEvent::Gap(gap)),
-                    Ok(Step::Advanced | Step::Idle) => _ = self.failing.remove(&cursor.broker.name),
+                    Ok(Step::OffsetOutOfRange(gap)) => self.ready_events.push_back(ReadEvent::Gap(gap)),
+                    Ok(Step::Advanced | Step::Idle) => _ = self.reported_failures.remove(&cursor.broker.name),
                     Err(error) => self.report_failure(&cursor.broker.name, error),
                 }
-                self.ready.extend(cursor.buffer.drain(..).map(ReadEvent::Message));
+                self.ready_events.extend(cursor.buffer.drain(..).map(ReadEvent::Message));
                 self.start_long_poll(cursor);
             }
             LiveEvent::Refreshed(Partial { value: (brokers, cursors), errors }) => {
                 self.primaries.extend(brokers.into_iter().map(|broker| (broker.name.clone(), broker)));
                 match errors.into_iter().next() {
                     Some(error) => self.report_failure("", error),
-                    None => _ = self.failing.remove(""),
+                    None => _ = self.reported_failures.remove(""),
                 }
                 for cursor in cursors {
                     self.queues.insert((cursor.broker.name.clone(), cursor.queue));
                     self.start_long_poll(cursor);
                 }
-                self.refresh_later();
+                self.schedule_route_refresh();
             }
         }
     }

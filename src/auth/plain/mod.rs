@@ -32,6 +32,7 @@ pub struct PlainAcl {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Account {
     secret: Secret,
+    /// `whiteRemoteAddress`: the client addresses from which this account needs no signature.
     addresses: Option<AddressPattern>,
     is_admin: bool,
     topics: Grants,
@@ -112,6 +113,8 @@ impl Account {
         missing.map_or(Ok(()), |right| Err(PlainRefusal::Missing(right.clone().into_owned())))
     }
 
+    /// Authorizes a remoting request. `Permission` says what the request needs under ACL 2.0. ACL 1.0 restricts fewer
+    /// requests, and allows the rest to every account.
     fn authorize_request(&self, command: &Command) -> Result<(), PlainRefusal> {
         let code = command.code;
         let require_admin = || if self.is_admin { Ok(()) } else { Err(PlainRefusal::NeedsAdmin(code)) };
@@ -128,6 +131,7 @@ impl Account {
                 self.authorize(&[Right::new(Resource::group(group), Action::Sub)])
             }
             Permission::Pub | Permission::Sub | Permission::SubOrGet | Permission::SubOrUpdate => {
+                // The cluster name can be empty, because ACL 1.0 does not distinguish between clusters.
                 self.authorize(&required_rights(Port::Broker, command, "")?)
             }
             Permission::Route

@@ -24,6 +24,7 @@ fn acl(entries: &[&str]) -> AclInfo {
     AclInfo { subject: "User:u".into(), policies: entries.iter().map(policy).collect() }
 }
 
+/// Builds a table whose only user, `u`, has these policy entries.
 fn table(entries: &[&str]) -> AccessTable {
     let mut table = AccessTable::default();
     table.import(&user("u", ""), &acl(entries).policies).unwrap();
@@ -36,13 +37,13 @@ fn allows(table: &AccessTable, action: Action, resource: &str) -> bool {
 
 #[test]
 fn custom_precedes_default_and_the_most_specific_entry_decides() {
-    let ranked = ["Topic:abc", "Topic:ab*", "Topic:a*", "Topic:*", "*"];
-    let ranked: Vec<_> = ["Custom", "Default"].iter().flat_map(|policy| ranked.map(|item| (policy, item))).collect();
-    for (rank, (policy, resource)) in ranked.iter().enumerate() {
-        for (other_policy, other) in &ranked[rank + 1..] {
+    let by_precedence = ["Topic:abc", "Topic:ab*", "Topic:a*", "Topic:*", "*"];
+    let by_precedence: Vec<_> = ["Custom", "Default"].iter().flat_map(|policy| by_precedence.map(|item| (policy, item))).collect();
+    for (rank, (policy, resource)) in by_precedence.iter().enumerate() {
+        for (other_policy, other_resource) in &by_precedence[rank + 1..] {
             for (effect, opposite) in [("Allow", "Deny"), ("Deny", "Allow")] {
                 let entries =
-                    [format!("{policy} {effect} Pub {resource}"), format!("{other_policy} {opposite} All {other}")];
+                    [format!("{policy} {effect} Pub {resource}"), format!("{other_policy} {opposite} All {other_resource}")];
                 assert_eq!(allows(&table(&[&entries[0], &entries[1]]), Action::Pub, "Topic:abc"), effect == "Allow");
             }
         }
@@ -89,7 +90,8 @@ fn a_change_with_an_invalid_part_is_rejected_entirely() {
         assert!(table.put_acl(&acl(&["Custom Allow Sub Group:g", entry])).is_err(), "{entry}");
     }
     assert!(table.delete_acl("User:u", None, Some("Topik:t")).is_err());
-    // The valid status is "disable". The argument `true` says that the caller is a super user.
+    // The status "disabled" is invalid, because RocketMQ spells it "disable". The argument `true` says that the caller
+    // is a super user.
     assert!(table.update_user(&UserInfo { user_status: Some("disabled".into()), ..user("u", "") }, true).is_err());
     assert!(table.create_user(&user("a\nb", ""), true).is_err());
     assert_eq!(table, before);
@@ -113,9 +115,9 @@ fn a_full_table_rejects_additions_but_can_still_disable_a_user() {
     let entries: Vec<_> = (0..ENTRIES_PER_USER_MAX).map(|n| format!("Custom Allow Pub Topic:{n:0400}")).collect();
     let entries: Vec<_> = entries.iter().map(String::as_str).collect();
     let mut table = table(&entries);
-    let is_limit = |result| matches!(result, Err(EditError::Limit { .. }));
-    assert!(is_limit(table.put_acl(&acl(&["Custom Allow Pub Topic:more"]))));
-    assert!(is_limit(table.import(&user("v", ""), &acl(&entries).policies)));
+    let is_limit_error = |result| matches!(result, Err(EditError::Limit { .. }));
+    assert!(is_limit_error(table.put_acl(&acl(&["Custom Allow Pub Topic:more"]))));
+    assert!(is_limit_error(table.import(&user("v", ""), &acl(&entries).policies)));
     table.update_user(&UserInfo { user_status: Some("disable".into()), ..user("u", "") }, true).unwrap();
     assert_eq!(table.decide("u", &Resource::topic("t"), Action::Pub, ip("::1")), Verdict::DisabledUser);
 }

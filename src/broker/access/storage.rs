@@ -1,5 +1,5 @@
-//! The current ledger of a broker (its users and policies, in a form that replicas can merge) and its file
-//! `users.json`. Changes run one at a time on the I/O pool, because each one rebuilds the table that requests are
+//! Keeps a broker's *ledger* in memory and in `users.json`. The ledger holds the users and policies in a form that
+//! replicas can merge. Changes run one at a time on the I/O pool, because each one rebuilds the table that requests are
 //! checked against, and rewrites the file.
 
 use std::path::PathBuf;
@@ -26,17 +26,19 @@ pub(super) struct Snapshot {
     /// Counts the changes since the broker started.
     pub(super) revision: i64,
     pub(super) table: Arc<AccessTable>,
-    /// The ledger as JSON, and the digest of that.
+    /// The ledger as JSON.
     pub(super) json: Bytes,
+    /// The hash of `json`.
     pub(super) digest: String,
 }
 
-/// Returns a short text that differs for different content.
+/// Returns the SHA-1 hash of `bytes` in Base64.
 pub(super) fn digest(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(Sha1::digest(bytes))
 }
 
 struct State {
+    /// The content of `users.json`. Its field `users` is the ledger.
     content: Content,
     is_saved: bool,
     /// Set when the broker stops. No write may follow, because a restarted broker may already be using the file.
@@ -48,7 +50,8 @@ struct State {
 }
 
 impl State {
-    /// Puts the ledger into effect if it differs from the published one.
+    /// Puts the ledger into effect by publishing a new access table and snapshot, unless the ledger is unchanged since
+    /// the last snapshot.
     fn publish(&self) {
         let json = Bytes::from(to_json(&self.content.users));
         let previous = Arc::clone(&self.snapshots.borrow());
@@ -83,8 +86,8 @@ pub(crate) struct Storage {
     state: Arc<Mutex<State>>,
     snapshots: watch::Receiver<Arc<Snapshot>>,
     /// This storage's share of the I/O thread pool.
-    share: PoolShare,
-    /// Whether the broker started without the file.
+    io_share: PoolShare,
+    /// Whether the broker started without a `users.json`.
     pub(super) started_empty: bool,
 }
 
@@ -93,13 +96,14 @@ impl Storage {
     /// created if there are no users.
     pub(super) fn load(
         config: &Broker,
-        (disk, share): (Arc<dyn Disk>, PoolShare),
+        (disk, io_share): (Arc<dyn Disk>, PoolShare),
         table: SharedTable,
         now: Millis,
     ) -> Result<Storage, LoadError> {
         let dir = config.store.config_dir();
         let loaded = file::load(&*disk, &dir)?;
         let started_empty = loaded.is_none();
+        // The file is stored in two copies. It is intact if both are valid and equal.
         let (stored, is_intact) = loaded.unwrap_or((Content::default(), true));
         let mut content = stored.clone();
         add_configured_users(&mut content.users, config, &*disk, now)?;
@@ -109,7 +113,7 @@ impl Storage {
         state.publish();
         // A full disk must not prevent the start. The failure is logged, and the write is retried.
         let _save_result = state.save();
-        Ok(Storage { state: Arc::new(Mutex::new(state)), snapshots, share, started_empty })
+        Ok(Storage { state: Arc::new(Mutex::new(state)), snapshots, io_share, started_empty })
     }
 
     pub(super) fn snapshot(&self) -> Arc<Snapshot> {
@@ -188,6 +192,6 @@ impl Storage {
         if state.is_closed {
             return Err(Error::Busy { reason: "the broker is stopping".to_owned() });
         }
-        self.share.run(move || job(&mut state)).await.map_err(|full| Error::Busy { reason: full.to_string() })?
+        self.io_share.run(move || job(&mut state)).await.map_err(|pool_full| Error::Busy { reason: pool_full.to_string() })?
     }
 }

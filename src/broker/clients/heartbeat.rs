@@ -30,10 +30,11 @@ impl Heartbeat {
         let data: HeartbeatData = json::from_request(&command.body.to_bytes())
             .map_err(|error| Error::Body { code: command.code, reason: error.to_string() })?;
         let fingerprint = data.heartbeat_fingerprint;
+        // Only a version 2 heartbeat may omit unchanged subscriptions, which it indicates with `without_sub`.
         let has_subscriptions = !data.without_sub || fingerprint == 0;
         let to_group_heartbeat = |mut data: ConsumerData| {
             let subscriptions = std::mem::take(&mut data.subscription_data_set);
-            GroupHeartbeat { data, fingerprint, subscriptions: has_subscriptions.then(|| by_topic(subscriptions)) }
+            GroupHeartbeat { data, fingerprint, subscriptions: has_subscriptions.then(|| index_by_topic(subscriptions)) }
         };
         Ok(Heartbeat {
             client_id: data.client_id.into(),
@@ -45,7 +46,7 @@ impl Heartbeat {
 }
 
 /// Indexes subscriptions by topic. Of several subscriptions to one topic, the one with the highest version is kept.
-fn by_topic(listed: Vec<SubscriptionData>) -> Subscriptions {
+fn index_by_topic(listed: Vec<SubscriptionData>) -> Subscriptions {
     let mut subscriptions: Subscriptions = BTreeMap::new();
     for subscription in listed {
         if subscriptions.get(&subscription.topic).is_none_or(|other| other.sub_version < subscription.sub_version) {
@@ -61,7 +62,7 @@ pub(super) struct DeferredClientRequests {
     /// The connection's later HEART_BEAT and UNREGISTER_CLIENT requests, which wait so that they take effect in order.
     /// Admission control limits their number and size.
     pub(super) waiting: VecDeque<(RequestId, Command)>,
-    /// Whether the connection has closed, so that none of its requests may take effect.
+    /// Whether the connection has closed. If so, none of its requests may take effect.
     pub(super) is_closed: bool,
 }
 

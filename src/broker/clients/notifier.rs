@@ -15,7 +15,7 @@ use crate::protocol::ids::Moment;
 use crate::remoting::ConnectionId;
 
 /// A group of up to this many members does not pause between rounds. A larger one pauses for 1 ms per member.
-const UNPACED_MEMBERS_MAX: usize = 16;
+const MEMBERS_WITHOUT_PAUSE_MAX: usize = 16;
 
 /// The longest pause between two rounds of a group.
 const PAUSE_MILLIS_MAX: i64 = 5_000;
@@ -102,7 +102,7 @@ impl ChangeNotifier {
 
 fn pause_millis(members: usize) -> i64 {
     match members {
-        0..=UNPACED_MEMBERS_MAX => 0,
+        0..=MEMBERS_WITHOUT_PAUSE_MAX => 0,
         _ => i64::try_from(members).unwrap_or(i64::MAX).min(PAUSE_MILLIS_MAX),
     }
 }
@@ -130,22 +130,22 @@ mod tests {
             changes in prop::collection::vec((prop_oneof![0..3_i64, 0..900_i64], 0..800_u64), 1..20),
         ) {
             let mut members: Members = (0..initial_members).map(|id| (ConnectionId(id), member())).collect();
-            let (mut notifier, mut now, mut up_to_date) = (ChangeNotifier::default(), Moment(0), BTreeSet::new());
+            let (mut notifier, mut now, mut notified_members) = (ChangeNotifier::default(), Moment(0), BTreeSet::new());
             for (delay, id) in changes {
                 now = now.plus(delay);
                 if members.remove(&ConnectionId(id)).is_none() {
                     members.insert(ConnectionId(id), member());
                 }
                 notifier.on_changed(["g".into()], now);
-                up_to_date = notifier.take_due(now, |_| Some(&members)).into_iter().map(|(_, id)| id).collect();
+                notified_members = notifier.take_due(now, |_| Some(&members)).into_iter().map(|(_, id)| id).collect();
             }
             while let Some(due) = notifier.next_deadline() {
                 let notifications = notifier.take_due(due.max(now), |_| Some(&members));
                 prop_assert!(notifications.len() <= NOTIFICATIONS_PER_MILLI_MAX);
                 prop_assert!(notifications.is_empty() || due.since(now) <= 1_000);
-                up_to_date.extend(notifications.into_iter().map(|(_, id)| id));
+                notified_members.extend(notifications.into_iter().map(|(_, id)| id));
             }
-            prop_assert!(up_to_date.iter().eq(members.keys()));
+            prop_assert!(notified_members.iter().eq(members.keys()));
             prop_assert!(notifier.groups.is_empty());
         }
     }

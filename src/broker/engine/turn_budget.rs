@@ -20,9 +20,9 @@ impl TurnBudget {
     /// Counts a request's body against the budget if the body is a JSON list whose length the client chooses.
     pub fn charge_event(&mut self, event: &Event) {
         match event {
-            Event::Request { command, .. } if carries_list(command.code) => self.charge_bytes(command.body.len()),
-            // Only large heartbeats are decoded outside the turn. Applying one still takes time, so it is charged the
-            // whole budget.
+            Event::Request { command, .. } if has_json_list_body(command.code) => self.charge_bytes(command.body.len()),
+            // This event carries a heartbeat that was too large to decode within a turn. Registering its subscriptions
+            // is slow too, so it is charged the whole budget.
             Event::HeartbeatDecoded(_) => self.charge_bytes(TURN_JSON_BYTES_MAX),
             _ => {}
         }
@@ -40,7 +40,7 @@ impl TurnBudget {
     }
 }
 
-fn carries_list(code: i32) -> bool {
+fn has_json_list_body(code: i32) -> bool {
     matches!(
         code,
         request::HEART_BEAT

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::raft::MemberId;
 
-/// The members that the NameServers report, as broker id and request address (`ip:port`). Includes this broker if it is
-/// registered.
+/// The members that the NameServers report, as a map from broker id to the address (`ip:port`) at which the member
+/// serves requests. Includes this broker if it is registered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members(pub BTreeMap<BrokerId, String>);
 

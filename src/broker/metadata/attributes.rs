@@ -11,7 +11,7 @@ pub type Attributes = BTreeMap<String, String>;
 /// The definition of one attribute.
 struct AttributeSpec {
     name: &'static str,
-    /// Whether it may change after the topic was created.
+    /// Whether the attribute may change after its topic or group was created.
     changeable: bool,
     values: AllowedValues,
 }
@@ -89,10 +89,10 @@ pub fn parse_changes(text: &str) -> Result<Attributes, Error> {
         let (name, value) = match part.split_once('=') {
             Some((name, value)) if name.starts_with('+') => (name, value),
             None if part.starts_with('-') => (part, ""),
-            _ => return Err(failed(format!("attribute format is wrong: {part:?}, expected +name=value or -name"))),
+            _ => return Err(system_error(format!("attribute format is wrong: {part:?}, expected +name=value or -name"))),
         };
         if changes.insert(name.to_owned(), value.to_owned()).is_some() {
-            return Err(failed(format!("key duplication: {name}")));
+            return Err(system_error(format!("key duplication: {name}")));
         }
     }
     Ok(changes)
@@ -103,40 +103,41 @@ pub fn parse_changes(text: &str) -> Result<Attributes, Error> {
 /// # Errors
 /// An attribute is unknown, its value is invalid, or it does not allow the change.
 pub fn alter_topic(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
-    apply(TOPIC_ATTRIBUTES, current, changes)
+    apply_changes(TOPIC_ATTRIBUTES, current, changes)
 }
 
 /// Returns a group's attributes after applying `changes`, by the same rules as `alter_topic`.
 pub(super) fn alter_group(current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
-    apply(GROUP_ATTRIBUTES, current, changes)
+    apply_changes(GROUP_ATTRIBUTES, current, changes)
 }
 
-fn apply(specs: &[AttributeSpec], current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
+fn apply_changes(specs: &[AttributeSpec], current: Option<&Attributes>, changes: &Attributes) -> Result<Attributes, Error> {
     let mut altered = current.cloned().unwrap_or_default();
-    for (signed_name, value) in changes {
-        let (is_addition, name) = match (signed_name.strip_prefix('+'), signed_name.strip_prefix('-')) {
+    for (prefixed_name, value) in changes {
+        let (is_addition, name) = match (prefixed_name.strip_prefix('+'), prefixed_name.strip_prefix('-')) {
             (Some(name), _) => (true, name),
             (None, Some(name)) => (false, name),
-            // A configuration that was read from a broker and sent back has no signs. Accept its unchanged entries.
-            (None, None) if altered.get(signed_name) == Some(value) => continue,
-            (None, None) => return Err(failed(format!("wrong format key: {signed_name}, expected a sign before it"))),
+            // A configuration that was read from a broker and sent back has no `+` or `-` before its attribute names.
+            // Accept its unchanged entries.
+            (None, None) if altered.get(prefixed_name) == Some(value) => continue,
+            (None, None) => return Err(system_error(format!("wrong format key: {prefixed_name}, expected a sign before it"))),
         };
         if changes.contains_key(&format!("{}{name}", if is_addition { '-' } else { '+' })) {
-            return Err(failed(format!("alter duplication key. key: {name}")));
+            return Err(system_error(format!("alter duplication key. key: {name}")));
         }
         let spec = specs.iter().find(|spec| spec.name == name);
-        let spec = spec.ok_or_else(|| failed(format!("unsupported key: {name}")))?;
+        let spec = spec.ok_or_else(|| system_error(format!("unsupported key: {name}")))?;
         if !is_addition && current.is_none() {
-            return Err(failed(format!("only add attribute is supported while creating topic. key: {name}")));
+            return Err(system_error(format!("only add attribute is supported while creating topic. key: {name}")));
         }
         if !is_addition && !altered.contains_key(name) {
-            return Err(failed(format!("attempt to delete a nonexistent key: {name}")));
+            return Err(system_error(format!("attempt to delete a nonexistent key: {name}")));
         }
         if current.is_some() && !spec.changeable {
-            return Err(failed(format!("attempt to update an unchangeable attribute. key: {name}")));
+            return Err(system_error(format!("attempt to update an unchangeable attribute. key: {name}")));
         }
         if is_addition {
-            check(spec, value)?;
+            validate_value(spec, value)?;
             altered.insert(name.to_owned(), value.clone());
         } else {
             altered.remove(name);
@@ -145,7 +146,7 @@ fn apply(specs: &[AttributeSpec], current: Option<&Attributes>, changes: &Attrib
     Ok(altered)
 }
 
-fn check(spec: &AttributeSpec, value: &str) -> Result<(), Error> {
+fn validate_value(spec: &AttributeSpec, value: &str) -> Result<(), Error> {
     let name = spec.name;
     match spec.values {
         AllowedValues::OneOf(supported, _) if supported.contains(&value) => Ok(()),
@@ -154,19 +155,19 @@ fn check(spec: &AttributeSpec, value: &str) -> Result<(), Error> {
                 let reason = format!("{name}={value} is not supported by this broker; {advice}");
                 Err(Error::InvalidParameter { reason })
             }
-            None => Err(failed(format!("value {value:?} of {name} is not in set: {supported:?}"))),
+            None => Err(system_error(format!("value {value:?} of {name} is not in set: {supported:?}"))),
         },
         AllowedValues::Number(min, max) if value.parse().is_ok_and(|number: i64| (min..=max).contains(&number)) => {
             Ok(())
         }
         AllowedValues::Number(min, max) => {
-            Err(failed(format!("value {value:?} of {name} is not in range({min}, {max})")))
+            Err(system_error(format!("value {value:?} of {name} is not in range({min}, {max})")))
         }
         AllowedValues::Text => Ok(()),
     }
 }
 
-fn failed(reason: String) -> Error {
+fn system_error(reason: String) -> Error {
     Error::Failed { reason }
 }
 

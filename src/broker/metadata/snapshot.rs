@@ -89,11 +89,11 @@ impl<C: Clone + PartialEq> TableSnapshot<C> {
         Differences { local_revision: (self.change_count, self.version), names: removed.chain(changed).collect() }
     }
 
-    /// Returns the names whose entries differ from the master's. They are taken from `known`, an earlier comparison,
-    /// unless the table has changed since.
-    pub(super) fn differing_names(&self, master: &BTreeMap<String, C>, known: Option<Differences>) -> Vec<Arc<str>> {
-        let current = known.filter(|known| known.local_revision == (self.change_count, self.version));
-        current.unwrap_or_else(|| self.compare(master)).names
+    /// Returns the names whose entries differ from the master's. They are taken from `precomputed`, the result of an
+    /// earlier `compare`, unless the local table has changed since.
+    pub(super) fn differing_names(&self, master: &BTreeMap<String, C>, precomputed: Option<Differences>) -> Vec<Arc<str>> {
+        let still_valid = precomputed.filter(|precomputed| precomputed.local_revision == (self.change_count, self.version));
+        still_valid.unwrap_or_else(|| self.compare(master)).names
     }
 }
 
@@ -111,8 +111,8 @@ impl RegisteredTopics {
     #[must_use]
     pub fn to_table(&self) -> TopicConfigTable {
         let mut topics = self.snapshot.to_map(None);
-        // An older release may have left a retry topic with an overlong name. Omit it, or older NameServers reject the
-        // whole registration.
+        // An older mqcontainer release may have left a retry topic with an overlong name. Omit it, or older NameServers
+        // reject the whole registration.
         topics.retain(|name, _| name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX);
         if !perm::is_writable(self.broker_perm) || !perm::is_readable(self.broker_perm) {
             topics.values_mut().for_each(|topic| topic.perm &= self.broker_perm);

@@ -3,6 +3,9 @@
 //! In DLedger mode, an undo log holds the changes that are applied in memory but not committed yet. The commit log
 //! records of the changes are built from the undo log. Updates that change nothing also enter the undo log, so that
 //! they are appended and committed like any other.
+//!
+//! The table's *version* is RocketMQ's `DataVersion`, which NameServers and slaves compare. A *revision* is a value of
+//! the table's local change counter, and is used to tell whether a change has been saved to `topics.json`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +42,7 @@ pub struct Topics {
     /// Whether the version comes from the master, in which case local changes do not advance it. The flag has no effect
     /// while the undo log is enabled (DLedger mode), because each member then advances its own version.
     follows_master: bool,
-    /// The revision (change count) of the last change that concerned all topics, such as a change of role.
+    /// The revision of the last change that concerned all topics, such as a change of role.
     table_wide_revision: u64,
     /// The revision that the file on disk is known to contain.
     saved_revision: u64,
@@ -107,7 +110,7 @@ impl Topics {
         RegisteredTopics { snapshot, broker_perm }
     }
 
-    /// Returns a topic with its interned name.
+    /// Returns a topic's interned (shared) name and its settings.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<TopicConfig>)> {
         self.table.get(name)
@@ -147,8 +150,8 @@ impl Topics {
         self.table.names_from(first)
     }
 
-    /// Returns the revision (change count) since which the table has contained a topic's current settings, or `None` if
-    /// there is no such topic.
+    /// Returns the revision of the last change that affected a topic, including table-wide changes, or `None` if there
+    /// is no such topic.
     #[must_use]
     pub fn revision_of(&self, name: &str) -> Option<u64> {
         self.table.revision_of(name).map(|revision| revision.max(self.table_wide_revision))
@@ -197,10 +200,10 @@ impl Topics {
 
     /// Returns the topic whose settings a new topic would inherit, or `None` if a send may not create the topic.
     #[must_use]
-    pub fn template_for(&self, requested: &NewTopic<'_>, auto_create: bool) -> Option<Arc<TopicConfig>> {
-        let (_, default) = self.table.get(requested.default_topic)?;
-        let forbidden = requested.default_topic == topic_name::AUTO_CREATE && !auto_create;
-        (perm::is_inheritable(default.perm) && !forbidden && self.table.len() < TOPICS_MAX).then(|| Arc::clone(default))
+    pub fn template_for(&self, requested: &NewTopic<'_>, is_auto_create_enabled: bool) -> Option<Arc<TopicConfig>> {
+        let (_, template) = self.table.get(requested.default_topic)?;
+        let is_forbidden = requested.default_topic == topic_name::AUTO_CREATE && !is_auto_create_enabled;
+        (perm::is_inheritable(template.perm) && !is_forbidden && self.table.len() < TOPICS_MAX).then(|| Arc::clone(template))
     }
 
     /// Creates a topic for a producer's send, using `default_topic` as the template if it has the inherit permission
@@ -209,17 +212,17 @@ impl Topics {
         &mut self,
         now: Millis,
         requested: &NewTopic<'_>,
-        auto_create: bool,
+        is_auto_create_enabled: bool,
     ) -> Option<Arc<str>> {
-        let default = self.template_for(requested, auto_create)?;
-        let queues = requested.queues.min(default.write_queue_nums).max(0);
+        let template = self.template_for(requested, is_auto_create_enabled)?;
+        let queues = requested.queues.min(template.write_queue_nums).max(0);
         let topic = TopicConfig {
             topic_name: requested.topic.to_owned(),
             read_queue_nums: queues,
             write_queue_nums: queues,
-            perm: default.perm & !perm::INHERIT,
+            perm: template.perm & !perm::INHERIT,
             topic_sys_flag: requested.sys_flag,
-            topic_filter_type: default.topic_filter_type,
+            topic_filter_type: template.topic_filter_type,
             ..TopicConfig::default()
         };
         Some(self.put(now, topic))
@@ -319,7 +322,8 @@ impl Topics {
         restored.unwrap_or(0)
     }
 
-    /// Marks the table as that of the master of `epoch`. NameServers prefer it to a table from an earlier epoch.
+    /// Records that this broker has become master in `epoch`. The epoch becomes the `state_version`, so NameServers
+    /// prefer this broker's registration to that of an earlier master.
     pub fn become_master(&mut self, now: Millis, epoch: i64) {
         (self.follows_master, self.versioning.version.state_version) = (false, epoch);
         self.bump_version(now);
@@ -411,15 +415,15 @@ fn system_topics(config: &Broker) -> Vec<TopicConfig> {
         perm,
         ..TopicConfig::default()
     };
-    let (read_write, all) = (perm::READ | perm::WRITE, perm::READ | perm::WRITE | perm::INHERIT);
+    let (read_write, read_write_inherit) = (perm::READ | perm::WRITE, perm::READ | perm::WRITE | perm::INHERIT);
     let cluster = &config.identity.cluster;
     let broker = &config.identity.name;
     let levels = i32::try_from(config.delay_levels.max()).unwrap_or(i32::MAX);
     let mut topics = vec![
         topic(topic_name::SELF_TEST, 1, read_write),
         topic(topic_name::BENCHMARK, 1024, read_write),
-        topic(cluster, 16, if config.topics.cluster_topic { all } else { perm::INHERIT }),
-        topic(broker, 1, if config.topics.broker_topic { all } else { perm::INHERIT }),
+        topic(cluster, 16, if config.topics.cluster_topic { read_write_inherit } else { perm::INHERIT }),
+        topic(broker, 1, if config.topics.broker_topic { read_write_inherit } else { perm::INHERIT }),
         topic(topic_name::OFFSET_MOVED_EVENT, 1, read_write),
         topic(topic_name::SCHEDULE, levels, read_write),
         topic(&topic_name::reply_topic(cluster), 1, read_write),
@@ -431,7 +435,7 @@ fn system_topics(config: &Broker) -> Vec<TopicConfig> {
     ];
     if config.topics.auto_create {
         let queues = i32::try_from(config.topics.default_queues).unwrap_or(i32::MAX);
-        topics.push(topic(topic_name::AUTO_CREATE, queues, all));
+        topics.push(topic(topic_name::AUTO_CREATE, queues, read_write_inherit));
     }
     if config.topics.trace_topic {
         topics.push(topic(&config.topics.trace_topic_name, 1, read_write));
@@ -457,14 +461,14 @@ mod tests {
 
     /// Asserts the queue count of topic `t` in memory and in the file, and the commit log offset up to which the file
     /// contains the committed changes.
-    fn check(topics: &Topics, queues_in_memory: Option<i32>, queues_in_file: Option<i32>, position: i64) {
+    fn check(topics: &Topics, queues_in_memory: Option<i32>, queues_in_file: Option<i32>, committed_offset: i64) {
         let file: TopicsFile = json::from_java(&topics.to_json()).unwrap();
         let actual = (
             topics.get("t").map(|(_, topic)| topic.write_queue_nums),
             file.topic_config_table.get("t").map(|topic| topic.write_queue_nums),
             file.data_version.state_version,
         );
-        assert_eq!(actual, (queues_in_memory, queues_in_file, position));
+        assert_eq!(actual, (queues_in_memory, queues_in_file, committed_offset));
     }
 
     #[test]
@@ -477,6 +481,7 @@ mod tests {
         assert_eq!(topics.take_unwritten().len(), 2);
         check(&topics, Some(2), None, 0);
         assert!(!take_dirty(&mut topics), "nothing is committed");
+        // The last argument of `commit` is whether the change is already in the undo log.
         topics.commit(START, PhysicalOffset(100), "t", Some(topic(1).into()), true);
         check(&topics, Some(2), Some(1), 100);
         assert!(take_dirty(&mut topics));
@@ -500,8 +505,8 @@ mod tests {
         topics.put(START, topic(1));
         topics.put(START, topic(1));
         assert!(!topics.remove(START, "nobody"));
-        let steps: Vec<(bool, bool)> =
-            topics.take_unwritten().iter().map(|step| (step.before.is_some(), step.after.is_some())).collect();
-        assert_eq!(steps, [(false, true), (true, true), (false, false)]);
+        let exists_before_and_after: Vec<(bool, bool)> =
+            topics.take_unwritten().iter().map(|change| (change.before.is_some(), change.after.is_some())).collect();
+        assert_eq!(exists_before_and_after, [(false, true), (true, true), (false, false)]);
     }
 }

@@ -2,11 +2,12 @@
 //! reads itself.
 //!
 //! A read is first tried from the page cache. If it would block, it is a cold read and moves to the I/O pool. At most
-//! `COLD_READS_PER_IO_WEIGHT` times `io_weight` reads of one broker wait for the disk at a time. Further reads queue
-//! here, not in the pool.
+//! `COLD_READS_PER_IO_WEIGHT` times `io_weight` reads of one broker wait for the disk at a time. Further reads wait for
+//! a semaphore in their reader tasks, not in the pool's queue.
 //!
-//! Results go to the core, the broker's state and logic inside the actor. A scan is a read that a feature, such as POP,
-//! defines for its own use. A slot is the handle through which the response to one request is sent.
+//! A reader either responds to the client or reports its result to the Core. A *scan* is a read that a feature, such as
+//! POP, defines for its own use. A *slot* is the handle through which the response to one request is sent. A *read
+//! permit* reserves part of a connection's *outbound capacity*, the memory for responses that it has not sent yet.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -54,9 +55,9 @@ const INLINE_READ_MESSAGES_MAX: i64 = 4;
 
 /// The result of trying to read a pull inline.
 pub(crate) enum InlineRead {
-    /// Messages were found. Holds the response and, in `completion`, the statistics for the core.
+    /// Messages were found. Holds the response and, in `completion`, the statistics for the Core.
     Found { slot: ReplySlot, response: Command, completion: PullCompleted },
-    /// No messages were found. Holds the report for the core.
+    /// No messages were found. Holds the report for the Core.
     Empty(Inbound),
     /// A reader task will read and respond.
     Deferred,
@@ -72,7 +73,8 @@ pub(crate) struct Readers {
     /// Held while a large response is computed. A broker computes one at a time, so that a flood of requests for its
     /// metadata tables cannot fill the queue of the compute pool, which all brokers need for saving their files.
     large_response_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Decodes large heartbeats, which must not wait behind a series of large responses.
+    /// Runs the decoding of large heartbeats. It does not use `large_response_lock`, because a heartbeat must not wait
+    /// behind a series of large responses.
     compute_queue: ComputeQueue,
     inbound_sender: Sender<Inbound>,
     /// Completed pulls not yet reported to the actor. They only update statistics, so they do not wake it.
@@ -85,12 +87,12 @@ impl Readers {
     pub(crate) fn new(
         view: View,
         tasks: Tasks,
-        (io_share, weight): (PoolShare, usize),
+        (io_share, io_weight): (PoolShare, usize),
         inbound_sender: Sender<Inbound>,
         broker_label: Arc<str>,
     ) -> Readers {
         let (cold_read_permits, completed_pulls) =
-            (Arc::new(Semaphore::new(COLD_READS_PER_IO_WEIGHT * weight)), Arc::default());
+            (Arc::new(Semaphore::new(COLD_READS_PER_IO_WEIGHT * io_weight)), Arc::default());
         let large_response_lock = Arc::default();
         let compute_queue = ComputeQueue::new(tasks.compute_pool());
         Readers {
@@ -129,8 +131,8 @@ impl Readers {
     /// capacity. Otherwise spawns a reader.
     pub(super) fn try_pull_inline(&self, pull: Box<Pull>, mut slot: ReplySlot) -> InlineRead {
         let end = self.view.queue_range(&pull.topic, pull.queue).max;
-        // SQL92 pulls are never read inline: one message may wake any number of them, and each may do a full read's
-        // worth of filtering.
+        // SQL92 pulls are never read inline. One new message may wake any number of them, and each may evaluate its
+        // expression on many records.
         if pull.sql_search.is_none()
             && pull.from >= end + -INLINE_READ_MESSAGES_MAX
             && slot.try_acquire_read_permit()
@@ -188,7 +190,7 @@ impl Readers {
             }
             let queue_count = query.queue_count();
             let response = match queue_count > INLINE_ITEMS_MAX {
-                true => readers.read_large(queue_count, move |view, read_mode| query.run(view, read_mode)).await,
+                true => readers.read_many_queues(queue_count, move |view, read_mode| query.run(view, read_mode)).await,
                 false => readers.read(move |view, read_mode| query.run(view, read_mode)).await,
             };
             slot.respond(response.unwrap_or_else(|error| error.to_response()));
@@ -197,7 +199,7 @@ impl Readers {
 
     /// Tries a read of many queues from the page cache on the compute pool, and repeats it on the I/O pool if it would
     /// block.
-    async fn read_large<F>(&self, queue_count: usize, read: F) -> Result<Command, Error>
+    async fn read_many_queues<F>(&self, queue_count: usize, read: F) -> Result<Command, Error>
     where
         F: Fn(&View, ReadMode) -> Result<Command, ReadError> + Send + 'static,
     {
@@ -226,7 +228,7 @@ impl Readers {
         });
     }
 
-    /// Reads the record at commit log offset `at` for the core. `then` says how the core continues with it.
+    /// Reads the record at commit log offset `at` for the Core. `then` says how the Core continues with it.
     pub(crate) fn read_record(&self, at: PhysicalOffset, then: AfterRecord) {
         let readers = self.clone();
         self.spawn(async move {
@@ -264,9 +266,9 @@ impl Readers {
         });
     }
 
-    /// Runs a scan if all connections that will receive its data have outbound capacity. A connection may already come
-    /// with a permit, which reserves that capacity. If a connection is congested, the reader reports the scan as
-    /// postponed, or waits for capacity if the scan has no `postponed_event`.
+    /// Runs a scan if all connections that will receive its data have outbound capacity. `recipients` lists those
+    /// connections, each with its read permit if it already has one. If a connection is congested, the reader reports
+    /// the scan as postponed, or waits for capacity if the scan has no `postponed_event`.
     pub(super) fn scan_for_recipients(&self, scan: Arc<dyn Scan>, recipients: Vec<(Connection, Option<ReadPermit>)>) {
         let readers = self.clone();
         self.spawn(async move {
@@ -288,7 +290,8 @@ impl Readers {
                 permits.extend(connection.acquire_read_permit().await);
             }
             let event = readers.run_scan(scan).await;
-            // A charge counts the bytes actually read against the connection's outbound limit.
+            // Exchange each permit, which reserved an estimated size, for a charge, which counts the bytes actually
+            // read against the connection's outbound capacity.
             let charge = |permit: ReadPermit| {
                 let bytes = event.bytes_for(permit.connection());
                 permit.into_charge(bytes)
@@ -317,7 +320,7 @@ impl Readers {
         });
     }
 
-    /// Looks up the offsets for a timestamp and reports them to the core.
+    /// Looks up the offsets for a timestamp and reports them to the Core.
     pub(super) fn find_offsets(&self, search: Box<ResetLookup>) {
         let readers = self.clone();
         self.spawn(async move {
@@ -385,7 +388,7 @@ impl Readers {
     }
 }
 
-/// Builds the report for the core and the response for a pull that found messages.
+/// Builds the report for the Core and the response for a pull that found messages.
 fn build_pull_response(pull: &Pull, batch: ReadBatch) -> (PullCompleted, Command) {
     let (topic, group) = (Arc::clone(&pull.topic), Arc::clone(&pull.group));
     let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
@@ -490,7 +493,7 @@ mod tests {
         let readers = Readers::new(view, Tasks::new(), (io_pool.share(1, 1), 1), inbound_sender, "test".into());
         let (lock, was_locked) = (Arc::clone(&readers.large_response_lock), Arc::new(Mutex::new(Vec::new())));
         let recorded = Arc::clone(&was_locked);
-        let read = readers.read_large(INLINE_ITEMS_MAX + 1, move |_, read_mode| {
+        let read = readers.read_many_queues(INLINE_ITEMS_MAX + 1, move |_, read_mode| {
             recorded.lock().unwrap().push(lock.try_lock().is_err());
             if matches!(read_mode, ReadMode::CacheOnly) { Err(ReadError::WouldBlock) } else { Ok(Command::default()) }
         });

@@ -1,5 +1,5 @@
-//! The table of open half messages, that is, those whose transaction has not ended. Each check-back replaces a half
-//! message with a copy at the end of the commit log.
+//! The table of open half messages, that is, those whose transaction has not ended. Each check-back (a query to the
+//! producer for the transaction's state) replaces a half message with a copy at the end of the commit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -16,7 +16,7 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 /// The size limit for a cached message. Larger ones are always read from the store.
 const CACHED_MESSAGE_BYTES_MAX: usize = 64 << 10;
 
-/// An open transaction.
+/// The half message of a transaction that has not ended.
 #[derive(Debug)]
 pub(super) struct OpenHalf {
     /// The real topic of the message.
@@ -25,8 +25,8 @@ pub(super) struct OpenHalf {
     pub(super) offset: QueueOffset,
     /// The half message's commit log offset.
     pub(super) physical: PhysicalOffset,
-    /// Where a search of the op queue for this half message can start. Op records mark half messages as finished, and
-    /// none below this offset refers to this half message or a later one.
+    /// The offset in the op queue (RMQ_SYS_TRANS_OP_HALF_TOPIC) at which to start searching for the op record that
+    /// marks this half message as finished. No op record below this offset refers to this half message or a later one.
     pub(super) op_search_start: QueueOffset,
     /// The earliest time for a check-back. The periodic transaction check skips the half message until then.
     pub(super) due: Moment,

@@ -73,8 +73,8 @@ pub struct Config {
 
 impl Config {
     /// Returns whether only `trusted_proxies` may send headers of HAProxy's PROXY protocol, which state the client's
-    /// address. That applies if the list is set or any port has access control, because a forged header would defeat
-    /// every rule that depends on the client's address.
+    /// address. The restriction applies if `trusted_proxies` is not empty. It also applies if any port has access
+    /// control, because a forged header would defeat every rule that depends on the client's address.
     pub(crate) fn restricts_proxy_headers(&self) -> bool {
         let Security { namesrv, controller, admin, ha, raft, http, trusted_proxies, .. } = &self.security;
         let requires_credentials = |port: &PortAccess| port.is_required;

@@ -9,7 +9,8 @@ use crate::config::{BUILT_IN, Config, summary};
 const BROKER_CONF: &str =
     "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
 
-/// Loads `content` as the main file and compares the output: the errors or warnings, or the summary if there are none.
+/// Loads `content` as the main file and asserts that its errors or warnings are `expected`. If there are none,
+/// `expected` must be the lines of the configuration summary.
 fn check(content: &[u8], expected: &[&str]) {
     let host_env =
         fake_host(&[("broker-b.conf", BROKER_CONF), ("broker-c.conf", "brokerName=c\n")], &[("HOME", "/home/mq")]);
@@ -93,7 +94,7 @@ fn a_standalone_broker_file_sets_the_limits_of_the_process() {
 }
 
 #[test]
-fn an_update_that_is_saved_for_a_restart_is_not_partial() {
+fn an_update_is_partial_if_a_key_is_skipped_but_not_if_it_needs_a_restart() {
     let host_env = fake_host(&[], &[("HOME", "/home/mq")]);
     let (config, _) = Config::load(Path::new("x.conf"), BROKER_CONF.as_bytes(), &host_env).unwrap();
     let is_partial = |text: &str| config.brokers[0].update_on_request(text).unwrap().is_partial();
@@ -173,23 +174,23 @@ fn broker_files_supply_namesrv_addr_when_the_container_has_none() {
         let loaded = load(text, &fake_host(&files, vars));
         loaded.map(|(config, warnings)| (config.container.namesrv_addrs.join(" "), warnings.0.len()))
     };
-    let both = "[defaults]\nstorePathRootDir = \"/d/${brokerName}\"\n[[broker]]\ninclude = \"b.conf\"\n[[broker]]\ninclude \
+    let two_brokers = "[defaults]\nstorePathRootDir = \"/d/${brokerName}\"\n[[broker]]\ninclude = \"b.conf\"\n[[broker]]\ninclude \
          = \"c.conf\"\n";
-    let b = "brokerName=b\nnamesrvAddr=n:1;m:1\n";
-    let c = "brokerName=c\nlistenPort=7000\n";
+    let b_conf = "brokerName=b\nnamesrvAddr=n:1;m:1\n";
+    let c_conf = "brokerName=c\nlistenPort=7000\n";
     let expect_ok = |addrs: &str, warning_count| Ok((addrs.to_owned(), warning_count));
     assert_eq!(
-        addrs_and_warning_count(both, [b, c], &[("NAMESRV_ADDR", "e:1")]),
+        addrs_and_warning_count(two_brokers, [b_conf, c_conf], &[("NAMESRV_ADDR", "e:1")]),
         expect_ok("n:1 m:1", 0),
         "a broker's file takes precedence over the environment"
     );
-    assert_eq!(addrs_and_warning_count(&format!("[namesrv]\n{both}"), [b, c], &[]), expect_ok("127.0.0.1:9876", 1));
+    assert_eq!(addrs_and_warning_count(&format!("[namesrv]\n{two_brokers}"), [b_conf, c_conf], &[]), expect_ok("127.0.0.1:9876", 1));
     assert_eq!(
-        addrs_and_warning_count(&format!("[container]\nnamesrvAddr = \"x:1\"\n{both}"), [b, c], &[]),
+        addrs_and_warning_count(&format!("[container]\nnamesrvAddr = \"x:1\"\n{two_brokers}"), [b_conf, c_conf], &[]),
         expect_ok("x:1", 1)
     );
     let conflicting =
-        addrs_and_warning_count(both, [b, &format!("{c}namesrvAddr=o:1\n")], &[]).map_err(|errors| errors.to_string());
+        addrs_and_warning_count(two_brokers, [b_conf, &format!("{c_conf}namesrvAddr=o:1\n")], &[]).map_err(|errors| errors.to_string());
     let expected = "c.conf:3: namesrvAddr of c-0 differs from that of b-0: all brokers of a process use the same NameServers, \
          so set them in [container]";
     assert_eq!(conflicting, Err(expected.to_owned()));

@@ -38,14 +38,14 @@ dLegerSelfId = \"n1\"
 listenPort = 20911
 ";
 
-fn config(text: &str) -> Config {
+fn load_config(text: &str) -> Config {
     match load(text, &fake_host(&[("n0.conf", STOCK_JAVA_CONF)], &[])) {
         Ok((config, _)) => config,
         Err(errors) => panic!("{errors}"),
     }
 }
 
-/// Loads one DLedger broker with `broker_keys` and compares the errors or warnings.
+/// Loads one DLedger broker with `broker_keys` and asserts that its errors or warnings are `expected`.
 fn check(broker_keys: &str, expected: &[&str]) {
     let text = format!("[[broker]]\nbrokerName = \"g\"\nenableDLegerCommitLog = true\n{broker_keys}");
     assert_eq!(diagnostic_lines(load(&text, &fake_host(&[], &[]))), expected, "{text}");
@@ -57,7 +57,7 @@ fn peer(member: u32, address: &str) -> Peer {
 
 #[test]
 fn a_stock_java_dledger_file_is_loaded() {
-    let broker: Broker = config("[[broker]]\ninclude = \"n0.conf\"").brokers.remove(0);
+    let broker: Broker = load_config("[[broker]]\ninclude = \"n0.conf\"").brokers.remove(0);
     assert_eq!(broker.identity.to_string(), "RaftCluster_RaftNode00_0");
     assert_eq!(broker.role, Role::Dledger);
     assert_eq!(broker.ports, Ports { main: 30911, fast: 30909, ha: 40911 });
@@ -77,7 +77,7 @@ fn a_stock_java_dledger_file_is_loaded() {
 
 #[test]
 fn members_of_one_process_get_distinct_directories_and_ids() {
-    let config = config(TWO_MEMBERS);
+    let config = load_config(TWO_MEMBERS);
     let expected = "\
 container   0.0.0.0:10811 and 10809
 registers   nowhere
@@ -87,7 +87,7 @@ g-0     DefaultCluster  DLEDGER  10.0.0.7:10911  10909  1   async  d/g-0
 g-1     DefaultCluster  DLEDGER  10.0.0.7:20911  20909  2   async  d/g-1
 ";
     assert_eq!(summary(&config), expected);
-    let member = config.brokers[1].dledger.as_ref().expect("a member");
+    let member = config.brokers[1].dledger.as_ref().expect("the broker is a DLedger member");
     assert_eq!((member.local_peer(), member.peer(7)), (Some(&peer(1, "h:2")), None));
 }
 
@@ -106,7 +106,7 @@ heartbeat_millis = 20
 election_timeout_millis = [100, \"1s\"]
 learners = [\"n3\"]
 ";
-    let member = config(text).brokers.remove(0).dledger.expect("a member");
+    let member = load_config(text).brokers.remove(0).dledger.expect("the broker is a DLedger member");
     assert_eq!(member.voters().collect::<Vec<_>>(), [4, 7]);
     let expected = Dledger {
         group: "other".into(),
@@ -226,9 +226,9 @@ fn broker_names_and_dledger_groups_map_one_to_one() {
 fn an_added_member_is_checked_for_port_collisions() {
     let text = "[[broker]]\nbrokerName = \"a\"\nlistenPort = 40910";
     let host_env = fake_host(&[("n0.conf", STOCK_JAVA_CONF)], &[]);
-    let config = config(text);
+    let config = load_config(text);
     let (new, _) = config.broker_from_conf(Path::new("n0.conf"), &host_env).expect("a valid configuration");
-    let clashes = config.check_neighbours(&config.brokers, &new).expect_err("a clash");
+    let clashes = config.check_neighbours(&config.brokers, &new).expect_err("both brokers use port 40911");
     let expected = "n0.conf:8: port 40911 is the port in dLegerPeers of RaftNode00-0 and already haListenPort of a-0 at \
          container.toml:3";
     assert_eq!(clashes.to_string(), expected);
@@ -236,10 +236,10 @@ fn an_added_member_is_checked_for_port_collisions() {
 
 #[test]
 fn peers_can_be_added_and_removed_at_run_time() {
-    let config = config(TWO_MEMBERS);
+    let config = load_config(TWO_MEMBERS);
     let broker = &config.brokers[0];
     let peer_count_after = |text: &str| match broker.update(text) {
-        Ok((new, _)) => Ok(new.dledger.expect("a member").peers.len()),
+        Ok((new, _)) => Ok(new.dledger.expect("the broker is a DLedger member").peers.len()),
         Err(errors) => Err(errors.to_string()),
     };
     assert_eq!(peer_count_after("dLegerPeers=n0-h:1;n1-h:2;n2-h:3"), Ok(3));

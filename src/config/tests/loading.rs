@@ -24,13 +24,13 @@ namesrvAddr=10.0.0.1:9876;10.0.0.2:9876
 sendMessageThreadPoolNums=16
 ";
 
-/// Loads `text` with `broker-b.conf` available and compares the errors or warnings.
+/// Loads `text` with `broker-b.conf` available and asserts that its errors or warnings are `expected`.
 fn check(text: &str, expected: &[&str]) {
     let host_env = fake_host(&[("broker-b.conf", STOCK_JAVA_CONF)], &[("HOME", "/home/mq")]);
     assert_eq!(diagnostic_lines(load(text, &host_env)), expected, "{text}");
 }
 
-fn config(text: &str) -> Config {
+fn load_config(text: &str) -> Config {
     let host_env = fake_host(&[("broker-b.conf", STOCK_JAVA_CONF)], &[("HOME", "/home/mq")]);
     match load(text, &host_env) {
         Ok((config, _)) => config,
@@ -38,8 +38,8 @@ fn config(text: &str) -> Config {
     }
 }
 
-fn broker(keys: &str) -> Broker {
-    config(&format!("[[broker]]\nbrokerName = \"a\"\n{keys}")).brokers.remove(0)
+fn load_broker(keys: &str) -> Broker {
+    load_config(&format!("[[broker]]\nbrokerName = \"a\"\n{keys}")).brokers.remove(0)
 }
 
 #[test]
@@ -58,7 +58,7 @@ broker-d-0  DefaultCluster  DLEDGER      127.0.0.1:20911  20909  20912  async  d
 broker-d-1  DefaultCluster  DLEDGER      127.0.0.1:20921  20919  20922  async  data/broker-d-1
 broker-d-2  DefaultCluster  DLEDGER      127.0.0.1:20931  20929  20932  async  data/broker-d-2
 ";
-    assert_eq!(summary(&config(BUILT_IN)), expected);
+    assert_eq!(summary(&load_config(BUILT_IN)), expected);
     check(BUILT_IN, &[]);
 }
 
@@ -73,7 +73,7 @@ fn a_stock_java_file_loads_unchanged() {
             "warning: broker-b.conf:13: sendMessageThreadPoolNums: known to Java, not implemented here",
         ],
     );
-    let broker = config(text).brokers.remove(0);
+    let broker = load_config(text).brokers.remove(0);
     assert_eq!(broker.identity.to_string(), "DefaultCluster_broker-b_0");
     assert_eq!(broker.role, Role::AsyncMaster);
     assert_eq!(broker.ports, Ports { main: 20911, fast: 20909, ha: 20912 });
@@ -88,7 +88,7 @@ fn a_stock_java_file_loads_unchanged() {
 #[test]
 fn inline_keys_override_the_included_file_which_overrides_defaults() {
     let values = |text: &str, names: [&str; 2]| {
-        let effective = config(text).brokers.remove(0).effective();
+        let effective = load_config(text).brokers.remove(0).effective();
         names.map(|name| effective[name].clone())
     };
     let names = ["fileReservedTime", "regionId"];
@@ -112,7 +112,7 @@ brokerName = \"a\"
 brokerName = \"b\"
 listenPort = 20911
 ";
-    let roots: Vec<_> = config(text).brokers.into_iter().map(|broker| broker.store.root).collect();
+    let roots: Vec<_> = load_config(text).brokers.into_iter().map(|broker| broker.store.root).collect();
     assert_eq!(roots, [PathBuf::from("/d/c/a-0"), PathBuf::from("/d/c/b-0")]);
     check(
         "[[broker]]\nbrokerName = \"a\"\nstorePathRootDir = \"${user.home}/store\"",
@@ -123,11 +123,11 @@ listenPort = 20911
 
 #[test]
 fn computed_defaults_derive_from_other_keys() {
-    let broker = broker("brokerIP1 = \"10.1.1.1\"\nmappedFileSizeConsumeQueue = 21");
+    let broker = load_broker("brokerIP1 = \"10.1.1.1\"\nmappedFileSizeConsumeQueue = 21");
     assert_eq!(broker.addresses.ha.to_string(), "10.1.1.1");
     assert_eq!(broker.store.root, PathBuf::from("/home/mq/store"));
     assert_eq!(broker.store.consume_queue_file_bytes, 40, "rounded up to whole entries of 20 bytes");
-    let config = config("[[broker]]\nbrokerName = \"a\"");
+    let config = load_config("[[broker]]\nbrokerName = \"a\"");
     assert_eq!(config.container.worker_threads, 2);
     assert_eq!(config.brokers[0].addresses.client.to_string(), "10.0.0.7");
     assert_eq!(config.brokers[0].ports.main, 6888, "Java's default in a container");
@@ -182,7 +182,7 @@ fn unknown_keys_are_errors_that_suggest_the_most_similar_key() {
 }
 
 #[test]
-fn bad_values_name_what_is_expected() {
+fn errors_for_invalid_values_say_what_is_expected() {
     check(
         "[[broker]]\nbrokerName = \"a b\"\nbrokerRole = \"MASTER\"\nlistenPort = 2\nbrokerIP1 = \"10.0.1\"\n\
          deleteWhen = \"24\"\nmappedFileSizeCommitLog = \"3GiB\"\nfileReservedTime = \"90m\"\nautoCreateTopicEnable = \"yes\"\n\
@@ -392,7 +392,7 @@ fn a_broker_is_added_from_a_file_and_checked_against_the_running_ones() {
         config.broker_from_conf(Path::new("broker-b.conf"), &host_env).expect("a valid configuration");
     assert_eq!((new.requests.region_id.as_str(), warnings.0.len()), ("r", 4));
     assert_eq!(warnings.0[3].key, "authenticationEnabled", "an exposed broker without authentication gets a warning");
-    let clashes = config.check_neighbours(&config.brokers, &new).expect_err("clashes");
+    let clashes = config.check_neighbours(&config.brokers, &new).expect_err("a port and a directory collide");
     assert_eq!(
         clashes.to_string().lines().collect::<Vec<_>>(),
         [
@@ -415,7 +415,7 @@ fn a_broker_is_added_from_a_file_and_checked_against_the_running_ones() {
 
 #[test]
 fn delay_levels_are_parsed_and_capped() {
-    let levels = broker("messageDelayLevel = \"1s 5m  2h\"").delay_levels;
+    let levels = load_broker("messageDelayLevel = \"1s 5m  2h\"").delay_levels;
     let delay = |level| levels.delay(level).map(|delay| delay.as_secs());
     let actual: BTreeMap<i32, Option<u64>> = [-1, 0, 1, 2, 3, 4].map(|level| (level, delay(level))).into();
     let expected = [(-1, None), (0, None), (1, Some(1)), (2, Some(300)), (3, Some(7200)), (4, Some(7200))];
@@ -440,8 +440,8 @@ fn replication_keys_are_read() {
         total: 1,
         auto_in_sync: false,
     };
-    assert_eq!(broker("").replication, java_defaults);
-    let slave = broker(
+    assert_eq!(load_broker("").replication, java_defaults);
+    let slave = load_broker(
         "brokerRole = \"SLAVE\"\nbrokerId = 2\ntotalReplicas = 3\ninSyncReplicas = 2\nhaMasterAddress = \"m:10912\"\n\
          haFlowControlEnable = true\nenableAutoInSyncReplicas = true",
     );

@@ -11,8 +11,8 @@ use crate::config::Security;
 /// The result of authenticating one request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Caller {
-    /// The endpoint requires no credentials, the caller's address is in `http.unsigned_addresses`, or the credentials
-    /// are valid.
+    /// The endpoint requires no credentials, the caller's address is exempt from authentication
+    /// (`http.unsigned_addresses`), or the credentials are valid.
     Admitted,
     /// The request has no `Authorization` header.
     Anonymous,
@@ -33,9 +33,9 @@ pub(super) fn authenticate(security: &Security, source: IpAddr, authorization: &
     let (mut is_known_user, mut is_valid) = (false, false);
     // Compare every password, so that the response time does not show which names exist.
     for credentials in security.accepted_credentials().chain(&security.http_user) {
-        let has_name = credentials.access_key == user;
-        is_known_user |= has_name;
-        is_valid |= has_name & (credentials.secret_key == password);
+        let name_matches = credentials.access_key == user;
+        is_known_user |= name_matches;
+        is_valid |= name_matches & (credentials.secret_key == password);
     }
     if is_valid { Caller::Admitted } else { Caller::Invalid { user: is_known_user.then_some(user) } }
 }

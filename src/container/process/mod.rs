@@ -3,8 +3,8 @@
 //! `host` provides access to the machine and the real `Env`. `fd_budget` divides file descriptors between stores and
 //! connections. `banner` prints the table of brokers after startup, and `shutdown_deadline` decides how long a shutdown
 //! may take. `reporter` periodically publishes the state of the process and sends `notifications` to systemd. `health`
-//! reads that state for `mqcontainer health`. `heartbeat` is periodic work whose absence reveals a stuck runtime.
-//! `orphans` reaps child processes if this process is PID 1.
+//! reads that state for `mqcontainer health`. `heartbeat` runs periodically on the runtime, so a missing heartbeat
+//! shows that the runtime is stuck. `orphans` reaps child processes if this process is PID 1.
 //!
 //! Invariants:
 //!
@@ -106,7 +106,7 @@ pub(crate) fn run_with_options(config: Config, host_env: HostEnv, options: Proce
         .build();
     let (runtime, env) = match (runtime, host::environment(&config.container)) {
         (Ok(runtime), Ok(env)) => (runtime, env),
-        (Err(error), _) | (_, Err(error)) => return fail_start(&StartError::Threads(error)),
+        (Err(error), _) | (_, Err(error)) => return report_start_failure(&StartError::Threads(error)),
     };
     drop(runtime.spawn(orphans::reap()));
     let outcome = runtime.block_on(serve(config, host_env, options, &env));
@@ -120,7 +120,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
     env.tasks.start_spare_worker();
     let mut signals = match Signals::listen() {
         Ok(signals) => signals,
-        Err(error) => return fail_start(&StartError::Threads(error)),
+        Err(error) => return report_start_failure(&StartError::Threads(error)),
     };
     let status_file = StatusFile::create(&options.roles).inspect_err(|error| {
         tracing::warn!(%error, "cannot publish the status, so `mqcontainer health` and mqshutdown miss this process");
@@ -130,7 +130,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
     let container = match Container::start(config, host_env, env).await {
         Ok(container) => container,
         Err(error) => {
-            return fail_start(&with_write_advice(&error, failed_component_dir(&banner_config, &error).as_slice()));
+            return report_start_failure(&with_write_advice(&error, failed_component_dir(&banner_config, &error).as_slice()));
         }
     };
     let mut reporter = Reporter::new(&container, env, status_file.ok(), options.announcer);
@@ -148,7 +148,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
             let mut brokers = container.supervisor().brokers();
             let all_have_failed =
                 !brokers.is_empty() && brokers.iter().all(|broker| matches!(broker.state, State::Failed { .. }));
-            // The process is about to exit, so the banner must not announce a restart.
+            // If all brokers have failed, the process is about to exit, so the banner must not announce a restart.
             for broker in brokers.iter_mut().filter(|_| all_have_failed) {
                 broker.state.cancel_restart();
             }
@@ -161,7 +161,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
             ));
             if all_have_failed {
                 container.stop().await;
-                return fail_start(&StartError::NoBroker(brokers.len()));
+                return report_start_failure(&StartError::NoBroker(brokers.len()));
             }
             reporter.during(Phase::Running, signals.next_stop_signal()).await
         }
@@ -208,7 +208,7 @@ fn failed_component_dir<'a>(config: &'a Config, error: &StartError) -> Option<&'
     }
 }
 
-fn fail_start(error: &dyn std::fmt::Display) -> Outcome {
+fn report_start_failure(error: &dyn std::fmt::Display) -> Outcome {
     logs::print_stderr(&format!("error: {error}"));
     Outcome::NotStarted
 }
@@ -234,8 +234,8 @@ struct Signals {
     quit: Signal,
 }
 
-/// Signals within this interval count as one stop request. One request can arrive twice, because `timeout`, a terminal
-/// and `cargo run` signal both the process and its process group.
+/// Signals within this interval count as one stop request. One request can arrive twice, because the `timeout` command,
+/// a terminal and `cargo run` signal both the process and its process group.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(500);
 
 impl Signals {

@@ -24,23 +24,23 @@ pub struct ConnectionLimit {
     when_full: WhenFull,
     clock: SystemClock,
     state: Mutex<State>,
-    released: Notify,
+    permit_released: Notify,
 }
 
 #[derive(Debug)]
 struct State {
     limit: u64,
     in_use: u64,
-    /// Counts the current series of refusals, so that only its start and its end are logged.
-    refused: ErrorStreak,
+    /// Counts the current streak of refusals, so that only its start and its end are logged.
+    refusal_streak: ErrorStreak,
 }
 
 impl ConnectionLimit {
     /// Creates a limit of `limit` connections with none in use.
     #[must_use]
     pub fn new(limit: u64, when_full: WhenFull) -> Arc<ConnectionLimit> {
-        let state = Mutex::new(State { limit, in_use: 0, refused: ErrorStreak::default() });
-        Arc::new(ConnectionLimit { when_full, clock: SystemClock::new(), state, released: Notify::new() })
+        let state = Mutex::new(State { limit, in_use: 0, refusal_streak: ErrorStreak::default() });
+        Arc::new(ConnectionLimit { when_full, clock: SystemClock::new(), state, permit_released: Notify::new() })
     }
 
     /// Changes the limit. Existing connections keep their permits.
@@ -68,10 +68,10 @@ impl ConnectionLimit {
             return None;
         }
         state.in_use += 1;
-        // Log the end of a series of refusals only once an eighth of the permits are free. Otherwise a server that
+        // Log the end of a streak of refusals only once an eighth of the permits are free. Otherwise a server that
         // hovers at the limit would log it whenever a single permit is free.
         let has_capacity = state.in_use <= state.limit - state.limit / 8;
-        let ended_streak = if has_capacity { state.refused.take_if_ended(self.clock.monotonic()) } else { None };
+        let ended_streak = if has_capacity { state.refusal_streak.take_if_ended(self.clock.monotonic()) } else { None };
         let limit = state.limit;
         drop(state);
         if let Some(refused) = ended_streak {
@@ -90,10 +90,10 @@ impl ConnectionLimit {
             return Ok(permit);
         }
         let mut state = self.state();
-        let (limit, is_first) = (state.limit, state.refused.record(self.clock.monotonic()));
+        let (limit, is_first_refusal) = (state.limit, state.refusal_streak.record(self.clock.monotonic()));
         drop(state);
         if let WhenFull::Close(why) = self.when_full
-            && is_first
+            && is_first_refusal
         {
             tracing::warn!(%owner, remote = remote.map(tracing::field::display), limit, "connections are refused, {why}");
         }
@@ -110,7 +110,7 @@ impl ConnectionLimit {
             if let Some(permit) = self.try_acquire() {
                 return Some(permit);
             }
-            self.released.notified().await;
+            self.permit_released.notified().await;
         }
     }
 
@@ -135,7 +135,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         self.0.state().in_use -= 1;
         // `notify_one` stores the notification, so a task that is just about to wait does not miss it.
-        self.0.released.notify_one();
+        self.0.permit_released.notify_one();
     }
 }
 

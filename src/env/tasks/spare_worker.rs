@@ -9,10 +9,10 @@
 //! Tokio keeps a task that has yielded in a list from which other workers cannot steal, so the hand-over could miss it.
 //! Server code therefore never calls `yield_now`.
 //!
-//! Tokio also uses that list when a task has exhausted its cooperative budget (the number of operations allowed in one
-//! poll). The hand-over wakes such tasks, which moves them to the run queue. That does not help a nested future that
-//! has its own waker, as in `FuturesUnordered`, because its wake-up stays in the list. Server code therefore wraps such
-//! futures in tokio's `unconstrained`, which disables the budget.
+//! Tokio also puts a task into that list when the task has exhausted its cooperative budget (the number of operations
+//! allowed in one poll). The hand-over wakes such tasks, which moves them to the run queue. The hand-over cannot wake a
+//! nested future that has its own waker, as in `FuturesUnordered`, so that future's waker would stay in the list.
+//! Server code therefore wraps such futures in tokio's `unconstrained`, which disables the budget.
 
 #![expect(clippy::disallowed_methods, reason = "these tasks have no owner and end with the runtime")]
 
@@ -30,11 +30,11 @@ const HAND_OVER_MILLIS: usize = 10;
 
 /// Starts the watchdog on the caller's runtime.
 pub(super) fn start(watchdog: Arc<DiskWatchdog>) {
-    // A runtime that shuts down drops its tasks and then joins its threads. Dropping this task disconnects the
-    // channel, which releases the blocked thread.
-    let (alive, shutdown) = crossbeam_channel::bounded::<Infallible>(0);
+    // A runtime that shuts down drops its tasks and then joins its threads. The task below only holds the sender, so
+    // dropping that task disconnects the channel, which releases the blocked thread.
+    let (shutdown_sender, shutdown_receiver) = crossbeam_channel::bounded::<Infallible>(0);
     tokio::spawn(async move {
-        let _alive = alive;
+        let _shutdown_sender = shutdown_sender;
         std::future::pending::<()>().await;
     });
     watchdog.enable();
@@ -45,7 +45,7 @@ pub(super) fn start(watchdog: Arc<DiskWatchdog>) {
             }
             // Keep this thread blocked for as long as no append hangs.
             while !watchdog.refresh_hang_state() {
-                if shutdown.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
+                if shutdown_receiver.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
                     return;
                 }
             }

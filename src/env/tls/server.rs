@@ -38,7 +38,9 @@ impl TlsServer {
         handshakes: &Arc<Handshakes>,
     ) -> Result<TlsServer, TlsError> {
         let (shared_options, config) = (Arc::new(options.clone()), Arc::new(Mutex::new(None)));
-        let apply = {
+        // Runs now and whenever the files are reloaded. `identity` names the server's certificate and key, and
+        // `trusted` is the file with the issuers of client certificates.
+        let rebuild_config = {
             let (options, config) = (Arc::clone(&shared_options), Arc::clone(&config));
             move |contents: &Contents| {
                 if options.identity.is_some() || options.trusted.is_some() || options.algorithms != Default::default() {
@@ -48,7 +50,7 @@ impl TlsServer {
                 Ok(())
             }
         };
-        let files = TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(apply))?;
+        let files = TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(rebuild_config))?;
         Ok(TlsServer { options: shared_options, config, files, handshakes: Arc::clone(handshakes) })
     }
 
@@ -58,7 +60,7 @@ impl TlsServer {
         TlsServer { handshakes, ..self.clone() }
     }
 
-    /// Returns the files, for reloading and metrics.
+    /// Returns the certificate, key and trust files, for reloading and metrics.
     #[must_use]
     pub fn files(&self) -> &Arc<TlsFiles> {
         &self.files
@@ -90,7 +92,8 @@ impl TlsServer {
         let source = stream.remote().ip();
         let handshake = async {
             let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
-            // The response to the hello contains the key exchange and the signature, which are the expensive part.
+            // The response to the ClientHello contains the key exchange and the signature, which are the expensive
+            // part.
             let respond = || self.config().map(|config| hello.into_stream(config));
             let rest_of_handshake = self.handshakes.compute(respond).await.map_err(io::Error::other)?;
             Ok(Stream::encrypted(rest_of_handshake.await?.into()))
@@ -119,7 +122,7 @@ fn build_config(options: &TlsServerOptions, contents: &Contents) -> Result<Arc<S
     let provider = options.algorithms.provider()?;
     let key = match &options.identity {
         Some(identity) => pem::certified_key(identity, contents, &provider)?,
-        None => self_signed(&provider)?,
+        None => generate_self_signed_key(&provider)?,
     };
     let mut verifier = Verifier::load(options.trusted.as_deref(), contents, &provider)?;
     verifier.requires_certificate = options.client_auth == ClientAuth::Require;
@@ -142,7 +145,7 @@ fn build_config(options: &TlsServerOptions, contents: &Contents) -> Result<Arc<S
 }
 
 /// Generates a certificate for `localhost`. It provides encryption but no authentication.
-fn self_signed(provider: &CryptoProvider) -> Result<CertifiedKey, TlsError> {
+fn generate_self_signed_key(provider: &CryptoProvider) -> Result<CertifiedKey, TlsError> {
     let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()])
         .map_err(|error| TlsError::Options(format!("cannot generate a self-signed certificate: {error}")))?;
     let key = PrivateKeyDer::Pkcs8(generated.signing_key.serialize_der().into());

@@ -38,7 +38,7 @@ impl fmt::Debug for UserInfo {
 pub struct AclInfo {
     /// The policies.
     pub policies: Vec<PolicyInfo>,
-    /// `User:` and the user's name.
+    /// The user to whom the policies apply, as `User:NAME`.
     pub subject: String,
 }
 

@@ -34,7 +34,7 @@ pub struct LiteSubscription {
     pub version: i64,
 }
 
-/// Java: `LiteSubscriptionAction`.
+/// The kind of change to a subscription. Java: `LiteSubscriptionAction`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[non_exhaustive]
@@ -61,7 +61,7 @@ pub struct OffsetOption {
     pub value: i64,
 }
 
-/// Java: `OffsetOption.Type`.
+/// The meaning of `OffsetOption::value`. Java: `OffsetOption.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[non_exhaustive]

@@ -7,14 +7,13 @@
 //!   . body length i32, body | topic length u8 (V1) or i16 (V2), topic | properties length i16, properties
 //! ```
 //!
-//! The numbers before the names are byte offsets; a dot means that the offset varies. A host is an address of 4 or 16
-//! bytes and a port i32. A file ends with the filler `remaining i32, BLANK_MAGIC`, followed by unused bytes; Java calls
-//! it a blank. The format follows Java's `MessageExtEncoder`, `CommitLog.checkMessageAndReturnSize` and
-//! `MessageDecoder`.
+//! The numbers before the names are byte offsets; a dot means that the offset varies. A host is an IP address of 4 or
+//! 16 bytes followed by a port as an i32. A commit log file ends with a *filler*, which Java calls a blank: the number
+//! of remaining bytes as an i32, `BLANK_MAGIC`, and then unused bytes. The format follows Java's `MessageExtEncoder`,
+//! `CommitLog.checkMessageAndReturnSize` and `MessageDecoder`.
 //!
 //! Invariants: a parsed record borrows its bytes and copies nothing; a record is valid only if its parts add up to its
-//! total size. The module must not depend on files: the store decides where the log ends and what to do with a corrupt
-//! record.
+//! total size. This module does no file I/O: the store decides where the log ends and what to do with a corrupt record.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -50,7 +49,7 @@ pub enum RecordError {
     /// The record extends beyond the available bytes.
     #[error("the record needs {needed} bytes, but only {available} are available")]
     NeedMore {
-        /// Bytes of the record; 8 when its size is not known yet.
+        /// The record's size, or 8 if even its header is incomplete.
         needed: usize,
         /// The number of bytes available.
         available: usize,
@@ -121,10 +120,10 @@ impl RecordHeader {
     /// There are fewer than eight bytes, the bytes are the end-of-file filler, the magic number is unknown, or the size
     /// is below the minimum.
     pub fn parse(bytes: &[u8]) -> Result<RecordHeader, RecordError> {
-        let words = bytes
+        let header_bytes = bytes
             .first_chunk::<BLANK_SIZE>()
             .ok_or(RecordError::NeedMore { needed: BLANK_SIZE, available: bytes.len() })?;
-        let [a, b, c, d, magic @ ..] = *words;
+        let [a, b, c, d, magic @ ..] = *header_bytes;
         let declared_size = i32::from_be_bytes([a, b, c, d]);
         let magic = i32::from_be_bytes(magic);
         match magic {
@@ -165,13 +164,13 @@ impl<'a> RecordFrame<'a> {
         // which follow the body. Each IPv6 host moves the start by 12 bytes.
         let body_at = RECORD_SIZE_MIN - 3 + 12 * ipv6_hosts;
         let body_len = i32_at(body_at - 4).and_then(|len| usize::try_from(len).ok()).unwrap_or(usize::MAX);
-        let topic_at = body_at.saturating_add(body_len);
-        let Some([high, low]) = record.get(topic_at..).and_then(<[u8]>::first_chunk).copied() else {
+        let topic_length_at = body_at.saturating_add(body_len);
+        let Some([high, low]) = record.get(topic_length_at..).and_then(<[u8]>::first_chunk).copied() else {
             return Vec::new();
         };
         let is_v1 = i32_at(4) == Some(MAGIC_V1);
         let topic_size = if is_v1 { 1 + usize::from(high) } else { 2 + usize::from(u16::from_be_bytes([high, low])) };
-        vec![topic_at, topic_at + topic_size]
+        vec![topic_length_at, topic_length_at + topic_size]
     }
 
     /// Parses `record`, or returns `None` unless it is exactly one well-formed record.
@@ -234,7 +233,8 @@ pub struct RecordView<'a> {
     pub store_host: SocketAddr,
     /// The number of consumption retries so far.
     pub reconsume_times: i32,
-    /// For a committed transaction, the commit log offset of its half message; otherwise 0.
+    /// For a committed transaction, the commit log offset of its half message. It is 0 in an ordinary message. The
+    /// broker also uses the field to link a timer or delayed message to its original record.
     pub prepared_transaction_offset: PhysicalOffset,
     /// The body as sent, maybe compressed.
     pub body: &'a [u8],
@@ -254,31 +254,31 @@ impl<'a> RecordView<'a> {
         let bytes = bytes
             .get(..header.total_size)
             .ok_or(RecordError::NeedMore { needed: header.total_size, available: bytes.len() })?;
-        let mut rest = Reader { record: bytes, at: 8 };
-        let stored_crc = u32::from_be_bytes(rest.read_array()?);
-        let queue_id = QueueId(i32::from_be_bytes(rest.read_array()?));
-        let flag = i32::from_be_bytes(rest.read_array()?);
-        let queue_offset = QueueOffset(i64::from_be_bytes(rest.read_array()?));
-        let physical_offset = PhysicalOffset(i64::from_be_bytes(rest.read_array()?));
-        let sys_flag = i32::from_be_bytes(rest.read_array()?);
-        let born_timestamp = Millis(i64::from_be_bytes(rest.read_array()?));
-        let born_host = rest.read_host("born host", sys_flag & BORN_HOST_V6 != 0)?;
-        let store_timestamp = Millis(i64::from_be_bytes(rest.read_array()?));
-        let store_host = rest.read_host("store host", sys_flag & STORE_HOST_V6 != 0)?;
-        let reconsume_times = i32::from_be_bytes(rest.read_array()?);
-        let prepared_transaction_offset = PhysicalOffset(i64::from_be_bytes(rest.read_array()?));
-        let body_length = i32::from_be_bytes(rest.read_array()?);
-        let body = rest.take(i64::from(body_length))?;
+        let mut reader = Reader { record: bytes, at: 8 };
+        let stored_crc = u32::from_be_bytes(reader.read_array()?);
+        let queue_id = QueueId(i32::from_be_bytes(reader.read_array()?));
+        let flag = i32::from_be_bytes(reader.read_array()?);
+        let queue_offset = QueueOffset(i64::from_be_bytes(reader.read_array()?));
+        let physical_offset = PhysicalOffset(i64::from_be_bytes(reader.read_array()?));
+        let sys_flag = i32::from_be_bytes(reader.read_array()?);
+        let born_timestamp = Millis(i64::from_be_bytes(reader.read_array()?));
+        let born_host = reader.read_host("born host", sys_flag & BORN_HOST_V6 != 0)?;
+        let store_timestamp = Millis(i64::from_be_bytes(reader.read_array()?));
+        let store_host = reader.read_host("store host", sys_flag & STORE_HOST_V6 != 0)?;
+        let reconsume_times = i32::from_be_bytes(reader.read_array()?);
+        let prepared_transaction_offset = PhysicalOffset(i64::from_be_bytes(reader.read_array()?));
+        let body_length = i32::from_be_bytes(reader.read_array()?);
+        let body = reader.take(i64::from(body_length))?;
         let topic_length = match header.magic {
-            MAGIC_V1 => i64::from(u8::from_be_bytes(rest.read_array()?)),
-            _ => i64::from(i16::from_be_bytes(rest.read_array()?)),
+            MAGIC_V1 => i64::from(u8::from_be_bytes(reader.read_array()?)),
+            _ => i64::from(i16::from_be_bytes(reader.read_array()?)),
         };
         let topic =
-            std::str::from_utf8(rest.take(topic_length)?).map_err(|_| RecordError::Malformed { field: "topic" })?;
-        let properties_length = i16::from_be_bytes(rest.read_array()?);
-        let properties = rest.take(i64::from(properties_length))?;
-        if rest.at != bytes.len() {
-            return Err(rest.length_mismatch(0));
+            std::str::from_utf8(reader.take(topic_length)?).map_err(|_| RecordError::Malformed { field: "topic" })?;
+        let properties_length = i16::from_be_bytes(reader.read_array()?);
+        let properties = reader.take(i64::from(properties_length))?;
+        if reader.at != bytes.len() {
+            return Err(reader.length_mismatch(0));
         }
         if body_crc == BodyCrc::Check && !body.is_empty() {
             check_crc(stored_crc, body)?;
@@ -390,8 +390,8 @@ impl<'a> Reader<'a> {
         Ok(part)
     }
 
-    fn read_host(&mut self, field: &'static str, v6: bool) -> Result<SocketAddr, RecordError> {
-        let ip: IpAddr = if v6 {
+    fn read_host(&mut self, field: &'static str, is_ipv6: bool) -> Result<SocketAddr, RecordError> {
+        let ip: IpAddr = if is_ipv6 {
             Ipv6Addr::from(self.read_array::<16>()?).into()
         } else {
             Ipv4Addr::from(self.read_array::<4>()?).into()
@@ -428,7 +428,8 @@ pub struct NewRecord<'a> {
     pub store_host: SocketAddr,
     /// The number of consumption retries so far.
     pub reconsume_times: i32,
-    /// For a committed transaction, the commit log offset of its half message; otherwise 0.
+    /// For a committed transaction, the commit log offset of its half message. It is 0 in an ordinary message. The
+    /// broker also uses the field to link a timer or delayed message to its original record.
     pub prepared_transaction_offset: PhysicalOffset,
     /// Body.
     pub body: &'a [u8],
@@ -493,10 +494,10 @@ pub(crate) fn encode_with_crc(record: &NewRecord<'_>, crc: u32, out: &mut BytesM
         i16::try_from(record.topic.len()).map_err(|_| EncodeError::TopicTooLong { length: record.topic.len() })?;
     let size = size_of(record);
     let total_size = i32::try_from(size).map_err(|_| EncodeError::RecordTooLong { size })?;
-    let v2 = record.topic.len() > TOPIC_LENGTH_V1_MAX;
+    let is_v2 = record.topic.len() > TOPIC_LENGTH_V1_MAX;
     out.reserve(size);
     out.put_i32(total_size);
-    out.put_i32(if v2 { MAGIC_V2 } else { MAGIC_V1 });
+    out.put_i32(if is_v2 { MAGIC_V2 } else { MAGIC_V1 });
     out.put_u32(crc);
     out.put_i32(record.queue_id.0);
     out.put_i32(record.flag);
@@ -510,7 +511,7 @@ pub(crate) fn encode_with_crc(record: &NewRecord<'_>, crc: u32, out: &mut BytesM
     out.put_i64(record.prepared_transaction_offset.0);
     out.put_i32(record.body.len() as i32);
     out.put_slice(record.body);
-    if v2 {
+    if is_v2 {
         out.put_i16(topic_length);
     } else {
         out.put_u8(topic_length as u8);
@@ -550,8 +551,8 @@ pub fn patch(record: &mut [u8], queue_offset: QueueOffset, physical_offset: Phys
 
 fn store_timestamp_at(record: &[u8]) -> usize {
     // The IPv6 bit of the born host lies in the lowest byte of the sys flag.
-    let v6 = i32::from(record[SYS_FLAG_AT + 3]) & BORN_HOST_V6 != 0;
-    BORN_HOST_AT + if v6 { 20 } else { 8 }
+    let is_ipv6 = i32::from(record[SYS_FLAG_AT + 3]) & BORN_HOST_V6 != 0;
+    BORN_HOST_AT + if is_ipv6 { 20 } else { 8 }
 }
 
 /// Returns the filler that ends a commit log file. `remaining` is the number of bytes left in the file, including the

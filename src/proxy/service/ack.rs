@@ -84,8 +84,8 @@ async fn take_delivery<'a>(
 ) -> Result<Delivery<'a>, Error> {
     let (shared, receipt) = (caller.shared(), Receipt::parse(receipt)?);
     // A lite topic is a lightweight queue under a parent topic, and a lite group consumes such queues. An ordinary
-    // group can receive the same messages through the parent topic, and its clients also send the lite topic's name.
-    // The message therefore came from the lite topic's own queue only if the group is a lite group.
+    // group can receive the same messages through the parent topic, and its clients also set `lite_topic` in their
+    // requests. The message therefore came from the lite topic's own queue only if the group is a lite group.
     let is_lite = !lite_topic.is_empty() && {
         let route = shared.routes.topic(topic).await?;
         metadata::group(shared, &caller.requester, group, Some(&route), CACHE_MAX_AGE).await?.lite_parent().is_some()

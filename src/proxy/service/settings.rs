@@ -38,8 +38,8 @@ pub(super) async fn complete_settings(
     );
     let is_lite = matches!(settings.client_type(), ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer);
     let (profile, policy) = match &mut settings.pub_sub {
-        Some(PubSub::Publishing(publishing)) => complete_producer(shared, publishing)?,
-        Some(PubSub::Subscription(subscription)) => complete_consumer(shared, requester, subscription, is_lite).await?,
+        Some(PubSub::Publishing(publishing)) => complete_producer_settings(shared, publishing)?,
+        Some(PubSub::Subscription(subscription)) => complete_consumer_settings(shared, requester, subscription, is_lite).await?,
         None => {
             let reason = "there is no publishing or subscription data in settings; a client must send one of them";
             return Err(Error::refused(Code::UnrecognizedClientType, reason));
@@ -51,7 +51,7 @@ pub(super) async fn complete_settings(
     Ok(profile)
 }
 
-fn complete_producer(shared: &Shared, publishing: &mut Publishing) -> Result<(ClientProfile, RetryPolicy), Error> {
+fn complete_producer_settings(shared: &Shared, publishing: &mut Publishing) -> Result<(ClientProfile, RetryPolicy), Error> {
     let options = &shared.options;
     publishing.max_body_size = i32::try_from(options.body_bytes).unwrap_or(i32::MAX);
     publishing.validate_message_type = options.checks_message_type;
@@ -69,13 +69,13 @@ fn complete_producer(shared: &Shared, publishing: &mut Publishing) -> Result<(Cl
     ))
 }
 
-async fn complete_consumer(
+async fn complete_consumer_settings(
     shared: &Shared,
     requester: &Requester,
     subscription: &mut Subscription,
     is_lite: bool,
 ) -> Result<(ClientProfile, RetryPolicy), Error> {
-    let (options, name) = (&shared.options, required_group(&subscription.group)?.to_owned());
+    let (options, group_name) = (&shared.options, required_group(&subscription.group)?.to_owned());
     let mut topics = Vec::new();
     for entry in &subscription.subscriptions {
         // An invalid filter is skipped here and rejected only when it is used. If the settings were rejected instead,
@@ -89,13 +89,13 @@ async fn complete_consumer(
         Some(first) => shared.routes.topic(&first.topic).await.ok(),
         None => None,
     };
-    // Refresh the cached group (by allowing a maximum age of zero), because a client decides only once whether it
-    // consumes in order, and would never correct an outdated value.
-    let group = metadata::group(shared, requester, &name, route.as_deref(), Duration::ZERO).await?;
+    // A maximum cache age of zero fetches the group's current settings. A client decides only once whether it consumes
+    // in order, so it would never recover from an outdated `fifo` value.
+    let group = metadata::group(shared, requester, &group_name, route.as_deref(), Duration::ZERO).await?;
     require!(
         is_lite == group.lite_parent().is_some(),
         IllegalConsumerGroup,
-        "{} LITE mode: {name}; groups with lite.bind.topic are for lite consumers, and only those",
+        "{} LITE mode: {group_name}; groups with lite.bind.topic are for lite consumers, and only those",
         if is_lite { "regular group cannot use" } else { "lite group must use" }
     );
     if is_lite {
@@ -106,7 +106,7 @@ async fn complete_consumer(
     subscription.long_polling_timeout = Some(options.poll_max.into());
     subscription.lite_subscription_quota = Some(group.lite_quota());
     subscription.max_lite_topic_size = i32::try_from(options.lite_topic_bytes).ok();
-    Ok((ClientProfile { group: Some(name), is_lite, topics }, retry_policy(&group)))
+    Ok((ClientProfile { group: Some(group_name), is_lite, topics }, retry_policy(&group)))
 }
 
 fn retry_policy(group: &Group) -> RetryPolicy {

@@ -83,8 +83,8 @@ impl Session {
         shared: &Shared,
         master: &Master,
     ) -> Result<Connection, Error> {
-        let known = find_open_link(&mut self.state().links, master);
-        match known {
+        let existing = find_open_link(&mut self.state().links, master);
+        match existing {
             Some(connection) => Ok(connection),
             None => Box::pin(self.connect(shared, master)).await,
         }
@@ -142,8 +142,9 @@ impl Session {
     /// Starts sending the client's heartbeat to its brokers, if one is due.
     pub(in crate::proxy) fn heartbeat_if_due(self: &Arc<Self>, shared: &Arc<Shared>, now: Duration) {
         let mut state = self.state();
-        // The session has an outbox only while the client has a telemetry stream. A producer without that stream is not
-        // registered: it cannot receive transaction check-backs, and brokers would pick it instead of one that can.
+        // The session has an outbox (a queue of commands for the client) only while the client has a telemetry stream.
+        // A producer without that stream is not registered: it cannot receive transaction check-backs, and brokers
+        // would pick it instead of one that can.
         let should_register = state.outbox().is_some() || state.profile.group.is_some() && !state.is_unregistered;
         // `liveness_check` is set while the Proxy checks whether a silent client has moved to another Proxy.
         if !should_register
@@ -162,11 +163,11 @@ impl Session {
         let (mut masters, mut master_names, mut has_failed) = (Vec::<Master>::new(), BTreeSet::new(), false);
         // If no topic is known, use the group's retry topic, because every broker that knows a member of the group has
         // that topic.
-        let fallback = profile.group.as_deref().filter(|_| profile.topics.is_empty()).map(topic_name::retry_topic);
-        for topic in profile.topics.iter().map(|subscription| &subscription.topic).chain(&fallback) {
+        let fallback_topic = profile.group.as_deref().filter(|_| profile.topics.is_empty()).map(topic_name::retry_topic);
+        for topic in profile.topics.iter().map(|subscription| &subscription.topic).chain(&fallback_topic) {
             match heartbeat_targets(&shared, topic, profile.group.is_some()).await {
-                Ok(more) => {
-                    masters.extend(more.into_iter().filter(|master| master_names.insert(Arc::clone(&master.name))))
+                Ok(topic_masters) => {
+                    masters.extend(topic_masters.into_iter().filter(|master| master_names.insert(Arc::clone(&master.name))))
                 }
                 Err(_) => has_failed = true,
             }
@@ -185,7 +186,8 @@ impl Session {
     /// Registers the client with `master`, but only for the topics that its user may access at that broker. Returns
     /// whether that succeeded.
     async fn send_heartbeat(self: &Arc<Self>, shared: &Shared, master: &Master, mut profile: ClientProfile) -> bool {
-        // Fetch the user from the broker if it is not cached, because `allows` does no I/O.
+        // `owner` is the client's ACL user. Fetch its account from the broker if it is not cached, because the `allows`
+        // checks below do no I/O.
         shared.access.fetch_account_if_needed(&self.owner, master).await;
         let is_consumer = profile.group.is_some();
         profile.topics.retain(|SubscriptionData { topic, .. }| {
@@ -201,8 +203,9 @@ impl Session {
         self.call(shared, &requester, master, command, SHORT_TIMEOUT).await.is_ok()
     }
 
-    /// Pairs the client's user (`owner`) with the `right` that it needs for a request that the Proxy sends on its own
-    /// initiative, such as a heartbeat. Access control attributes that request to the client's telemetry call.
+    /// Returns the `Requester` for a request that the Proxy sends on the client's behalf, such as a heartbeat: the
+    /// client's user (`owner`) and the `right` that the request needs. Access control attributes that request to the
+    /// client's telemetry call.
     pub(super) fn requester_for<'r>(&self, right: impl Into<Option<Right<'r>>>) -> Requester {
         self.owner.for_request(RequestName::Grpc(TelemetryCommand::NAME), right.into())
     }
@@ -233,8 +236,8 @@ fn find_open_link(links: &mut Vec<Link>, master: &Master) -> Option<Connection> 
     links.iter().find(|link| link.address == master.address).map(|link| link.connection.clone())
 }
 
-/// Returns the brokers that need heartbeats for a client of `topic`. A producer needs them only if the topic can have
-/// transactions to check.
+/// Returns the brokers that need heartbeats for a client of `topic`. A producer has to be registered only to receive
+/// transaction check-backs, so its list is empty unless the topic accepts transactional messages.
 async fn heartbeat_targets(shared: &Shared, topic: &str, is_consumer: bool) -> Result<Vec<Master>, Error> {
     let route = shared.routes.topic(topic).await?;
     let needs_heartbeat = is_consumer

@@ -14,7 +14,7 @@ use crate::store::read::view::View;
 use crate::store::recovery::corruption;
 use crate::store::shared::Shared;
 
-/// The log is read in pieces of this many bytes.
+/// The size of a window, the part of the log that is read into memory at once.
 const WINDOW_BYTES: usize = 1 << 20;
 
 impl View {
@@ -66,8 +66,8 @@ pub(crate) fn walk(
             }
             RecordParseResult::Blank => PhysicalOffset(shared.log.base_of(position) + shared.log.segment_bytes()),
             RecordParseResult::Incomplete { needed } => match read_window(shared, position, needed)? {
-                Some(more) => {
-                    window = more;
+                Some(next_window) => {
+                    window = next_window;
                     continue;
                 }
                 None => match corruption::find_next_valid(&shared.log, position, to)? {

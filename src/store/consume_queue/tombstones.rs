@@ -2,9 +2,9 @@
 //!
 //! Timers, delayed messages and half messages wait in system topics, so they survive the deletion of their topic's
 //! queues. The deletion therefore appends a tombstone: a message of [`TOPIC_TOMBSTONES`] whose body is the topic's
-//! name. A waiting message that precedes a tombstone of its topic is dropped. It is not delivered, and it is not
-//! appended again when retention is about to delete its file. Tombstones are replicated with the log, and retention
-//! deletes a tombstone only after all records before it.
+//! name. A waiting message that precedes a tombstone of its topic is dropped. It is neither delivered nor, as other
+//! waiting messages are, copied to the end of the log before retention deletes its file. Tombstones are replicated with
+//! the log, and retention deletes a tombstone only after all records before it.
 //!
 //! A replica also deletes the topic's queues when it dispatches the tombstone (processes it to build the consume
 //! queues). It cannot rely on its copy of the topic table to notice the deletion: a topic that is deleted and recreated
@@ -61,8 +61,8 @@ struct State {
     all: VecDeque<(PhysicalOffset, Arc<str>)>,
     /// Position of the newest tombstone of each topic.
     newest: HashMap<Arc<str>, PhysicalOffset>,
-    /// The log up to here was written by an earlier leader (master), and may hold tombstones that are not dispatched
-    /// yet.
+    /// The end of the log when this store became leader (master). The records before this offset come from an earlier
+    /// leader, and may include tombstones that are not dispatched yet.
     inherited_end: PhysicalOffset,
 }
 

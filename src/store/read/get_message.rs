@@ -121,7 +121,7 @@ impl View {
     /// As [`View::read`].
     pub fn read_batch(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
         let from = request.from;
-        let truncations = self.shared.log.truncations();
+        let truncation_count_before = self.shared.log.truncations();
         let Some(queue) = self.shared.queues.get(request.topic, request.queue) else {
             return Ok(ReadBatch::empty(GetStatus::NoMessageInQueue, QueueOffset(0), Range::default()));
         };
@@ -151,9 +151,9 @@ impl View {
             let range = queue.range();
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, range.min.max(from), range));
         }
-        let selection = self.select(request, &units, &limits);
-        let batch = self.load(selection, range, read_mode)?;
-        if self.shared.log.truncations() != truncations {
+        let selection = self.select_units(request, &units, &limits);
+        let batch = self.load_records(selection, range, read_mode)?;
+        if self.shared.log.truncations() != truncation_count_before {
             // The log was truncated, so the entries may now point to different records.
             return Ok(ReadBatch::empty(GetStatus::OffsetFoundNull, from, queue.range()));
         }
@@ -161,7 +161,7 @@ impl View {
     }
 
     /// Selects queue entries until the batch is full.
-    fn select(&self, request: &ReadRequest<'_>, units: &[Unit], limits: &Limits) -> Selection {
+    fn select_units(&self, request: &ReadRequest<'_>, units: &[Unit], limits: &Limits) -> Selection {
         let log_end = self.shared.log.written();
         let hot_bytes = self.shared.options.hot_bytes();
         let units_max = units.len().min(limits.max_messages_hot_or_cold());
@@ -185,7 +185,7 @@ impl View {
     }
 
     /// Reads the selected records, using one read for records that are adjacent in the log.
-    fn load(&self, selection: Selection, range: Range, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
+    fn load_records(&self, selection: Selection, range: Range, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
         let mut read = ReadResult::empty(GetStatus::NoMatchedMessage, selection.next, range);
         read.is_cold = selection.is_cold;
         let log = &self.shared.log;
@@ -193,17 +193,18 @@ impl View {
         let expected_bytes = selection.bytes.min(PREALLOCATED_BYTES_MAX);
         let mut gatherer = RecordGatherer::new(log, &self.shared.block_cache, read_mode, expected_bytes);
         let mut lengths = Vec::with_capacity(selection.units.len());
-        let mut rest = selection.units.as_slice();
-        while let Some((adjacent_units, len)) = contiguous_prefix(rest, log.segment_bytes()) {
+        let mut remaining_units = selection.units.as_slice();
+        while let Some((adjacent_units, len)) = contiguous_prefix(remaining_units, log.segment_bytes()) {
             let start = adjacent_units.first().map_or(PhysicalOffset(0), |unit| unit.physical);
-            let before = gatherer.bytes.len();
-            if gatherer.add(start, len, rest)? {
-                self.retain_valid_records(&mut gatherer.bytes, before, adjacent_units, read.is_cold, &mut lengths);
+            let buffer_start = gatherer.bytes.len();
+            // `add` appends the log range to `gatherer.bytes`, or returns false if the log does not contain it.
+            if gatherer.add(start, len, remaining_units)? {
+                self.retain_valid_records(&mut gatherer.bytes, buffer_start, adjacent_units, read.is_cold, &mut lengths);
             } else if lengths.is_empty() {
                 // Retention deleted the records in the meantime.
                 read.status = GetStatus::MessageWasRemoving;
             }
-            rest = &rest[adjacent_units.len()..];
+            remaining_units = &remaining_units[adjacent_units.len()..];
         }
         if !lengths.is_empty() {
             read.status = GetStatus::Found;

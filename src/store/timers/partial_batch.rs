@@ -7,10 +7,10 @@
 //! previous progress, with BATCH_START_FLAG | message | message | ... | new progress
 //! ```
 //!
-//! Each message links back to its timer: its PREPARED_TRANSACTION_OFFSET field holds `-1 - position`, where `position`
-//! is the commit log offset of the timer's record. No client can set that field. If the last progress record in the log
-//! starts a batch (`open_batch`), the batch is incomplete. The backlinks of the messages after that record then show
-//! which timers were delivered.
+//! Each message has a *backlink* to its timer: its PREPARED_TRANSACTION_OFFSET field holds `-1 - position`, where
+//! `position` is the commit log offset of the timer's record. No client can set that field. If the last progress record
+//! in the log starts a batch, the batch is incomplete, and `Wheel::open_batch` holds that record's offset. The
+//! backlinks of the messages after that record then show which timers were delivered.
 
 use std::ops::ControlFlow;
 
@@ -53,8 +53,8 @@ impl Wheel {
                 Err(ReadError::Failed(error)) => return Err(error),
                 read => read.ok().flatten().unwrap_or_default(),
             };
-            // Check that the backlink points to a timer. Messages with a delay level, which are not timers, also use
-            // that field to link the delivered copy to the original.
+            // Check that the backlink points to a timer. Messages with a delay level, which are not timers, also get a
+            // backlink to their original record.
             let record = RecordView::parse(&record, BodyCrc::Trust).ok().filter(|record| record.topic == WHEEL_TIMER);
             // A tick is one time slot of the wheel. The timers of a tick are delivered in the order of their queue
             // offsets, so those before this timer are done too.

@@ -46,6 +46,7 @@ struct Worker {
     group: String,
     messages_per_pull: i32,
     recorders: Arc<Recorders>,
+    /// With `--drain`, counts the drained queues and ends the run after the last one.
     completion: Arc<Completion>,
 }
 
@@ -193,6 +194,7 @@ impl Worker {
                 self.pull_header(&self.queues[index]).encode(&mut command.ext);
                 self.pipeline.queue(&mut command, index, now);
             }
+            // Send the queued pulls, and wait for responses or for the first pause to end.
             self.pipeline.exchange(paused.front().map(|(_, until)| until.saturating_sub(now))).await;
             while let Some((index, response)) = self.pipeline.next_outcome() {
                 if self.handle_response(index, &response) {
@@ -229,7 +231,7 @@ impl Worker {
     /// Records the count, size and latency of the pulled messages. Returns false if one of them is malformed.
     fn record_messages(&self, body: &[u8]) -> bool {
         let now_us = self.env.clock.now_micros();
-        let mut malformed = None;
+        let mut parse_error = None;
         self.recorders.record(self.recorder_key, |interval| {
             let (mut messages, mut bytes) = (0, 0);
             for record in record::records(body, BodyCrc::Check) {
@@ -242,12 +244,12 @@ impl Worker {
                         let age_us = now_us.saturating_sub(born_us);
                         interval.record_latency(Duration::from_micros(u64::try_from(age_us).unwrap_or(0)));
                     }
-                    Err(error) => malformed = Some(error.to_string()),
+                    Err(error) => parse_error = Some(error.to_string()),
                 }
             }
             interval.record_success(messages, bytes);
         });
-        malformed.is_none_or(|reason| self.record_error(reason))
+        parse_error.is_none_or(|reason| self.record_error(reason))
     }
 
     /// Records a failed pull. Always returns false, which the callers return as their own result.

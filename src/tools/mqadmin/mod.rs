@@ -102,10 +102,11 @@ impl Invocation {
     /// Runs the command.
     ///
     /// # Errors
-    /// The command failed. The caller prints the error, after escaping it.
+    /// The command failed. The caller prints the error, after escaping its control characters.
     pub fn run(self, host: &HostEnv) -> Result<Outcome, Error> {
         let (connection, warnings) = environment::connection(self.namesrv, self.timeout, host)?;
-        run_connected(&connection, false, async |admin, out| {
+        let is_json = false;
+        run_connected(&connection, is_json, async |admin, out| {
             for warning in warnings {
                 out.note(format_args!("warning: {warning}"));
             }

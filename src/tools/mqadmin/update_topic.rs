@@ -58,26 +58,26 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
         ..TopicConfig::default()
     };
     let (masters, changes) = (arguments.brokers.masters(admin, out).await?, attributes.to_text());
-    let updated =
+    let updated_brokers =
         brokers::on_each(&masters, out, async |broker| admin.put_topic_config(broker, &config, &changes).await).await?;
-    let updated: Vec<&Broker> = updated.into_iter().map(|(broker, ())| broker).collect();
+    let updated_brokers: Vec<&Broker> = updated_brokers.into_iter().map(|(broker, ())| broker).collect();
     // Nothing is printed until all changes are made, because printing to a closed pipe would end the command halfway.
     let mut lines: Vec<_> =
-        updated.iter().map(|broker| format!("create topic to {} success.", broker.address)).collect();
+        updated_brokers.iter().map(|broker| format!("create topic to {} success.", broker.address)).collect();
     match &arguments.brokers.address {
         Some(address) if config.order => lines.insert(0, put_broker_order(address, &config, admin, out).await?),
         None if config.order => lines.push(put_cluster_order(&arguments.brokers, &config, admin, out).await?),
         _ => {}
     }
-    wait_for_route(&updated, &config, admin, out).await;
-    lines.push(describe(&config, &attributes));
+    wait_for_route(&updated_brokers, &config, admin, out).await;
+    lines.push(format_topic_config(&config, &attributes));
     lines.iter().try_for_each(|line| out.line(line))
 }
 
-/// Waits until the topic's route shows the update, because brokers register a change only after they have responded.
-/// Scripts expect their next command to find the topic. Java's tool needs no such wait, because about a second passes
-/// while its JVM exits and the next one starts.
-async fn wait_for_route(updated: &[&Broker], config: &TopicConfig, admin: &AdminClient, out: &mut Output) {
+/// Waits until the topic's route shows the update, because a broker responds first and only then registers the change
+/// with the NameServers. Scripts expect their next command to find the topic. Java's tool needs no such wait, because
+/// about a second passes while its JVM exits and the next one starts.
+async fn wait_for_route(updated_brokers: &[&Broker], config: &TopicConfig, admin: &AdminClient, out: &mut Output) {
     let shows_update = |broker: &Broker, queues: &QueueData| {
         // The name of a broker that was selected by its address is unknown.
         (broker.name.is_empty() || broker.name == queues.broker_name)
@@ -85,17 +85,17 @@ async fn wait_for_route(updated: &[&Broker], config: &TopicConfig, admin: &Admin
             && queues.perm & !config.perm == 0
     };
     let is_visible = |route: &TopicRouteData| {
-        updated.iter().all(|broker| route.queue_datas.iter().any(|queues| shows_update(broker, queues)))
+        updated_brokers.iter().all(|broker| route.queue_datas.iter().any(|queues| shows_update(broker, queues)))
     };
     match admin.wait_for_route(&config.topic_name, is_visible).await {
-        // With `-b`, the command needs no NameServer.
+        // If the broker is given by its address (`-b`), the command needs no NameServer.
         Ok(()) | Err(admin::Error::NoNameServer { .. }) => {}
         Err(error) => out.note(format_args!("note: {error}")),
     }
 }
 
-/// Replaces one broker's entry in the topic's queue order (Java: `orderTopicConf`), and returns the line that reports
-/// it.
+/// Replaces one broker's entry in the topic's queue order (Java: `orderTopicConf`), and returns the confirmation line
+/// to print.
 async fn put_broker_order(
     address: &str,
     config: &TopicConfig,
@@ -108,8 +108,8 @@ async fn put_broker_order(
         return Err(Error::Failed(reason));
     };
     let entry = format!("{}:{}", group.primary.name, config.write_queue_nums);
-    let stored = admin.kv_config(ORDER_TOPICS, &config.topic_name).await?.unwrap_or_default();
-    out.warn_and_take_value(admin.put_kv_config(ORDER_TOPICS, &config.topic_name, &with_entry(&stored, &entry)).await?);
+    let stored_order = admin.kv_config(ORDER_TOPICS, &config.topic_name).await?.unwrap_or_default();
+    out.warn_and_take_value(admin.put_kv_config(ORDER_TOPICS, &config.topic_name, &with_entry(&stored_order, &entry)).await?);
     Ok(format!("set broker orderConf. isOrder=true, orderConf=[{entry}]"))
 }
 
@@ -124,7 +124,7 @@ fn with_entry(order: &str, entry: &str) -> String {
     entries.join(";")
 }
 
-/// Stores a queue order with all brokers of the cluster, and returns the line that reports it.
+/// Stores a queue order with all brokers of the cluster, and returns the confirmation line to print.
 async fn put_cluster_order(
     cluster: &Selection,
     config: &TopicConfig,
@@ -135,15 +135,15 @@ async fn put_cluster_order(
     let entries: BTreeMap<String, String> = cluster.masters_and_slaves(admin).await?.into_iter().map(entry).collect();
     // Brokers that are already in the stored order keep their relative positions. An order stored by Java's tool may be
     // unsorted, and sorting it would move message groups to other queues.
-    let stored = admin.kv_config(ORDER_TOPICS, &config.topic_name).await?.unwrap_or_default();
+    let stored_order = admin.kv_config(ORDER_TOPICS, &config.topic_name).await?.unwrap_or_default();
     let is_in_cluster = |entry: &&str| entry.split(':').next().is_some_and(|name| entries.contains_key(name));
-    let kept = stored.split(';').filter(is_in_cluster).collect::<Vec<_>>().join(";");
-    let order = entries.values().fold(kept, |order, entry| with_entry(&order, entry));
+    let retained_order = stored_order.split(';').filter(is_in_cluster).collect::<Vec<_>>().join(";");
+    let order = entries.values().fold(retained_order, |order, entry| with_entry(&order, entry));
     out.warn_and_take_value(admin.put_kv_config(ORDER_TOPICS, &config.topic_name, &order).await?);
     Ok(format!("set cluster orderConf. isOrder=true, orderConf=[{order}]"))
 }
 
-fn describe(config: &TopicConfig, attributes: &AttributeChanges) -> String {
+fn format_topic_config(config: &TopicConfig, attributes: &AttributeChanges) -> String {
     let TopicConfig { topic_name, read_queue_nums, write_queue_nums, topic_sys_flag, order, .. } = config;
     let letters = [(perm::READ, 'R'), (perm::WRITE, 'W'), (perm::INHERIT, 'X')];
     let perm: String = letters.map(|(bit, letter)| if config.perm & bit == 0 { '-' } else { letter }).iter().collect();

@@ -8,11 +8,11 @@
 //! from the slave's, so a change reaches the slave within moments. A SYNC_MASTER acknowledges a new topic or group only
 //! when its slaves have it on disk (`responses/slave_sync_waiters.rs`).
 //!
-//! A Java master is polled. Each table is requested as soon as the master is found or returns, and then periodically.
-//! The interval is one second plus one second for each 64 KiB of the last response, and at most one minute (a Java
-//! slave always waits a minute). Topics and groups are probed with a page of one entry, which carries the table's
-//! version, and fetched whole only if the version has changed. A master older than 5.3 has no paging and always returns
-//! everything.
+//! A Java master does not support that long poll, so the slave polls it at intervals. Each table is requested as soon
+//! as the master is found or returns, and then periodically. The interval is one second plus one second for each 64 KiB
+//! of the last response, and at most one minute (a Java slave always waits a minute). For topics and groups, the slave
+//! first requests a page of one entry to learn the table's version, and fetches the whole table only if the version has
+//! changed. A master older than 5.3 has no paging and always returns everything.
 //!
 //! A promoted slave may therefore lack the changes that a Java master made in the last interval before it failed. A
 //! missing topic or group is recreated by the next send or heartbeat. Missing offsets cause redelivery, but no loss.
@@ -20,7 +20,7 @@
 //!
 //! In a DLedger group, a change of a topic or group is a record in the log (`ha/dledger/handler/metadata.rs`). A member
 //! that has found its leader fetches the tables once, to get the entries that have no record in its log. The member
-//! adopts a fetched table only if that table reflects at least as much of the log as the member's own.
+//! adopts a fetched table only if that table reflects at least as much of the log as the member's own table.
 //!
 //! Invariants:
 //! - A slave creates no topic or group itself, so each of its tables is a copy of a current or earlier table of its

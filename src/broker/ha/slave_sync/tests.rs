@@ -71,8 +71,8 @@ fn table_sizes(fetched: &[Fetched]) -> Vec<(Table, usize)> {
     fetched.iter().map(table).collect()
 }
 
-const SYSTEM_TOPICS: usize = 13;
-const SYSTEM_GROUPS: usize = 8;
+const SYSTEM_TOPIC_COUNT: usize = 13;
+const SYSTEM_GROUP_COUNT: usize = 8;
 
 #[test]
 fn all_tables_are_fetched_at_first_then_changes_every_second() {
@@ -85,13 +85,13 @@ fn all_tables_are_fetched_at_first_then_changes_every_second() {
         assert_eq!(table_sizes(&fetched), expected);
     };
     let offsets = [(Table::ConsumerOffsets, 0), (Table::DelayOffsets, 0)];
-    let groups = (Table::Groups, SYSTEM_GROUPS);
-    check(10, 0..1, &[(Table::Topics, SYSTEM_TOPICS + 1), groups, offsets[0], offsets[1]]);
+    let groups = (Table::Groups, SYSTEM_GROUP_COUNT);
+    check(10, 0..1, &[(Table::Topics, SYSTEM_TOPIC_COUNT + 1), groups, offsets[0], offsets[1]]);
     check(10, 1..2, &[]);
-    check(11, 0..0, &[(Table::Topics, SYSTEM_TOPICS + 2), offsets[0], offsets[1]]);
+    check(11, 0..0, &[(Table::Topics, SYSTEM_TOPIC_COUNT + 2), offsets[0], offsets[1]]);
     check(12, 0..0, &offsets);
-    // More than one page.
-    check(13, 2..2_500, &[(Table::Topics, SYSTEM_TOPICS + 2_500), offsets[0], offsets[1]]);
+    // These topics fill more than one page.
+    check(13, 2..2_500, &[(Table::Topics, SYSTEM_TOPIC_COUNT + 2_500), offsets[0], offsets[1]]);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn the_master_starts_a_page_after_the_last_name_that_the_slave_received() {
         }
         Ok(master.respond(request))
     });
-    assert_eq!(table_sizes(&fetched)[..2], [(Table::Topics, SYSTEM_TOPICS + 2_500), (Table::Groups, SYSTEM_GROUPS)]);
+    assert_eq!(table_sizes(&fetched)[..2], [(Table::Topics, SYSTEM_TOPIC_COUNT + 2_500), (Table::Groups, SYSTEM_GROUP_COUNT)]);
 }
 
 #[test]
@@ -117,23 +117,23 @@ fn a_table_that_changes_between_its_pages_is_read_again() {
     let mut master = Master::new();
     master.create_topics(0..2_500);
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
-    let mut requested = 0;
+    let mut topic_request_count = 0;
     let fetched = fetch_due(&mut plan, 0, |request| {
         if request.code == request::GET_ALL_TOPIC_CONFIG {
-            requested += 1;
-            if requested == 2 || requested == 3 {
-                master.create_topics(2_500..2_500 + requested);
+            topic_request_count += 1;
+            if topic_request_count == 2 || topic_request_count == 3 {
+                master.create_topics(2_500..2_500 + topic_request_count);
             }
         }
         Ok(master.respond(request))
     });
-    assert_eq!(table_sizes(&fetched)[0], (Table::Topics, SYSTEM_TOPICS + 2_503));
+    assert_eq!(table_sizes(&fetched)[0], (Table::Topics, SYSTEM_TOPIC_COUNT + 2_503));
 }
 
 #[test]
 fn unpaged_responses_are_accepted_and_failures_back_off() {
     let response = |body: &str| Ok(Command { body: body.to_owned().into_bytes().into(), ..Command::default() });
-    let old_master = |request: Command| match request.code {
+    let master_without_paging = |request: Command| match request.code {
         request::GET_ALL_TOPIC_CONFIG => response(
             r#"{"dataVersion":{"counter":1,"timestamp":5},"topicConfigTable":{"A":{"topicName":"A"},"B":{"topicName":"B"}}}"#,
         ),
@@ -144,20 +144,20 @@ fn unpaged_responses_are_accepted_and_failures_back_off() {
         _ => Err("no answer".to_owned()),
     };
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
-    assert_eq!(table_sizes(&fetch_due(&mut plan, 0, old_master)), [(Table::Topics, 2), (Table::ConsumerOffsets, 1)]);
+    assert_eq!(table_sizes(&fetch_due(&mut plan, 0, master_without_paging)), [(Table::Topics, 2), (Table::ConsumerOffsets, 1)]);
     // Two fetches have failed: the group table was empty, and the request for the delay offsets got no response. The
     // plan retries them after a second, and then after a longer delay.
-    let mut requested = |now: u64| {
+    let mut request_codes_at = |now: u64| {
         let mut codes = Vec::new();
         fetch_due(&mut plan, now, |request| {
             codes.push(request.code);
-            old_master(request)
+            master_without_paging(request)
         });
         codes
     };
-    assert_eq!(requested(1), [21, 201, 43, 45]);
-    assert_eq!(requested(2), [21, 43]);
-    assert_eq!(requested(3), [21, 201, 43, 45]);
+    assert_eq!(request_codes_at(1), [21, 201, 43, 45]);
+    assert_eq!(request_codes_at(2), [21, 43]);
+    assert_eq!(request_codes_at(3), [21, 201, 43, 45]);
 }
 
 #[test]
@@ -229,8 +229,8 @@ fn a_slave_mirrors_creations_and_deletions_on_its_master() {
     let offset = |slave: &TestBroker, topic: &str, group: &str| {
         slave.machine.core.consumption.offsets.get(topic, group, QueueId(1))
     };
-    let got = [("T0000", "g"), ("T0001", "h"), ("T0002", "g")].map(|(topic, group)| offset(&slave, topic, group));
-    assert_eq!(got, [Some(QueueOffset(5)), None, Some(QueueOffset(7))]);
+    let slave_offsets = [("T0000", "g"), ("T0001", "h"), ("T0002", "g")].map(|(topic, group)| offset(&slave, topic, group));
+    assert_eq!(slave_offsets, [Some(QueueOffset(5)), None, Some(QueueOffset(7))]);
 
     // A master that starts afresh, with an older table version, deletes nothing on the slave.
     sync_tables(&mut Master::new(), &mut slave);
@@ -272,9 +272,9 @@ fn responses_have_the_format_that_a_java_slave_parses() {
     // These are the fields that `BrokerOuterAPI.getAllTopicConfig` and similar methods send.
     let page = |seq, size| [(seq, "0"), (size, "2000"), ("dataVersion", "")];
     let topic = r#""T0000":{"attributes":{},"order":false,"perm":6,"readQueueNums":16,"topicFilterType":"SINGLE_TAG","topicName":"T0000","topicSysFlag":0,"writeQueueNums":16}"#;
-    let empty = r#""mappingDataVersion":{"counter":0,"stateVersion":0,"timestamp":0}"#;
-    let detail = r#""topicQueueMappingDetailMap":{}"#;
-    check(21, &page("topicSeq", "maxTopicNum"), Some("14"), &[topic, empty, detail].map(str::to_owned));
+    let mapping_version = r#""mappingDataVersion":{"counter":0,"stateVersion":0,"timestamp":0}"#;
+    let mapping_details = r#""topicQueueMappingDetailMap":{}"#;
+    check(21, &page("topicSeq", "maxTopicNum"), Some("14"), &[topic, mapping_version, mapping_details].map(str::to_owned));
     let group = r#""SELF_TEST_C_GROUP":{"#;
     check(201, &page("groupSeq", "maxGroupNum"), Some("9"), &[group, r#""forbiddenTable":{}"#].map(str::to_owned));
     let offsets = r#"{"dataVersion":{"counter":0,"stateVersion":0,"timestamp":0},"offsetTable":{"T0000@g":{"1":5}}"#;
@@ -314,12 +314,13 @@ fn a_slave_that_watches_fetches_what_has_changed() {
     );
     assert_eq!(watch(&mut plan, &mut master, &|master| master.0.advance_millis(10_000)), []);
     assert_eq!(plan.next_table_due(), Duration::from_secs(61), "tables are also polled once a minute");
+    // A slave that stops being acting master fetches the offsets again at once.
     plan.on_stopped_acting(Duration::from_secs(5));
-    let again = fetch_due(&mut plan, 5, |request| Ok(master.respond(request)));
-    assert!(matches!(again[..], [Fetched::ConsumerOffsets(_), Fetched::DelayOffsets(_)]), "{again:?}");
+    let refetched = fetch_due(&mut plan, 5, |request| Ok(master.respond(request)));
+    assert!(matches!(refetched[..], [Fetched::ConsumerOffsets(_), Fetched::DelayOffsets(_)]), "{refetched:?}");
     // A Java master does not support the watch request, so the slave falls back to polling.
-    let unknown = Command { code: crate::protocol::codes::response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
-    plan.on_watch_response(Duration::from_secs(5), Some(unknown));
+    let not_supported = Command { code: crate::protocol::codes::response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
+    plan.on_watch_response(Duration::from_secs(5), Some(not_supported));
     assert_eq!(plan.next_table_due(), Duration::from_secs(6));
     assert!(
         plan.due_watch_request(Duration::from_secs(64)).is_none()
@@ -338,8 +339,8 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
             "",
         )
     };
-    let no_slave = master.0.send(create("A"));
-    assert_eq!(master.0.take_response(no_slave).map(|response| response.code), Some(0), "no slave is connected");
+    let creation_without_slave = master.0.send(create("A"));
+    assert_eq!(master.0.take_response(creation_without_slave).map(|response| response.code), Some(0), "no slave is connected");
 
     let mut plan = SyncPlan::new(BrokerId(1), Duration::ZERO);
     fetch_due(&mut plan, 0, |request| Ok(master.respond(request)));
@@ -352,19 +353,20 @@ fn topic_creation_on_a_sync_master_waits_for_its_slave() {
         plan.on_watch_response(Duration::from_secs(second), master.0.take_response(id));
         fetch_due(plan, second, |request| Ok(master.respond(request)));
     };
-    let first = watch(&mut master, &plan, 1);
-    finish_watch(&mut master, &mut plan, 1, first);
-    let second = watch(&mut master, &plan, 2);
-    let pending = master.0.send(create("B"));
-    assert_eq!(master.0.take_response(pending), None, "the slave has not fetched the topic");
-    finish_watch(&mut master, &mut plan, 2, second);
-    assert_eq!(master.0.take_response(pending), None, "the slave has not confirmed the topic");
+    let first_watch = watch(&mut master, &plan, 1);
+    finish_watch(&mut master, &mut plan, 1, first_watch);
+    let second_watch = watch(&mut master, &plan, 2);
+    let waiting_creation = master.0.send(create("B"));
+    assert_eq!(master.0.take_response(waiting_creation), None, "the slave has not fetched the topic");
+    finish_watch(&mut master, &mut plan, 2, second_watch);
+    assert_eq!(master.0.take_response(waiting_creation), None, "the slave has not confirmed the topic");
+    // The next watch reports the slave's new table versions, which confirms the topic.
     watch(&mut master, &plan, 3);
-    assert_eq!(master.0.take_response(pending).map(|response| response.code), Some(0));
+    assert_eq!(master.0.take_response(waiting_creation).map(|response| response.code), Some(0));
 
-    let late = master.0.send(create("C"));
+    let unconfirmed_creation = master.0.send(create("C"));
     master.0.advance_millis(3_000);
-    let late = response_parts(&master.0.take_response(late).expect("a response after slaveTimeout"));
-    assert_eq!(late.0, 0, "the topic is created even without the slave's confirmation: {late:?}");
+    let late_response = response_parts(&master.0.take_response(unconfirmed_creation).expect("a response after slaveTimeout"));
+    assert_eq!(late_response.0, 0, "the topic is created even without the slave's confirmation: {late_response:?}");
     assert!(master.0.machine.core.metadata.topics.get("C").is_some());
 }

@@ -15,7 +15,8 @@ use crate::env::{TaskKind, mailbox};
 use crate::protocol::command::Command;
 use crate::remoting::ConnectionId;
 
-/// The timeout for a request to a client (Java: 10 s for request codes 307, 309 and 326).
+/// The timeout for a request to a client (Java: 10 s for GET_CONSUMER_RUNNING_INFO, CONSUME_MESSAGE_DIRECTLY and
+/// PUSH_REPLY_MESSAGE_TO_CLIENT).
 const CLIENT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for querying all clients for their consumer status. It is below the 5 s that Java's admin tools wait, so
@@ -23,7 +24,8 @@ const CLIENT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const ALL_RESPONSES_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl ActorHost {
-    /// Sends a request to a client and relays its response, or responds with an error.
+    /// Sends `command` to a client, and responds to the admin's `original_request` with the client's response or an
+    /// error.
     pub(super) fn call_client(&mut self, connection_id: ConnectionId, command: Command, original_request: RequestId) {
         let Some(slot) = self.reply_slots.remove(&original_request) else { return };
         let Some(connection) = self.connections.get(&connection_id).cloned() else {
@@ -44,8 +46,8 @@ impl ActorHost {
     }
 
     /// Pushes a reply message to the requesting client and reports the client's response to the Core.
-    pub(super) fn push_reply(&self, to: ConnectionId, command: Command, reply: Box<PendingReply>) {
-        let (connection, inbound_sender) = (self.connections.get(&to).cloned(), self.resources.inbound_sender.clone());
+    pub(super) fn push_reply(&self, connection_id: ConnectionId, command: Command, reply: Box<PendingReply>) {
+        let (connection, inbound_sender) = (self.connections.get(&connection_id).cloned(), self.resources.inbound_sender.clone());
         let task = async move {
             let response = match connection {
                 Some(connection) => {
@@ -67,27 +69,27 @@ impl ActorHost {
         original_request: RequestId,
     ) {
         let Some(slot) = self.reply_slots.remove(&original_request) else { return };
-        let (responses, mut response_receiver) = mailbox::bounded(clients.len());
+        let (response_sender, mut response_receiver) = mailbox::bounded(clients.len());
         for (client, connection) in clients {
             let Some(connection) = self.connections.get(&connection).cloned() else { continue };
-            let (responses, command) = (responses.clone(), command.clone());
+            let (response_sender, command) = (response_sender.clone(), command.clone());
             let task = async move {
                 match connection.call(command, ALL_RESPONSES_TIMEOUT).await {
                     // This cannot fail: the channel has capacity for one response per client, and its receiver outlives
                     // all senders.
-                    Ok(response) => drop(responses.try_send((client, response))),
+                    Ok(response) => drop(response_sender.try_send((client, response))),
                     Err(error) => tracing::debug!(%client, %error, "client did not respond"),
                 }
             };
             drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
         }
-        drop(responses);
+        drop(response_sender);
         let task = async move {
-            let mut all = Vec::new();
+            let mut responses = Vec::new();
             while let Some(response) = response_receiver.recv().await {
-                all.push(response);
+                responses.push(response);
             }
-            slot.respond(merge_consumer_status(all));
+            slot.respond(merge_consumer_status(responses));
         };
         drop(self.resources.env.tasks.spawn(TaskKind::Read, &self.resources.broker_label, task));
     }

@@ -1,6 +1,6 @@
 //! Jobs for the I/O pool: store jobs and writes of the broker's files.
 //!
-//! Every job reports back to the actor, either with its result or, if it panicked, as lost.
+//! Every job reports back to the actor, either with its result or with `Inbound::JobPanicked`.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -41,12 +41,12 @@ impl ActorHost {
         drop(tasks.spawn(TaskKind::Compute, &self.resources.broker_label, encode));
     }
 
-    /// Drops a large table on the compute pool, so that freeing its memory does not delay the actor. `table` is the
-    /// computation that owns it.
-    pub(super) fn drop_on_compute_pool(&self, table: Computation<()>) {
+    /// Drops a large table on the compute pool, so that freeing its memory does not delay the actor. `drop_table` is a
+    /// computation that owns the table and drops it.
+    pub(super) fn drop_on_compute_pool(&self, drop_table: Computation<()>) {
         let tasks = &self.resources.env.tasks;
         let pool = tasks.compute_pool().clone();
-        drop(tasks.spawn(TaskKind::Compute, &self.resources.broker_label, async move { pool.run(table).await }));
+        drop(tasks.spawn(TaskKind::Compute, &self.resources.broker_label, async move { pool.run(drop_table).await }));
     }
 
     /// Writes a metadata file and keeps its previous version as `.bak`. `pre_persist` is a disk write that must succeed
@@ -107,7 +107,7 @@ impl ActorHost {
         }));
     }
 
-    /// Writes the broker's own properties file.
+    /// Writes changed settings to the broker's `.conf` file.
     pub(super) fn rewrite_config(&mut self, path: PathBuf, changes: Vec<Change>) {
         let (disk, inbound_sender) = (Arc::clone(&self.resources.env.disk), self.resources.inbound_sender.clone());
         self.unsubmitted_jobs.push_back(Box::new(move || {
@@ -141,13 +141,13 @@ impl ActorHost {
                 guard.send(Inbound::Job(job.run(&*disk)));
             });
         }
-        let (clock, stages) = (Arc::clone(&self.resources.env.clock), Arc::clone(&self.resources.stage_metrics));
+        let (clock, stage_metrics) = (Arc::clone(&self.resources.env.clock), Arc::clone(&self.resources.stage_metrics));
         let queued_at = clock.monotonic();
         self.resources.device.queue_sync(Box::new(move |is_durable| {
             let mut guard = CompletionGuard::new(inbound_sender);
-            let done = if is_durable { job.complete_as_synced() } else { job.run(&*disk) };
-            stages.flush.record_duration(clock.monotonic().saturating_sub(queued_at));
-            guard.send(Inbound::Job(done));
+            let job_result = if is_durable { job.complete_as_synced() } else { job.run(&*disk) };
+            stage_metrics.flush.record_duration(clock.monotonic().saturating_sub(queued_at));
+            guard.send(Inbound::Job(job_result));
         }))
     }
 }

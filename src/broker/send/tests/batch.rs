@@ -35,9 +35,9 @@ fn each_message_of_a_batch_waits_for_its_own_delay() {
         bodies(&broker, "t")
     });
     assert_eq!(delivered, ["bd", "bdc", "bdca"]);
-    let snapshot = broker.snapshot();
-    let counted = snapshot.incoming.iter().filter(|counts| &*counts.topic == "t").map(|counts| counts.messages);
-    assert_eq!(counted.sum::<u64>(), 4);
+    let metrics = broker.snapshot();
+    let incoming_counts = metrics.incoming.iter().filter(|counts| &*counts.topic == "t").map(|counts| counts.messages);
+    assert_eq!(incoming_counts.sum::<u64>(), 4);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_batch_with_an_illegal_message_is_rejected_entirely() {
 }
 
 #[test]
-fn batch_messages_reach_lite_topics_and_lose_stale_pop_handles() {
+fn batch_messages_reach_lite_topics_and_are_stored_without_the_pop_ck_property() {
     let mut broker = TestBroker::new();
     update_topic(&mut broker, "t", &[("attributes", "+message.type=LITE")]);
     assert_eq!(send_batch(&mut broker, "", &[("a", "POP_CK\u{1}old"), ("b", "__LITE_TOPIC\u{1}l")]), 0);

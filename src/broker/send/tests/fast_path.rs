@@ -42,15 +42,15 @@ fn body() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Generates a single or batch send, some of them invalid.
-fn send() -> impl Strategy<Value = Command> {
+fn send_request() -> impl Strategy<Value = Command> {
     let topic = prop_oneof![8 => Just("T"), 1 => select(&["New", "%RETRY%g", "no name", "SCHEDULE_TOPIC_XXXX"][..])];
     let queue = select(&["0", "1", "0", "1", "2", "-1"][..]);
     let batch = prop::option::weighted(0.3, prop::collection::vec((any::<i32>(), body(), properties()), 0..4));
-    (topic, queue, properties(), body(), batch, 0..64).prop_map(|(topic, queue, properties, body, batch, number)| {
+    (topic, queue, properties(), body(), batch, 0..64).prop_map(|(topic, queue, properties, body, batch, first_field_value)| {
         let mut send = command(request::SEND_MESSAGE_V2, &send_fields(topic, queue, &properties), body);
         // In SEND_MESSAGE_V2, `f` is sysFlag, `g` the born timestamp, `h` the flag and `j` the reconsume times. The
         // field `m` marks a batch.
-        ["f", "g", "h", "j"].iter().zip(number..).for_each(|(name, value)| send.ext.set(name, value));
+        ["f", "g", "h", "j"].iter().zip(first_field_value..).for_each(|(name, value)| send.ext.set(name, value));
         if let Some(messages) = batch {
             let mut bytes = BytesMut::new();
             for (flag, body, properties) in &messages {
@@ -68,7 +68,7 @@ fn send() -> impl Strategy<Value = Command> {
 fn store_contents(broker: &TestBroker) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
     let view = broker.machine.store.view();
     let log = view.read_log_bytes(PhysicalOffset(0), 1 << 20, ReadMode::Blocking).unwrap().unwrap_or_default();
-    let (mut units, mut found) = (Vec::new(), Vec::new());
+    let (mut units, mut lookup_results) = (Vec::new(), Vec::new());
     for (topic, queues) in view.topics_with_queues() {
         for queue in queues {
             let unit = |offset| view.queue_unit(&topic, queue, QueueOffset(offset), ReadMode::Blocking).unwrap();
@@ -78,14 +78,14 @@ fn store_contents(broker: &TestBroker) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Byt
     for record in record::records(&log, BodyCrc::Check).map(Result::unwrap) {
         for (key, is_tag) in [(record.property(key::UNIQ_KEY).unwrap_or("a"), false), ("d", false), ("a", true)] {
             let query = KeyQuery { topic: record.topic, key, is_tag, max: 64, begin: Millis(0), end: Millis(i64::MAX) };
-            found.push(view.query_key(&query).unwrap().records);
+            lookup_results.push(view.query_key(&query).unwrap().records);
         }
     }
-    (log, units, found)
+    (log, units, lookup_results)
 }
 
 #[test]
-fn a_message_is_deleted_with_its_topic_in_the_same_turn() {
+fn deleting_a_topic_also_deletes_a_message_sent_in_the_same_turn() {
     for use_fast_path in [true, false] {
         let mut broker = TestBroker::new();
         broker.create_topic("T");
@@ -101,7 +101,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, rng_seed: prop::test_runner::RngSeed::Fixed(7), ..Default::default() })]
 
     #[test]
-    fn fast_and_general_paths_store_and_respond_identically(sends in prop::collection::vec(send(), 40), flush in select(&["SYNC", "ASYNC"][..])) {
+    fn fast_and_general_paths_store_and_respond_identically(sends in prop::collection::vec(send_request(), 40), flush in select(&["SYNC", "ASYNC"][..])) {
         prop_assume!(sends.iter().any(|send| FastPathSend::prepare(send, client(1).remote).is_some()));
         let [fast, general] = [true, false].map(|use_fast_path| {
             let mut broker = TestBroker::with_config(&format!("flushDiskType = \"{flush}_FLUSH\""));

@@ -1,9 +1,9 @@
 //! Delivers due timers, as reported by the store's timer wheel, to their real topics.
 //!
-//! A master appends the messages to its commit log between two *progress records*, which say which timers have been
-//! delivered before and after the batch. A slave acting as master forwards the messages to other masters, which
-//! RocketMQ calls an *escape*. A timer is *requeued* if it is appended to the timer topic again to keep waiting, so
-//! that retention can delete the commit log file with its old record.
+//! A master appends the messages to its commit log between two *progress records*. The first says which timers were
+//! delivered before this batch, and the second includes the batch. A slave acting as master forwards the messages to
+//! other masters, which RocketMQ calls an *escape*. A timer is *requeued* if it is appended to the timer topic again to
+//! keep waiting, so that retention can delete the commit log file with its old record.
 
 use std::sync::Arc;
 
@@ -52,8 +52,9 @@ impl Core {
         let messages: Vec<_> =
             due.timers.iter().map(|timer| timer_message(&self.metadata, &self.turn, timer)).collect();
         // Disk space is checked here for the whole batch, since its progress record must not be stored without its
-        // messages. A batch that only requeues timers is exempt while retention waits for it to delete a file. The last
-        // timer is not counted, because an append only has to start within the available space.
+        // messages. A batch that only requeues timers is exempt while retention is waiting to delete a commit log file,
+        // because requeuing allows that deletion. The last timer is not counted, because an append only has to start
+        // within the available space.
         let frees_file =
             self.turn.view.expiring_before().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
         let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
@@ -67,7 +68,8 @@ impl Core {
         if due.delivery == DeliveryMode::Escape {
             return self.schedule.timers.begin_escape(messages, due.progress_after);
         }
-        // A failed write also fails all later writes, so the progress record is never stored without its messages.
+        // After a failed write, the store rejects all later writes, so the closing progress record is never stored
+        // without the messages before it.
         let progress_record = |progress: &TimerProgress| {
             system_message(
                 topic_name::TIMER_PROGRESS,
@@ -97,7 +99,7 @@ pub(crate) fn update_delivery_mode(schedule: &mut Schedule, ha: &HaState, turn: 
     schedule.timers.set_mode_and_check_ready(turn, mode)
 }
 
-/// Forwards the due timers that wait to escape to another master, including those whose forwarding has failed before. A
+/// On an acting master, forwards due timers to another master, including those whose forwarding has failed before. A
 /// slave also queries its master's timer checkpoint, because a Java master writes no progress records.
 pub(crate) fn maintain_timers(
     catalogue: &Catalogue,
@@ -111,8 +113,8 @@ pub(crate) fn maintain_timers(
     let needs_checkpoint = ha
         .controller_replica()
         .map_or(ha.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
-    let is_following = turn.is_slave() && needs_checkpoint && ha.links.leader_address.is_some();
-    if schedule.timers.poll_master_query(turn, is_following) {
+    let should_poll_master = turn.is_slave() && needs_checkpoint && ha.links.leader_address.is_some();
+    if schedule.timers.poll_master_query(turn, should_poll_master) {
         let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
         actions.push(Action::CallUpstream { command, then: AfterCall::TimerProgress });
     }
@@ -157,11 +159,11 @@ pub(crate) fn on_timer_appended(
 /// Builds the message to append for a timer: the message for its real topic, or a requeued timer that keeps waiting.
 fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result<NewMessage, UndeliveredReason> {
     let record = RecordView::parse(&timer.record, BodyCrc::Trust).map_err(|_| UndeliveredReason::Unreadable)?;
-    let is_allowed = |topic: &str| !topic_name::is_forbidden_to_send(topic) && topic != topic_name::WHEEL_TIMER;
+    let is_valid_destination = |topic: &str| !topic_name::is_forbidden_to_send(topic) && topic != topic_name::WHEEL_TIMER;
     let mut message = match due_message(catalogue, turn, &timer.record) {
-        Ok(message) if is_allowed(&message.topic) => message,
+        Ok(message) if is_valid_destination(&message.topic) => message,
         // A recall (a timer that cancels another timer) must be kept until its due time has passed. It is therefore
-        // requeued even if its topic was deleted, which is what `Cancelled` means here.
+        // requeued even if its topic was deleted, which `due_message` reports as `Cancelled`.
         Err(UndeliveredReason::Cancelled)
             if timer.should_requeue && record.property(key::TIMER_DEL_UNIQKEY).is_some() =>
         {
@@ -205,8 +207,9 @@ mod tests {
     use crate::broker::testing::TestBroker;
     use crate::quorum::testing::elected_leader;
 
-    /// Corrupts the first of two timers, at a DLedger leader if `is_dledger_leader` is set. Returns how many are
-    /// delivered and whether a progress record was written. A record's body starts at byte 88.
+    /// Sends two timers and corrupts the first. If `is_dledger_leader` is set, the broker then becomes the leader of
+    /// three DLedger members. Returns how many timers are delivered and whether a progress record was written. A
+    /// record's body starts at byte 88.
     fn deliver_after_corruption(is_dledger_leader: bool) -> (i64, bool) {
         let mut broker = TestBroker::new();
         broker.create_topic("t");
