@@ -27,7 +27,7 @@ impl AdminClient {
         Err(namesrv_error(errors))
     }
 
-    /// Sets a key on all NameServers.
+    /// Sets a key on all NameServers. If only some of them fail, the result lists their errors.
     ///
     /// # Errors
     /// No NameServer has stored the value.

@@ -107,9 +107,9 @@ pub struct Actions {
 }
 
 impl Actions {
-    /// Makes the policies be evaluated for each action separately, so that a Deny entry for one action does not
-    /// override an Allow entry for another. Otherwise, as in Java, a single entry decides: the one with the highest
-    /// precedence among those that match any of the actions.
+    /// Returns the same set, marked so that the policies are evaluated for each action separately. A Deny entry for one
+    /// action then does not override an Allow entry for another. For an unmarked set, as in Java, a single policy entry
+    /// decides: the one with the highest precedence among those that match any of the actions.
     #[must_use]
     pub fn evaluated_separately(self) -> Actions {
         Actions { is_separate: true, ..self }
@@ -159,7 +159,7 @@ impl FromIterator<Action> for Actions {
     }
 }
 
-/// Writes `Sub|Get`.
+/// Writes the actions in the form `Sub|Get`.
 impl fmt::Display for Actions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.iter().map(Action::name).collect::<Vec<_>>().join("|"))
@@ -255,9 +255,9 @@ impl<'a> Right<'a> {
         Right::new(resource, action)
     }
 
-    /// Returns the rights to add a message of `topic` to the light message queues in `list`, a value of the property
-    /// `INNER_MULTI_DISPATCH`. If they were not required, a user who may send to any one topic could put messages into
-    /// every light message queue.
+    /// Returns the rights needed to add a message of `topic` to the light message queues in `list`, a value of the
+    /// property `INNER_MULTI_DISPATCH`. If they were not required, a user who may send to any one topic could put
+    /// messages into every light message queue.
     pub fn publish_to_light_queues(topic: &str, list: &'a str) -> impl Iterator<Item = Right<'a>> + use<'a> {
         // For some topics, such as retry topics, the broker ignores the list, so no rights are needed.
         let may_dispatch = lmq::is_dispatched_from(topic);

@@ -21,6 +21,7 @@ pub(crate) struct ContainerTls {
     /// Serves the HA and DLedger ports. It has its own handshake queue, so that a flood of client handshakes cannot
     /// delay the connections that a failover needs.
     link_server: TlsServer,
+    /// Serves the HTTP port.
     pub(super) http: TlsServer,
     /// `None` if no outgoing connection uses TLS.
     pub(super) client: Option<TlsClient>,
@@ -73,7 +74,7 @@ impl ContainerTls {
     }
 
     /// Returns a callback that adds the TLS metrics to a `/metrics` response: certificate expiry times, failed reloads
-    /// and handshake outcomes. `proxy_files` are the Proxy's certificate files, which are included.
+    /// and handshake outcomes. The metrics also cover `proxy_files`, the Proxy's certificate files.
     pub(super) fn metrics(&self, proxy_files: Vec<Arc<TlsFiles>>) -> Source {
         let all_files = [self.files(), proxy_files].concat();
         let mut expiry_times = BTreeMap::new();

@@ -8,12 +8,12 @@
 //! ```
 //!
 //! 1001 to 1013 are RocketMQ's Controller request codes. A probe is a connection attempt that checks whether a
-//! disconnected process has ended. A lease is a period, renewed by heartbeat responses, during which a mqcontainer
+//! disconnected process has ended. A lease is a period, renewed by heartbeat responses, during which an mqcontainer
 //! master may accept writes.
 //!
 //! The replicated state is a few hundred bytes per broker name and changes only when a broker comes or goes. Each log
 //! entry is therefore a snapshot of the whole state, and only the newest entry is kept. The state file does not grow
-//! over time, nothing needs replaying, and followers have a single way to catch up.
+//! over time, nothing needs replaying, and a follower always catches up by receiving the newest entry.
 //!
 //! Invariants:
 //! - A change becomes visible only after a majority has it on disk.

@@ -5,7 +5,7 @@
 //! ```text
 //! the lane's own limit       caps what one broker has in flight
 //! its share of all memory    keeps brokers with hung disks from starving others (`Transport::set_lane_count`)
-//! a connection's share       keeps one client (peer) from starving the others in the lane
+//! a connection's share       keeps one client from starving the others in the lane
 //! ```
 //!
 //! A large request to a broker is not rejected for its size. Instead, its connection waits until memory is reserved for
@@ -37,7 +37,7 @@ const BUSY_REMARK: &str = "[OVERLOAD]system busy, start flow control for a while
 ///
 /// The factor is low for pulls, which are held for many seconds, and longer if the client does not read its responses.
 /// It is high for sends, which wait only for the disk, so a single producer may use nearly the whole lane.
-fn peer_share_factor(lane: Lane) -> usize {
+fn connection_share_factor(lane: Lane) -> usize {
     match lane {
         Lane::Fetch => 1,
         Lane::Send | Lane::Control => 32,
@@ -55,13 +55,13 @@ pub struct LaneLimits {
 
 impl LaneLimits {
     /// Returns whether a connection exceeds its share, where `self` is the lane's free capacity. The connection has
-    /// `peer_requests` requests in flight, each assumed to have `bytes` bytes, and its share is `factor` times the free
-    /// capacity. The share shrinks as the lane fills, so busy connections leave capacity for others. A connection's
-    /// first request never exceeds its share.
-    fn is_exceeded_by_peer(self, peer_requests: usize, bytes: usize, factor: usize) -> bool {
-        peer_requests > 1
-            && (peer_requests > self.requests.saturating_mul(factor)
-                || peer_requests.saturating_mul(bytes) > self.bytes.saturating_mul(factor))
+    /// `connection_requests` requests in flight, each assumed to have `bytes` bytes, and its share is `factor` times
+    /// the free capacity. The share shrinks as the lane fills, so busy connections leave capacity for others. A
+    /// connection's first request never exceeds its share.
+    fn is_connection_over_share(self, connection_requests: usize, bytes: usize, factor: usize) -> bool {
+        connection_requests > 1
+            && (connection_requests > self.requests.saturating_mul(factor)
+                || connection_requests.saturating_mul(bytes) > self.bytes.saturating_mul(factor))
     }
 }
 
@@ -76,8 +76,8 @@ pub struct AdmissionLimits {
     /// to 1000000 requests each.
     pub control: LaneLimits,
     /// If no large request is admitted for this long, connections stop waiting for a reservation and read their large
-    /// requests, which may then be rejected. The default is below the 3 s after which a producer gives up, so that it
-    /// can still try another broker.
+    /// requests, which may then be rejected. The default is below the 3 s send timeout of a producer, so that the
+    /// producer can still try another broker.
     pub stall_timeout: Duration,
     /// Whether the limits come from a broker's configuration. If so, a rejection names the key that sets the limit.
     pub is_configurable: bool,
@@ -115,9 +115,9 @@ struct Candidate {
     /// The length of its frame.
     bytes: usize,
     /// The number of requests of its kind (fetches, or all others) in flight on its connection, including this one.
-    peer_requests: usize,
+    connection_requests: usize,
     /// The bytes of the process's memory budget that one lane may hold now.
-    share: usize,
+    memory_share: usize,
     /// Whether memory was reserved for it before it was received, so that no limit on bytes applies.
     has_reservation: bool,
 }
@@ -128,12 +128,12 @@ struct Candidate {
 /// Polls (fetch requests) are held for a long time, so the polls of one connection may use only as much memory as
 /// remains free in the lane's share. A connection's first poll is exempt unless it is unusually large. Greedy consumers
 /// thus cannot lock out the others.
-fn exceeds_process_share(candidate: Candidate, memory: usize) -> bool {
-    let Candidate { lane, bytes, peer_requests, share, .. } = candidate;
+fn exceeds_memory_share(candidate: Candidate, memory: usize) -> bool {
+    let Candidate { lane, bytes, connection_requests, memory_share, .. } = candidate;
     match lane {
-        Lane::Fetch if peer_requests == 1 && bytes <= POLL_OVERHEAD_BYTES => false,
-        Lane::Fetch => memory + peer_requests * (bytes + POLL_OVERHEAD_BYTES) > share,
-        Lane::Send | Lane::Control => memory > share,
+        Lane::Fetch if connection_requests == 1 && bytes <= POLL_OVERHEAD_BYTES => false,
+        Lane::Fetch => memory + connection_requests * (bytes + POLL_OVERHEAD_BYTES) > memory_share,
+        Lane::Send | Lane::Control => memory > memory_share,
     }
 }
 
@@ -216,7 +216,8 @@ impl Admission {
         &self.latencies
     }
 
-    /// Records a request that got the response code `response` before it reached admission control.
+    /// Records a request that was answered with the code `response` without reaching admission control. Its latency
+    /// counts as zero.
     pub(super) fn record_unadmitted(&self, request: &Command, response: i32) {
         // `given_up` would mean that the request was dropped without a response.
         let outcome = RequestOutcome { response, oneway: request.is_oneway(), given_up: false, suspended: false };
@@ -226,14 +227,14 @@ impl Admission {
     /// Admits and counts a request, or returns the reason for its rejection. An empty lane admits a request of any
     /// size, so that none is rejected forever.
     fn try_admit(&self, candidate: Candidate) -> Result<(), String> {
-        let Candidate { lane, bytes, peer_requests, share, has_reservation } = candidate;
+        let Candidate { lane, bytes, connection_requests, memory_share, has_reservation } = candidate;
         let usage = &self.lanes[lane as usize];
         let LaneLimits { requests: requests_max, bytes: bytes_max } = usage.limits;
         let requests = usage.requests.fetch_add(1, Ordering::Relaxed);
-        let held = usage.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let memory = held + if lane == Lane::Fetch { requests * POLL_OVERHEAD_BYTES } else { 0 };
+        let lane_bytes = usage.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let memory = lane_bytes + if lane == Lane::Fetch { requests * POLL_OVERHEAD_BYTES } else { 0 };
         let remaining =
-            LaneLimits { requests: requests_max.saturating_sub(requests), bytes: bytes_max.saturating_sub(held) };
+            LaneLimits { requests: requests_max.saturating_sub(requests), bytes: bytes_max.saturating_sub(lane_bytes) };
         let label = lane.label();
         let (server, (requests_key, bytes_key)) =
             if self.is_configurable { ("broker", limit_keys(lane)) } else { ("server", ("fixed", "fixed")) };
@@ -241,16 +242,17 @@ impl Admission {
             format!("the {server} has {requests} {label} requests in flight, limit {requests_max} ({requests_key})")
         } else if has_reservation {
             return Ok(());
-        } else if requests > 0 && held + bytes > bytes_max {
-            format!("the {server} holds {held} bytes of {label} requests in flight, limit {bytes_max} ({bytes_key})")
-        } else if requests > 0 && exceeds_process_share(candidate, memory) {
+        } else if requests > 0 && lane_bytes + bytes > bytes_max {
+            format!("the {server} holds {lane_bytes} bytes of {label} requests in flight, limit {bytes_max} ({bytes_key})")
+        } else if requests > 0 && exceeds_memory_share(candidate, memory) {
             format!(
                 "the {server} holds {memory} bytes of {label} requests in flight, and its share of the container's \
-                 limits.inbound_bytes is {share} now; this connection has {peer_requests} requests in flight"
+                 limits.inbound_bytes is {memory_share} now; this connection has {connection_requests} requests in \
+                 flight"
             )
-        } else if remaining.is_exceeded_by_peer(peer_requests, bytes, peer_share_factor(lane)) {
+        } else if remaining.is_connection_over_share(connection_requests, bytes, connection_share_factor(lane)) {
             format!(
-                "this connection has {peer_requests} requests in flight, more than its share of the limits of \
+                "this connection has {connection_requests} requests in flight, more than its share of the limits of \
                  {requests_max} {label} requests ({requests_key}) and {bytes_max} bytes ({bytes_key})"
             )
         } else {
@@ -273,8 +275,8 @@ impl Admission {
     fn release(&self, lane: usize, bytes: usize) {
         let lane = &self.lanes[lane];
         let requests = lane.requests.fetch_sub(1, Ordering::Relaxed);
-        let held = lane.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        assert!(requests > 0 && held >= bytes, "released a request that was not admitted");
+        let lane_bytes = lane.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        assert!(requests > 0 && lane_bytes >= bytes, "released a request that was not admitted");
     }
 }
 
@@ -315,10 +317,10 @@ impl Service for AdmissionService {
             connection.set_on_probation(false);
         }
         let (lane, polls) = (policy.lane, connection.polls_in_flight());
-        let peer_requests = if lane == Lane::Fetch { polls + 1 } else { connection.in_flight().saturating_sub(polls) };
-        let (share, has_reservation) =
+        let connection_requests = if lane == Lane::Fetch { polls + 1 } else { connection.in_flight().saturating_sub(polls) };
+        let (memory_share, has_reservation) =
             (connection.lane_byte_limit(), lane == Lane::Send && connection.has_reservation());
-        if let Err(reason) = self.admission.try_admit(Candidate { lane, bytes, peer_requests, share, has_reservation })
+        if let Err(reason) = self.admission.try_admit(Candidate { lane, bytes, connection_requests, memory_share, has_reservation })
         {
             return request.reply.respond(busy_response(&reason));
         }
@@ -363,7 +365,8 @@ fn is_server_or_admin_request(code: i32, permission: Permission) -> bool {
         | Permission::Update
         | Permission::SubAndUpdate
         | Permission::Delete => true,
-        // Every client queries topic routes, so that query must not give access to the reserve.
+        // Every client queries topic routes, so a route query must not keep a connection open above the connection
+        // limit.
         Permission::Route => code == request::GET_BROKER_CLUSTER_INFO,
         Permission::Any
         | Permission::Pub
@@ -391,25 +394,25 @@ mod tests {
         is_configurable: true,
     };
 
-    /// A byte share that is large enough never to be the limit.
-    const FULL_SHARE: usize = 1 << 30;
+    /// A memory share that is large enough never to be the limit.
+    const AMPLE_MEMORY_SHARE: usize = 1 << 30;
 
     /// Checks the admission of a request of `bytes` bytes that is the only one on its connection.
     fn check(admission: &Admission, lane: Lane, bytes: usize, expected: Result<(), &str>) {
-        check_peer(admission, lane, (bytes, 1), expected);
+        check_with_connection_requests(admission, lane, (bytes, 1), expected);
     }
 
-    fn check_peer(
+    fn check_with_connection_requests(
         admission: &Admission,
         lane: Lane,
-        (bytes, peer_requests): (usize, usize),
+        (bytes, connection_requests): (usize, usize),
         expected: Result<(), &str>,
     ) {
-        assert_eq!(admission.try_admit(candidate(lane, bytes, peer_requests)), expected.map_err(str::to_owned));
+        assert_eq!(admission.try_admit(candidate(lane, bytes, connection_requests)), expected.map_err(str::to_owned));
     }
 
-    fn candidate(lane: Lane, bytes: usize, peer_requests: usize) -> Candidate {
-        Candidate { lane, bytes, peer_requests, share: FULL_SHARE, has_reservation: false }
+    fn candidate(lane: Lane, bytes: usize, connection_requests: usize) -> Candidate {
+        Candidate { lane, bytes, connection_requests, memory_share: AMPLE_MEMORY_SHARE, has_reservation: false }
     }
 
     #[test]
@@ -432,9 +435,10 @@ mod tests {
     fn the_byte_limit_applies_unless_the_lane_is_empty() {
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
         check(&admission, Lane::Send, 4000, Ok(()));
-        let reason = |held| {
+        let reason = |lane_bytes| {
             format!(
-                "the broker holds {held} bytes of send requests in flight, limit 100 (half of limits.inflight_bytes)"
+                "the broker holds {lane_bytes} bytes of send requests in flight, limit 100 (half of \
+                 limits.inflight_bytes)"
             )
         };
         check(&admission, Lane::Send, 1, Err(&reason(4000)));
@@ -445,36 +449,36 @@ mod tests {
         assert_eq!(admission.in_flight(Lane::Send), (2, 100));
     }
 
-    /// Lets each peer in turn send pulls until one is rejected, and returns how many were admitted for each.
-    fn admitted_pulls_per_peer(peers: usize) -> Vec<usize> {
+    /// Lets each connection in turn send pulls until one is rejected, and returns how many were admitted for each.
+    fn admitted_pulls_per_connection(connections: usize) -> Vec<usize> {
         let fetch = LaneLimits { requests: 1_000, bytes: 100_000 };
         let admission = Admission::new(Port::Broker, AdmissionLimits { fetch, ..LIMITS }, Arc::new(SystemClock::new()));
         let pulls = |_| {
             (1..)
-                .take_while(|peer_requests| admission.try_admit(candidate(Lane::Fetch, 200, *peer_requests)).is_ok())
+                .take_while(|connection_requests| admission.try_admit(candidate(Lane::Fetch, 200, *connection_requests)).is_ok())
                 .count()
         };
-        (0..peers).map(pulls).collect()
+        (0..connections).map(pulls).collect()
     }
 
     #[test]
-    fn greedy_peers_leave_part_of_a_small_process_share() {
+    fn greedy_connections_leave_part_of_a_small_memory_share() {
         let admission = Admission::new(Port::Broker, AdmissionLimits::default(), Arc::new(SystemClock::new()));
-        let share = 16 * (200 + POLL_OVERHEAD_BYTES);
-        let is_admitted = |peer_requests: &usize| {
-            admission.try_admit(Candidate { share, ..candidate(Lane::Fetch, 200, *peer_requests) }).is_ok()
+        let memory_share = 16 * (200 + POLL_OVERHEAD_BYTES);
+        let is_admitted = |connection_requests: &usize| {
+            admission.try_admit(Candidate { memory_share, ..candidate(Lane::Fetch, 200, *connection_requests) }).is_ok()
         };
         let admitted: [usize; 6] = std::array::from_fn(|_| (1..).take_while(is_admitted).count());
         assert_eq!(admitted, [8, 4, 2, 1, 1, 1]);
     }
 
     #[test]
-    fn greedy_peers_leave_capacity_for_others() {
-        assert_eq!(admitted_pulls_per_peer(6), [250, 125, 63, 31, 16, 8]);
+    fn greedy_connections_leave_capacity_for_others() {
+        assert_eq!(admitted_pulls_per_connection(6), [250, 125, 63, 31, 16, 8]);
         let admission = Admission::new(Port::Broker, LIMITS, Arc::new(SystemClock::new()));
         let reason = "this connection has 2 requests in flight, more than its share of the limits of 1 fetch requests \
                       (pullThreadPoolQueueCapacity) and 100 bytes (a quarter of limits.inflight_bytes)";
-        check_peer(&admission, Lane::Fetch, (10, 2), Err(reason));
-        check_peer(&admission, Lane::Send, (10, 3), Ok(()));
+        check_with_connection_requests(&admission, Lane::Fetch, (10, 2), Err(reason));
+        check_with_connection_requests(&admission, Lane::Send, (10, 3), Ok(()));
     }
 }

@@ -75,7 +75,7 @@ impl Usage {
 pub struct ProcessInfo {
     /// The start time in seconds since the Unix epoch.
     pub start_time_seconds: f64,
-    /// Bytes of its address space.
+    /// The size of the virtual address space in bytes.
     pub virtual_bytes: u64,
     /// File descriptors in use.
     pub open_files: u64,
@@ -92,10 +92,10 @@ impl ProcessInfo {
     pub fn now() -> io::Result<ProcessInfo> {
         let (process_stat, system_stat) =
             (std::fs::read_to_string("/proc/self/stat")?, std::fs::read_to_string("/proc/stat")?);
-        let missing = || io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat");
+        let parse_error = || io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat");
         let (start_time_seconds, virtual_bytes) =
             parse_start_and_vsize(&process_stat, &system_stat, rustix::param::clock_ticks_per_second())
-                .ok_or_else(missing)?;
+                .ok_or_else(parse_error)?;
         // Subtract the descriptor that is used to list the directory.
         let open_files = (std::fs::read_dir("/proc/self/fd")?.count() as u64).saturating_sub(1);
         let open_files_max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;

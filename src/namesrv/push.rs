@@ -15,7 +15,7 @@ use crate::protocol::headers::broker_admin::MinBrokerIdChange;
 use crate::remoting::Client;
 
 /// Maximum number of queued notifications; further ones are dropped and logged.
-const WAITING_MAX: usize = 256;
+const QUEUED_NOTIFICATIONS_MAX: usize = 256;
 /// Timeout of one notification, the same as in Java.
 const PUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -35,7 +35,7 @@ impl BrokerNotifier {
 
 /// Starts the task that sends the notifications. It ends when `tasks` is cancelled. `owner` names it in log lines.
 pub(super) fn start(client: Client, tasks: &Tasks, owner: &Arc<str>) -> BrokerNotifier {
-    let (queue, changes) = mailbox::bounded(WAITING_MAX);
+    let (queue, changes) = mailbox::bounded(QUEUED_NOTIFICATIONS_MAX);
     tasks.spawn(TaskKind::NameServer, owner, run(client, changes, tasks.clone()));
     BrokerNotifier { queue }
 }

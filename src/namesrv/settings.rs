@@ -19,7 +19,7 @@ pub struct Settings {
     pub rules: Rules,
     /// `scanNotActiveBrokerInterval`: interval of the scan for expired brokers. Default 5 s.
     pub scan_interval: Duration,
-    /// `configBlackList`: keys that may not be changed remotely, in addition to the four that are always protected.
+    /// `configBlackList`: keys that may not be changed remotely, in addition to those in `BLACK_LIST`.
     pub black_list: Vec<String>,
     /// The configuration that is shown to admin tools: every key with its value, whether or not it can change at run
     /// time.
@@ -99,12 +99,12 @@ impl Settings {
 pub fn parse_properties(body: &[u8]) -> Result<BTreeMap<String, String>, Error> {
     let text = std::str::from_utf8(body).map_err(|_| Error::NotProperties { line: 0 })?;
     let mut properties = BTreeMap::new();
-    for (number, line) in text.lines().enumerate() {
+    for (line_index, line) in text.lines().enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
         }
-        let (key, value) = line.split_once('=').ok_or(Error::NotProperties { line: number + 1 })?;
+        let (key, value) = line.split_once('=').ok_or(Error::NotProperties { line: line_index + 1 })?;
         properties.insert(key.trim().to_owned(), value.trim().to_owned());
     }
     Ok(properties)

@@ -1,9 +1,9 @@
 //! Names and message properties of light message queues, or LMQs (Java: `LmqDispatch`, `MultiDispatchUtils`).
 //!
 //! An LMQ is a consume queue without a topic configuration. A producer lists LMQs in the property
-//! `INNER_MULTI_DISPATCH`. The broker stores the message once, adds it to each listed queue, and records its offsets
-//! there in `INNER_MULTI_QUEUE_OFFSET`. The queue of a lite topic ([`super::lite`]) is an LMQ that belongs to a parent
-//! topic. "Light queue" means any other LMQ.
+//! `INNER_MULTI_DISPATCH`. The broker stores the message once, adds it to each listed queue, and records its offset in
+//! each queue in the property `INNER_MULTI_QUEUE_OFFSET`. The queue of a lite topic ([`super::lite`]) is an LMQ that
+//! belongs to a parent topic. A "light queue" is an LMQ that is not the queue of a lite topic.
 
 use super::ids::QueueOffset;
 use super::properties::{self, key};
@@ -18,7 +18,7 @@ pub const GROUP_BYTES_MAX: usize = 512;
 pub const SEPARATOR: char = ',';
 /// An offset of this value or more indicates corruption. It is too large for a queue file.
 const QUEUE_OFFSET_MAX: i64 = 1 << 48;
-/// Length of the largest offset and its separator.
+/// Length of the largest offset in decimal digits, plus its separator.
 const OFFSET_BYTES_MAX: usize = 16;
 
 /// Returns whether `name` is a valid name of a light queue. Unlike a topic name, it may contain nearly any character,
@@ -58,7 +58,8 @@ pub fn accepts_from(name: &str, topic: &str) -> bool {
     }
 }
 
-/// Returns the value of `INNER_MULTI_DISPATCH`. The result may be `None` if the value names no LMQ.
+/// Returns a message's dispatch list, the value of `INNER_MULTI_DISPATCH`. A list that names no LMQ may be treated as
+/// absent.
 #[must_use]
 pub fn dispatch_list(properties: &[u8]) -> Option<&str> {
     // Fast path: every LMQ name starts with `%LMQ%`, and the properties of most messages contain no `%`.

@@ -80,8 +80,9 @@ pub(super) async fn message_types(
         .await
 }
 
-/// Returns a consumer group's configuration. A cached value is refreshed once it is `max_age` old, from the brokers of
-/// `route`, or from any broker if there is no route. A missing group is created on behalf of `requester`.
+/// Returns a consumer group's configuration. A cached value is refreshed once it is `max_age` old. The value comes from
+/// a master of `route`, or from any master of the cluster if `route` is `None`. A missing group is created on behalf of
+/// `requester`.
 pub(super) async fn group(
     shared: &Shared,
     requester: &Requester,
@@ -99,7 +100,7 @@ pub(super) async fn group(
 /// Creates a topic on the brokers that allow automatic topic creation, and waits for its route. As with a remoting
 /// producer, the client needs the right to send to it.
 pub(super) async fn create_topic(shared: &Shared, requester: &Requester, topic: &str) -> Result<Arc<Route>, Error> {
-    let missing = || Error::NoRoute(topic.to_owned());
+    let no_route_error = || Error::NoRoute(topic.to_owned());
     let requester = requester.with_rights([Right::publish(topic)]);
     let header = CreateTopicRequest {
         topic,
@@ -110,7 +111,7 @@ pub(super) async fn create_topic(shared: &Shared, requester: &Requester, topic: 
         topic_filter_type: "SINGLE_TAG",
         ..CreateTopicRequest::default()
     };
-    for master in shared.routes.topic(AUTO_CREATE).await.map_err(|_| missing())?.masters() {
+    for master in shared.routes.topic(AUTO_CREATE).await.map_err(|_| no_route_error())?.masters() {
         // Check with the broker first. A NameServer that has just started may not know an existing topic, whose
         // configuration must not be overwritten.
         if let Err(Error::Broker { code: response::TOPIC_NOT_EXIST, .. }) =
@@ -129,7 +130,7 @@ pub(super) async fn create_topic(shared: &Shared, requester: &Requester, topic: 
             return Ok(route);
         }
     }
-    Err(missing())
+    Err(no_route_error())
 }
 
 pub(super) fn topic_config_request(topic: &str) -> Command {
@@ -140,7 +141,7 @@ pub(super) fn topic_config_request(topic: &str) -> Command {
 async fn load_message_types(shared: &Shared, topic: &str, route: &Route) -> Result<&'static [MessageType], Error> {
     use MessageType::{Delay, Fifo, Lite, Normal, Priority, Transaction};
     let config: TopicConfig = decode_body(
-        request_any_namesrv(shared, &Requester::Proxy, &route.masters(), &topic_config_request(topic)).await?,
+        request_any_master(shared, &Requester::Proxy, &route.masters(), &topic_config_request(topic)).await?,
     )?;
     Ok(match config.attributes.get("message.type").map(String::as_str) {
         Some("FIFO") => &[Fifo],
@@ -172,10 +173,10 @@ async fn load_group(
     });
     let is_unknown =
         |response: &_| matches!(response, Err(Error::Broker { code: response::SUBSCRIPTION_GROUP_NOT_EXIST, .. }));
-    let mut response = request_any_namesrv(shared, &Requester::Proxy, &masters, &request).await;
+    let mut response = request_any_master(shared, &Requester::Proxy, &masters, &request).await;
     if is_unknown(&response) {
         trigger_group_creation(shared, requester, &masters, name).await?;
-        response = request_any_namesrv(shared, &Requester::Proxy, &masters, &request).await;
+        response = request_any_master(shared, &Requester::Proxy, &masters, &request).await;
     }
     if is_unknown(&response) {
         return Err(Error::NoGroup(name.to_owned()));
@@ -198,17 +199,17 @@ async fn trigger_group_creation(
         consumer_data_set: vec![member],
         ..HeartbeatData::default()
     };
-    request_any_namesrv(shared, requester, masters, &command_with_body(request::HEART_BEAT, &heartbeat)).await?;
+    request_any_master(shared, requester, masters, &command_with_body(request::HEART_BEAT, &heartbeat)).await?;
     let unregister =
         UnregisterClientRequest { client_id: &shared.proxy_name, producer_group: None, consumer_group: Some(group) };
-    request_any_namesrv(shared, requester, masters, &command(request::UNREGISTER_CLIENT, |ext| unregister.encode(ext)))
+    request_any_master(shared, requester, masters, &command(request::UNREGISTER_CLIENT, |ext| unregister.encode(ext)))
         .await
         .map(drop)
 }
 
 /// Tries the masters one by one, healthy ones first, and returns the first successful response. If all fail, returns
 /// the first error response from a broker, or else the last failure.
-async fn request_any_namesrv(
+async fn request_any_master(
     shared: &Shared,
     requester: &Requester,
     masters: &[Master],

@@ -100,12 +100,12 @@ impl<'a> TransactionId<'a> {
             "transaction id cannot be empty; use the id from the send result or the transaction check"
         );
         let mut fields = text.rsplitn(3, ':');
-        let mut read = || {
+        let mut parse_fields = || {
             let physical_offset = PhysicalOffset(fields.next()?.parse().ok()?);
             let offset = QueueOffset(fields.next()?.parse().ok()?);
             Some(TransactionId { broker: fields.next()?, queue_offset: offset, physical_offset })
         };
-        read().ok_or_else(|| {
+        parse_fields().ok_or_else(|| {
             Error::Refused(
                 Code::InvalidTransactionId,
                 format!(
@@ -129,7 +129,7 @@ pub(super) struct Delivery<'a> {
     pub(super) topic: &'a str,
     pub(super) lite_topic: Option<&'a str>,
     pub(super) receipt: Receipt<'a>,
-    /// On whose behalf the message is acknowledged or changed.
+    /// The client, or the Proxy itself, on whose behalf the broker requests for this message are made.
     pub(super) requester: &'a Requester,
 }
 
@@ -194,8 +194,9 @@ impl<'a> Delivery<'a> {
         Ok(Receipt { handle: handle.changed(&changed), is_auto_renewed: false, ..self.receipt })
     }
 
-    /// Checks that the commit log offset in a client's receipt handle belongs to the delivery's topic. A Java broker
-    /// does not check this, so a forged handle could copy a message of any topic to the client's dead-letter queue.
+    /// Checks that the commit log offset in a client's receipt handle points to a message of the delivery's topic. A
+    /// Java broker does not check this, so a forged handle could copy a message of any topic to the client's
+    /// dead-letter queue.
     pub(super) async fn check_offset_belongs_to_topic(&self, shared: &Shared) -> Result<(), Error> {
         // No check is needed unless the Proxy requires credentials. A receipt without an offset is rejected later, by
         // `dead_letter`.
@@ -259,8 +260,9 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Returns whether a missing master may be due to a failover, so that a retry at the new master could succeed. This
-    /// requires that the Proxy has called a broker of that name before, and that the message may still be invisible.
+    /// Returns whether the message's broker may lack a master only because of a failover, so that a retry could
+    /// succeed. That is assumed if the Proxy has called a broker of that name before and the message may still be
+    /// invisible.
     fn may_be_failing_over(&self, shared: &Shared) -> bool {
         let Receipt { handle, is_auto_renewed, .. } = self.receipt;
         // `renew_max` is the maximum total time for which a Proxy renews a message's invisible time.

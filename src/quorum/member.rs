@@ -43,8 +43,7 @@ pub enum Effect {
         /// The new commit offset.
         end: PhysicalOffset,
     },
-    /// Command: step down. Stop appending this replica's own entries, and notify the requests that are waiting for a
-    /// commit.
+    /// Command: step down. Stop appending entries as leader, and notify the requests that are waiting for a commit.
     StepDown {
         /// The term in which this member was elected.
         term: Term,
@@ -146,7 +145,8 @@ pub struct Member {
     /// The durable offset that was last reported to Raft.
     reported_durable: PhysicalOffset,
     elections_won: u64,
-    /// The disk space state that was last reported to Raft.
+    /// The disk space state that was last reported to Raft. It is also false if the log has missing messages (see
+    /// `report_disk_space`).
     has_disk_space: bool,
     /// Whether corruption has removed messages from this log that other members may still have.
     has_missing_messages: bool,
@@ -222,19 +222,19 @@ impl Member {
         self.now = now;
     }
 
-    pub(super) fn handle_event(&mut self, end: LogEnd, event: Event, effects: &mut Vec<Effect>) {
+    pub(super) fn handle_event(&mut self, log_end: LogEnd, event: Event, effects: &mut Vec<Effect>) {
         if let Event::DiskFailed { reason } = &event {
             tracing::info!(group = %self.group, member = %self.me, reason, "the member no longer participates in its group");
         }
         let mut actions = Vec::new();
-        self.raft.handle(self.now, event, end, &mut actions);
+        self.raft.handle(self.now, event, log_end, &mut actions);
         self.warn_if_all_voters_needed();
         self.apply_actions(actions, effects);
     }
 
-    pub(super) fn tick(&mut self, end: LogEnd, extent: LogExtent, epochs_saved: bool, effects: &mut Vec<Effect>) {
+    pub(super) fn tick(&mut self, log_end: LogEnd, extent: LogExtent, epochs_saved: bool, effects: &mut Vec<Effect>) {
         let mut actions = Vec::new();
-        self.raft.tick(self.now, end, &mut actions);
+        self.raft.tick(self.now, log_end, &mut actions);
         self.warn_if_all_voters_needed();
         let starts_discarding_log = self.raft.suspected_log_loss() == Some(SuspectedLogLoss::WholeLog)
             && !std::mem::replace(&mut self.is_discarding_log, true);
@@ -251,8 +251,8 @@ impl Member {
             let text = format!("term {term} of {}: {} leads", self.group, self.me);
             effects.push(Effect::AppendMarker { term, text });
         }
-        self.report_durable(end, extent.durable, effects);
-        self.report_disk_space(end, extent.has_disk_space, effects);
+        self.report_durable(log_end, extent.durable, effects);
+        self.report_disk_space(log_end, extent.has_disk_space, effects);
     }
 
     fn apply_actions(&mut self, actions: Vec<raft::Action>, effects: &mut Vec<Effect>) {
@@ -286,7 +286,8 @@ impl Member {
         }
     }
 
-    /// Returns the new epoch, which starts at `end`, if the member is being promoted.
+    /// Continues the promotion once the owner has prepared the log. Returns the new epoch, which starts at `end` and
+    /// must be saved next, or `None` if the member is not being promoted.
     pub(super) fn on_promoted(&mut self, end: PhysicalOffset) -> Option<Epoch> {
         let Stage::Promoting { term } = self.stage else { return None };
         self.stage = Stage::SavingEpoch { term, start: end };
@@ -295,7 +296,7 @@ impl Member {
 
     pub(super) fn on_marker_appended(
         &mut self,
-        end: LogEnd,
+        log_end: LogEnd,
         extent: LogExtent,
         (marker_term, result): (Term, Result<PhysicalOffset, String>),
         effects: &mut Vec<Effect>,
@@ -308,40 +309,40 @@ impl Member {
             Ok(marker_end) => {
                 (self.stage, self.reconcile_at) = (Stage::Leading { term }, self.now.plus(RECONCILE_MILLIS));
                 effects.push(Effect::BecameLeader { term });
-                self.handle_event(end, Event::TermOpened { term, start, end: marker_end }, effects);
+                self.handle_event(log_end, Event::TermOpened { term, start, end: marker_end }, effects);
                 self.reported_durable = extent.durable;
-                self.handle_event(end, Event::Durable { end: extent.durable }, effects);
+                self.handle_event(log_end, Event::Durable { end: extent.durable }, effects);
             }
             Err(error) => {
                 let reason = format!("the first record of term {term} was not stored: {error}");
-                self.handle_event(end, Event::DiskFailed { reason: reason.clone() }, effects);
+                self.handle_event(log_end, Event::DiskFailed { reason: reason.clone() }, effects);
                 effects.push(Effect::Fail { reason });
             }
         }
     }
 
-    fn report_durable(&mut self, end: LogEnd, durable: PhysicalOffset, effects: &mut Vec<Effect>) {
+    fn report_durable(&mut self, log_end: LogEnd, durable: PhysicalOffset, effects: &mut Vec<Effect>) {
         if (self.is_leader() || self.raft.suspected_log_loss().is_some()) && self.reported_durable != durable {
             self.reported_durable = durable;
-            self.handle_event(end, Event::Durable { end: durable }, effects);
+            self.handle_event(log_end, Event::Durable { end: durable }, effects);
         }
     }
 
     /// Reports a change in disk space to Raft. A leader that has just run out of space looks for a successor at once. A
     /// log with missing messages is reported as out of space too, so that this member gives up leadership and is not
     /// chosen as a successor.
-    fn report_disk_space(&mut self, end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
+    fn report_disk_space(&mut self, log_end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
         let has_disk_space = has_disk_space && !self.has_missing_messages;
         if self.has_disk_space != has_disk_space {
             self.has_disk_space = has_disk_space;
             self.reconcile_at = self.now;
-            self.handle_event(end, Event::DiskSpace { has_disk_space }, effects);
+            self.handle_event(log_end, Event::DiskSpace { has_disk_space }, effects);
         }
     }
 
     /// On the leader, periodically adjusts the learners to the configuration. If they need no change, transfers
-    /// leadership to a preferred leader, or away from this member if its disk is full.
-    pub(super) fn reconcile(&mut self, end: LogEnd, config: &Dledger, effects: &mut Vec<Effect>) {
+    /// leadership to a preferred leader, or away from this member if its disk is full or its log has missing messages.
+    pub(super) fn reconcile(&mut self, log_end: LogEnd, config: &Dledger, effects: &mut Vec<Effect>) {
         if !self.is_leader() || self.now < self.reconcile_at {
             return;
         }
@@ -350,15 +351,15 @@ impl Member {
             .filter(|change| self.raft.check_change(*change).is_ok())
             .map(|change| Event::ChangeMembership { change });
         // Leadership is transferred only to a member that has replicated the log at least up to this offset.
-        let min_matched = PhysicalOffset(end.end.0 - TRANSFER_LAG_BYTES_MAX);
-        let desired = learner_change.or_else(|| match self.has_disk_space {
+        let min_matched = PhysicalOffset(log_end.end.0 - TRANSFER_LAG_BYTES_MAX);
+        let learner_change_or_transfer = learner_change.or_else(|| match self.has_disk_space {
             true => desired_membership::transfer_to_preferred(&self.raft, self.now, self.me, config, min_matched),
             false => desired_membership::transfer_for_disk_space(&self.raft, self.now, min_matched),
         });
-        if let Some(event) = desired {
+        if let Some(event) = learner_change_or_transfer {
             let has_disk_space = self.has_disk_space;
             tracing::info!(group = %self.group, member = %self.me, ?event, has_disk_space, "changing the leader or the learners because of the configuration or a full disk");
-            self.handle_event(end, event, effects);
+            self.handle_event(log_end, event, effects);
         }
     }
 
@@ -440,7 +441,7 @@ impl Member {
         matches!(self.stage, Stage::Following { .. })
     }
 
-    /// Returns whether data from a replication link of this term may be appended to the log.
+    /// Returns whether data from a replication connection that belongs to `link_term` may be appended to the log.
     #[must_use]
     pub fn is_following_in(&self, link_term: Term) -> bool {
         matches!(self.stage, Stage::Following { term, leader: Some(_) } if term == link_term)

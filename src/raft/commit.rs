@@ -13,16 +13,16 @@ pub(super) fn majority_matched(
     durable: PhysicalOffset,
     matched: &BTreeMap<MemberId, PhysicalOffset>,
 ) -> PhysicalOffset {
-    let end = |member| if member == me { durable } else { matched.get(&member).copied().unwrap_or_default() };
-    membership.quorum_value(end).unwrap_or_default()
+    let offset_of = |member| if member == me { durable } else { matched.get(&member).copied().unwrap_or_default() };
+    membership.quorum_value(offset_of).unwrap_or_default()
 }
 
 /// Returns the commit offset, given that a majority holds everything below `replicated`. `marker_end` is the end of the
 /// marker, the first record of the leader's term.
 ///
 /// Bytes of older terms are committed only once a majority also holds the marker (Raft 5.4.2, figure 8). Until then, a
-/// later leader may truncate them even if a majority holds them. It is not enough for a majority to reach the start of
-/// the term, since that offset covers only bytes of older terms (KAFKA-12619).
+/// later leader may truncate them even if a majority holds them. It is not enough for a majority to reach the offset at
+/// which the term starts, because everything below that offset belongs to older terms (KAFKA-12619).
 pub(super) fn advance_commit(
     committed: PhysicalOffset,
     replicated: PhysicalOffset,

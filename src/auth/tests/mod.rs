@@ -33,16 +33,16 @@ fn command(code: i32, fields: &str, body: &str) -> Command {
 /// Builds a request that every handler can decode, with `topic` and `group` in the header and body fields that name a
 /// topic or a consumer group.
 fn any_request(code: i32, topic: &str, group: &str) -> Command {
-    let numbers = "queueId sysFlag bornTimestamp flag defaultTopicQueueNums queueOffset maxMsgNums commitOffset \
+    let numeric_fields = "queueId sysFlag bornTimestamp flag defaultTopicQueueNums queueOffset maxMsgNums commitOffset \
         suspendTimeoutMillis subVersion offset delayLevel timestamp tranStateTableOffset commitLogOffset \
         commitOrRollback maxNum beginTimestamp endTimestamp invisibleTime pollTime bornTime initMode readQueueNums \
         writeQueueNums perm index count maxMsgNum";
-    let texts = "producerGroup defaultTopic msgId recallHandle clientID clientId key extraInfo topicFilterType isForce";
+    let text_fields = "producerGroup defaultTopic msgId recallHandle clientID clientId key extraInfo topicFilterType isForce";
     let mut fields = format!("topic={topic} originTopic={topic}");
     for name in ["consumerGroup", "group", "groupName", "srcGroup", "destGroup", "compareGroup"] {
         fields += &format!(" {name}={group}");
     }
-    fields.extend(numbers.split(' ').chain(texts.split(' ')).map(|name| format!(" {name}=0")));
+    fields.extend(numeric_fields.split(' ').chain(text_fields.split(' ')).map(|name| format!(" {name}=0")));
     let body = serde_json::json!({
         "topic": topic, "group": group, "consumerGroup": group, "groupName": group,
         "mqSet": [{"topic": topic}], "subscriptionData": {"topic": topic}, "acks": [{"t": topic, "c": group}],

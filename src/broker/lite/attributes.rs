@@ -1,4 +1,4 @@
-//! Topic and group attributes that configure lite topics, and the choice of a message's lite queue.
+//! Topic and group attributes that configure lite topics, and the assignment of a message to its lite topic's queue.
 //!
 //! Lite topics live under a *parent* topic, which has `message.type=LITE`. A group is *bound* to one parent by
 //! `lite.bind.topic`. Each lite topic is stored as one queue, whose name combines the names of the parent and the lite
@@ -97,6 +97,7 @@ pub(in crate::broker) fn set_dispatch_queue(
     }
     let Some(name) = properties::get(properties, key::LITE_TOPIC) else { return Ok(()) };
     let (queue, limit) = (lmq_name(&topic.topic_name, name)?, turn.config.lite.topics_max);
+    // While the process is short of memory, reject a message that would create a new queue.
     turn.check_memory(|| !turn.view.has_lmq(&queue))?;
     if !turn.view.has_capacity_for_lmqs(std::iter::once(&*queue), limit) {
         return Err(Error::LiteTopicsFull { limit });

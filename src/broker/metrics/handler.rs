@@ -1,11 +1,11 @@
 //! Builds a broker's metrics snapshot from its state, in chunks so that requests are served in between.
 //!
 //! A pair is a topic and a consumer group. A series is one exported Prometheus time series. Only a limited number of
-//! topics and pairs get their own series (a "slot"), and the rest are summed under the label `(others)`.
+//! topics and pairs get their own series, and the rest are summed under the label `(others)`. "Incoming" counts are of
+//! stored messages, and "outgoing" counts are of delivered ones.
 //!
-//! `Core` is the broker's whole state. Within it, `ha` is the replication state, `Catalogue` holds the topic and group
-//! tables, and `Turn` holds the time, configuration, role and view of the store. A POP lease is the record of one
-//! in-flight message.
+//! Within `Core`, `ha` is the replication state, `Catalogue` holds the topic and group tables, and `Turn` holds the
+//! time, configuration, role and view of the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,8 +55,8 @@ impl Core {
     pub fn begin_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
         let (rates, now) = (self.stats.recent_rates(now.steady), now.wall);
         let remaining = self.stats.topics_with_own_series().cloned().collect();
-        let changes = Some(self.metadata.topics.change_count());
-        let has_table_changed = std::mem::replace(&mut self.metrics_topic_revision, changes) != changes;
+        let topic_revision = Some(self.metadata.topics.change_count());
+        let has_table_changed = std::mem::replace(&mut self.metrics_topic_revision, topic_revision) != topic_revision;
         let cursor = SnapshotCursor::Topics { remaining, has_table_changed };
         let mut transactions = self.transactions.counts();
         transactions.retain(|(topic, _)| topic.as_ref().is_none_or(|topic| self.metadata.topics.get(topic).is_some()));
@@ -102,7 +102,7 @@ impl Core {
         (snapshot, cursor)
     }
 
-    /// Returns the chunk at `cursor` and the cursor of the next chunk, or `None` if this was the last.
+    /// Returns the chunk at `cursor` and the cursor of the next chunk, which is `None` after the last chunk.
     #[must_use]
     pub fn next_chunk(&mut self, cursor: SnapshotCursor) -> (SnapshotChunk, Option<SnapshotCursor>) {
         let mut chunk = SnapshotChunk::default();
@@ -168,13 +168,14 @@ impl Core {
         for (pair, committed, delivered) in self.consumption.offsets.iter_after(after).take(CHUNK_SIZE_MAX) {
             last = Some(pair.clone());
             let group = self.clients.consumers.last_known(&pair.group);
-            // A group that now subscribes only to other topics has left the pair's topic. An empty subscription list
-            // does not mean that, because a consumer with manually assigned queues subscribes to nothing.
-            let has_left = group.is_some_and(|group| {
+            // A group that now subscribes only to other topics has unsubscribed from the pair's topic. An empty
+            // subscription list does not mean that, because a consumer with manually assigned queues subscribes to
+            // nothing.
+            let has_unsubscribed = group.is_some_and(|group| {
                 let topic = Source::popped_topic(lite::topic_of(&pair.topic), &pair.group);
                 !group.subscriptions.is_empty() && !group.subscriptions.contains_key(topic)
             });
-            if !has_left && (group.is_some() || self.metadata.groups.get(&pair.group).is_some()) {
+            if !has_unsubscribed && (group.is_some() || self.metadata.groups.get(&pair.group).is_some()) {
                 progress.extend(self.group_progress(pair, group, Some(committed), delivered));
             }
         }
@@ -234,7 +235,7 @@ impl Core {
         };
         Some(GroupProgress {
             pair: pair.clone(),
-            is_system: is_system(&self.metadata, &pair.topic, &pair.group),
+            is_system: is_system_pair(&self.metadata, &pair.topic, &pair.group),
             is_lite,
             // Lite consumers read only lite topics, which have one queue each, and none of the parent topic's queues.
             queue_count: if is_lite { is_lite_topic.into() } else { topic.write_queue_nums },
@@ -262,12 +263,12 @@ pub(crate) fn topic_group_count(consumption: &Consumption) -> usize {
     consumption.offsets.pair_count()
 }
 
-fn is_system(catalogue: &Catalogue, topic: &str, group: &str) -> bool {
+fn is_system_pair(catalogue: &Catalogue, topic: &str, group: &str) -> bool {
     catalogue.is_system_topic(topic) || is_system_group(group)
 }
 
-/// Creates a topic's series at 0, so that its first messages show as an increase. If there are more topics than series
-/// slots, only topics that hold messages get one.
+/// Creates a topic's series at 0, so that its first messages show as an increase. If there are more than
+/// `TOPIC_SERIES_MAX` topics, this is done only for topics that hold messages.
 fn preregister_topic(catalogue: &Catalogue, stats: &mut Stats, turn: &Turn, topic: &Arc<str>) {
     let Some((topic, config)) = catalogue.topics.get(topic) else { return };
     let (all_fit, view) = (catalogue.topics.len() <= TOPIC_SERIES_MAX, &turn.view);
@@ -319,7 +320,7 @@ fn collect_outgoing(
                 topic: Arc::clone(&pair.topic),
                 group: Arc::clone(&pair.group),
                 is_retry: topic_name::is_retry(&pair.topic),
-                is_system: is_system(catalogue, &pair.topic, &pair.group),
+                is_system: is_system_pair(catalogue, &pair.topic, &pair.group),
                 totals: stats.totals(),
                 delivery_rate: stats.recent_rate(now),
             });
@@ -344,8 +345,8 @@ fn outgoing_of_other_pairs(consumption: &Consumption, stats: &Stats) -> Option<G
     (!is_unneeded).then(counts)
 }
 
-/// Creates the series of topic-group pairs at 0. If there are more pairs than series slots, only groups that have
-/// consumed a message still in the log get one.
+/// Creates the series of topic-group pairs at 0. If there are more than `PAIR_SERIES_MAX` pairs, this is done only for
+/// those whose group has consumed a message that is still in the log.
 fn preregister_pairs(consumption: &Consumption, stats: &mut Stats, turn: &Turn, progress: &[GroupProgress]) {
     let (all_fit, view) = (consumption.offsets.pair_count() <= PAIR_SERIES_MAX, &turn.view);
     for GroupProgress { pair, committed, .. } in

@@ -1,7 +1,8 @@
 //! Ordering of offset resets. The module performs no I/O.
 //!
-//! The store lookup of a reset can be slow, so the operator may give up on it and reset again, clone offsets, or delete
-//! the group or topic. The slow reset must not take effect after that.
+//! A reset first looks up its target offsets in the store, which can be slow. Meanwhile, the operator may give up and
+//! reset again, clone offsets, or delete the group or topic. The slow reset must not take effect after such a later
+//! change.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

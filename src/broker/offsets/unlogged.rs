@@ -31,6 +31,7 @@ impl UnloggedEntries {
 
     /// Removes and returns the smallest entry.
     pub(super) fn pop_first(&mut self) -> Option<(TopicGroup, QueueId)> {
+        // Move topic-group pairs from `initial` to `entries` until the smallest entry is certainly in `entries`.
         loop {
             let next = self.initial.iter().next();
             let next = next.filter(|(pair, _)| self.entries.first().is_none_or(|(first, _)| *pair <= first));

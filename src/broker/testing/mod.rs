@@ -54,7 +54,8 @@ pub(crate) struct TestBroker {
     pub(super) now: Now,
     /// The responses that the test has not taken yet.
     pub(super) replies: Vec<(RequestId, Command)>,
-    /// Actions that the harness only records, such as those for clients, NameServers and the broker's properties file.
+    /// Actions that the harness records without executing them, such as requests to clients or NameServers and writes
+    /// of the broker's properties file.
     pub(super) recorded_actions: Vec<Action>,
     /// Whether writes of metadata files succeed. While this is false, they fail with "no space".
     pub(super) metadata_writes_succeed: bool,
@@ -96,7 +97,7 @@ pub(super) fn broker_config(root: &Path, config_lines: &str) -> Arc<Broker> {
     }
 }
 
-fn open(config: Arc<Broker>, disk: &Arc<dyn Disk>, loaded: &LoadedMetadata, now: Now) -> Machine {
+fn open_machine(config: Arc<Broker>, disk: &Arc<dyn Disk>, loaded: &LoadedMetadata, now: Now) -> Machine {
     let timers = Some(config.timers.clone()).filter(|timers| timers.enabled);
     let options = Options { timers, ..Options::new(config.store.clone(), config.delay_levels.clone()) };
     let store = Store::open(options, Arc::clone(disk), now, &Progress::default()).unwrap();
@@ -138,7 +139,7 @@ impl TestBroker {
         let config = broker_config(dir.path(), config_lines);
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let mut broker = TestBroker {
-            machine: open(config, &disk, &LoadedMetadata::default(), START_CLOCKS),
+            machine: open_machine(config, &disk, &LoadedMetadata::default(), START_CLOCKS),
             now: START_CLOCKS,
             replies: Vec::new(),
             recorded_actions: Vec::new(),
@@ -166,7 +167,7 @@ impl TestBroker {
         let config = Arc::clone(&core.turn.config);
         let loaded = LoadedMetadata { topics: Some(core.metadata.topics.to_json()), ..LoadedMetadata::default() };
         drop((core, store));
-        let machine = open(config, &self.disk, &loaded, self.now);
+        let machine = open_machine(config, &self.disk, &loaded, self.now);
         let mut broker = TestBroker { machine, inputs: Inputs::default(), jobs: Vec::new(), ..self };
         broker.run_until_idle();
         broker
@@ -248,13 +249,13 @@ impl TestBroker {
     /// Runs turns until the broker is idle.
     fn run_until_idle(&mut self) {
         for _ in 0..TURNS_MAX {
-            let (did_something, resulting_events) = self.run_turn();
+            let (did_work, resulting_events) = self.run_turn();
             self.yields += usize::from(self.inputs.must_yield());
             resulting_events.into_iter().for_each(|event| self.inputs.push(Input::Event(event)));
             if self.store_jobs_enabled {
                 self.jobs.drain(..).for_each(|job| self.inputs.push(Input::Job(job.run(&*self.disk))));
             }
-            if self.inputs.is_empty() && !did_something {
+            if self.inputs.is_empty() && !did_work {
                 return;
             }
         }
@@ -278,15 +279,15 @@ impl TestBroker {
             reads: &mut self.reads,
             metadata_writes_succeed: self.metadata_writes_succeed,
             append_duration: self.append_duration,
-            did_something: false,
+            did_work: false,
             resulting_events: Vec::new(),
             jobs: Vec::new(),
         };
         // The second argument is the current calendar day as a number, which never changes in these tests.
         self.machine.turn(self.now, 1, &mut self.inputs, &mut host);
-        let TestHost { did_something, resulting_events, jobs, .. } = host;
+        let TestHost { did_work, resulting_events, jobs, .. } = host;
         self.jobs.extend(jobs);
-        (did_something, resulting_events)
+        (did_work, resulting_events)
     }
 
     /// Appends a message as if it had been replicated from the master.
@@ -357,14 +358,14 @@ struct TestHost<'a> {
     metadata_writes_succeed: bool,
     append_duration: Duration,
     /// Whether the turn did work, in which case another turn may be needed.
-    did_something: bool,
+    did_work: bool,
     resulting_events: Vec<Event>,
     jobs: Vec<Job>,
 }
 
 impl Host for TestHost<'_> {
     fn write<T>(&mut self, _: LogWrite, work: impl FnOnce() -> T) -> (T, Duration) {
-        self.did_something = true;
+        self.did_work = true;
         (work(), self.append_duration)
     }
 
@@ -379,7 +380,7 @@ impl Host for TestHost<'_> {
     }
 
     fn execute(&mut self, _: &Core, action: Action) {
-        self.did_something = true;
+        self.did_work = true;
         let event = match action {
             Action::Reply { to, response } => return self.reply(to, response),
             Action::ComputeResponse { to, response } => return self.reply(to, response.run()),

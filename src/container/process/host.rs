@@ -10,8 +10,8 @@ use crate::env::{Disk, Env, IoPool, SystemClock, SystemDisk, SystemEntropy, Task
 /// Maximum number of jobs, across all brokers, that may wait for a thread of the I/O pool.
 const POOL_QUEUE_MAX: usize = 4_096;
 
-/// Returns access to what lies outside the process and is needed to load a configuration: the host's files, environment
-/// variables, IP address and processor count.
+/// Returns what configuration loading needs from the host: its files, environment variables, IP address, current
+/// directory and processor count.
 #[must_use]
 pub fn host_env() -> HostEnv {
     HostEnv {

@@ -14,7 +14,7 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::command::{Body, Command};
 use crate::protocol::headers::send::SendRequest;
 
-/// The quotas of one broker or Proxy. In every method, `user` is `None` for a caller to whom no user quota applies.
+/// The quotas of one broker or Proxy. In every method, `user` is `None` for a client to which no user quota applies.
 pub struct Quotas {
     /// `None` if the direction is unlimited.
     send: Option<Mutex<QuotaBuckets>>,
@@ -45,7 +45,7 @@ impl Quotas {
         Ok(())
     }
 
-    /// Admits a fetch. The caller reports its result to [`Quotas::charge_received`].
+    /// Admits a fetch. The caller must report what the fetch delivers to [`Quotas::charge_received`].
     ///
     /// # Errors
     /// A quota is used up.

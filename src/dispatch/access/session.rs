@@ -2,9 +2,9 @@
 //! the rights that the connection still relies on.
 //!
 //! A request is checked when it arrives. A long poll and a client's registration (its heartbeat) stay in effect
-//! afterwards, so their callers and rights are kept as grants. When the rules (users and policies) change, a connection
-//! with a grant that no longer holds is closed, which ends its polls and registrations. Its client reconnects and is
-//! checked against the new rules.
+//! afterwards, so the session records a grant for each: the caller and the rights that the request needed. When the
+//! rules (users and policies) change, a connection with a grant that no longer holds is closed, which ends its polls
+//! and registrations. Its client reconnects and is checked against the new rules.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -135,6 +135,7 @@ impl Grants {
                 }
             }
         }
+        // A new grant was checked only against `rules`, so a validation under other rules no longer covers all grants.
         if self.bytes != bytes_before || self.incomplete_since.is_some() {
             self.valid_under.take_if(|valid_under| !valid_under.is_same(rules));
         }
@@ -151,10 +152,10 @@ impl Grants {
         true
     }
 
-    fn find_revoked(&self, rules: &Rules, source: IpAddr) -> Option<Revocation> {
+    fn find_revoked(&self, rules: &Rules, client_ip: IpAddr) -> Option<Revocation> {
         let revoked = self.by_caller.iter().find_map(|(caller, rights)| {
-            let (resource, reason) = if BrokerPolicy::recognizes(rules, caller, source) {
-                let right = rights.iter().find(|right| !BrokerPolicy::permits(rules, caller, right, source))?;
+            let (resource, reason) = if BrokerPolicy::recognizes(rules, caller, client_ip) {
+                let right = rights.iter().find(|right| !BrokerPolicy::permits(rules, caller, right, client_ip))?;
                 (Some(right.resource.to_string()), format!("{} was revoked", right.actions))
             } else if caller.is_authenticated() {
                 (None, "the user was deleted, disabled or demoted, or has a new password".to_owned())
@@ -246,9 +247,9 @@ impl PushFilter for Session {
         else {
             return true;
         };
-        let (rules, source) = (broker.rules(), connection.remote().ip());
+        let (rules, client_ip) = (broker.rules(), connection.remote().ip());
         let topic = command.ext.get("topic").unwrap_or_default();
-        self.grants().by_caller.iter().any(|(caller, _)| broker.may_publish(&rules, caller, topic, source))
+        self.grants().by_caller.iter().any(|(caller, _)| broker.may_publish(&rules, caller, topic, client_ip))
     }
 }
 
@@ -259,17 +260,17 @@ mod tests {
 
     #[test]
     fn grants_beyond_the_limit_hold_only_until_the_rules_change() {
-        let (rules, source) = (Rules::Table(Arc::default()), IpAddr::from([10, 0, 0, 1]));
+        let (rules, client_ip) = (Rules::Table(Arc::default()), IpAddr::from([10, 0, 0, 1]));
         let changed = Rules::Table(Arc::default());
         let mut grants = Grants::default();
         let add = |grants: &mut Grants, topic: &str| {
             grants.add(&rules, &Caller::Container, &[Right::new(Resource::topic(topic), Action::Sub)]);
         };
         (0..10_000).for_each(|_| add(&mut grants, "T"));
-        assert!(grants.find_revoked(&changed, source).is_none(), "a repeated right is stored once");
+        assert!(grants.find_revoked(&changed, client_ip).is_none(), "a repeated right is stored once");
         (0..10_000).for_each(|number| add(&mut grants, &format!("T{number}")));
         assert!(grants.bytes <= GRANT_BYTES_MAX);
-        assert!(grants.find_revoked(&rules, source).is_none());
-        assert!(grants.find_revoked(&changed, source).is_some());
+        assert!(grants.find_revoked(&rules, client_ip).is_none());
+        assert!(grants.find_revoked(&changed, client_ip).is_some());
     }
 }

@@ -7,9 +7,10 @@
 //!                                └─────────────────────────────────────────────────┘
 //! ```
 //!
-//! Every wakeup goes through the task's `WakeTracker`, so a thread also knows whether it holds a woken task that has
-//! not run yet ([`is_lifo_slot_occupied`]). The protection against a hung disk (`hung_disk.rs`) must move such a task
-//! away before the thread blocks.
+//! Tokio keeps the task that a thread woke last in that thread's LIFO slot, where no other thread can steal it. The
+//! protection against a hung disk (`hung_disk.rs`) must move that task away before the thread blocks. Every wakeup goes
+//! through the task's `WakeTracker`, so this module also knows whether there is such a task
+//! ([`is_lifo_slot_occupied`]).
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -54,8 +55,9 @@ thread_local! {
     static OUT_OF_BUDGET: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
 }
 
-/// Bound on `OUT_OF_BUDGET`. Tokio polls the sockets after at most 61 tasks, each of which may run three more from the
-/// LIFO slot. Entries beyond the newest 61 * 4 therefore belong to tasks that tokio has already rescheduled.
+/// Bound on `OUT_OF_BUDGET`. Tokio polls the sockets after at most 61 tasks from the run queue, and each of those may
+/// be followed by three from the LIFO slot. Entries beyond the newest 61 * 4 therefore belong to tasks that tokio has
+/// already rescheduled.
 const OUT_OF_BUDGET_MAX: usize = 256;
 
 /// Wakes the tasks in `OUT_OF_BUDGET` before this thread blocks, so that other threads can steal them. Most have
@@ -78,8 +80,8 @@ fn poll_task<F: Future + Unpin>(task: &mut F, waker: &Waker) -> Poll<F::Output> 
     polled
 }
 
-/// Returns whether this thread's LIFO slot may hold a task. Tokio puts the most recently woken task there, where no
-/// other thread can steal it. A false positive, when the task has moved to another thread, is harmless.
+/// Returns whether this thread's LIFO slot may hold a task. A false positive, when the task has moved to another
+/// thread, is harmless.
 pub(super) fn is_lifo_slot_occupied() -> bool {
     LAST_WOKEN.get() != 0
 }
@@ -177,8 +179,9 @@ impl<F: Future + Unpin> Future for FairTask<F> {
         };
         // If there is only one share, nothing competes with it, so its tasks are neither timed nor deferred.
         let (started_at, poll_count) = ((!share.is_alone()).then(monotonic_nanos), POLL_COUNT.get());
-        // A deferral lets the tasks of other shares go first. If no task has run on this thread since then, those tasks
-        // are queued on another thread. Deferring again would only leave this thread without useful work.
+        // A deferral lets the tasks of other shares go first. If no task has run on this thread since this task was
+        // deferred, those tasks are queued on another thread. Deferring again would only leave this thread without
+        // useful work.
         let deferral_was_useless = *poll_count_at_deferral == Some(poll_count);
         if started_at.is_some_and(|now| !deferral_was_useless && !share.try_admit_task(now)) {
             *poll_count_at_deferral = Some(poll_count);
@@ -241,9 +244,9 @@ mod tests {
 
     /// Moves the calling task to the end of the run queue.
     async fn requeue() {
-        let mut done = false;
+        let mut has_yielded = false;
         std::future::poll_fn(|context| {
-            if std::mem::replace(&mut done, true) {
+            if std::mem::replace(&mut has_yielded, true) {
                 return Poll::Ready(());
             }
             context.waker().wake_by_ref();

@@ -205,9 +205,9 @@ fn check_header(
     last: Option<EntryId>,
 ) -> Result<Entry<'_>, EntryCorruption> {
     let header_field = |at| read_i64(bytes, at).unwrap_or(-1);
-    let (id, stated) = (EntryId { index: header_field(8), term: header_field(16) }, header_field(24));
-    if stated != position.0 {
-        return Err(EntryCorruption::Position(stated));
+    let (id, stated_position) = (EntryId { index: header_field(8), term: header_field(16) }, header_field(24));
+    if stated_position != position.0 {
+        return Err(EntryCorruption::Position(stated_position));
     }
     let body = read_i32(bytes, 44).unwrap_or(-1);
     if usize::try_from(body) != Ok(bytes.len() - HEADER_BYTES) {
@@ -276,7 +276,7 @@ mod tests {
     }
 
     /// Returns a change that overwrites the bytes at offset `at`. The module comment lists the fields' offsets.
-    fn put(at: usize, value: &[u8]) -> impl Fn(&mut Vec<u8>) {
+    fn overwrite(at: usize, value: &[u8]) -> impl Fn(&mut Vec<u8>) {
         move |bytes| bytes[at..at + value.len()].copy_from_slice(value)
     }
 
@@ -309,25 +309,25 @@ mod tests {
 
     #[test]
     fn an_inconsistent_or_misplaced_header_is_corruption() {
-        let (size, total) = (sample().len() as i32 - 48, sample().len() as i32);
-        check_corruption(put(0, &4i32.to_be_bytes()), EntryCorruption::Magic(4));
-        check_corruption(put(0, &0xDAA3_20A7_u32.to_be_bytes()), EntryCorruption::Magic(0xDAA3_20A7_u32 as i32));
-        check_corruption(put(4, &47i32.to_be_bytes()), EntryCorruption::Size { size: 47, remaining: 1000 });
-        check_corruption(put(4, &(-5i32).to_be_bytes()), EntryCorruption::Size { size: -5, remaining: 1000 });
-        check_corruption(put(4, &1001i32.to_be_bytes()), EntryCorruption::Size { size: 1001, remaining: 1000 });
-        check_corruption(put(24, &4095i64.to_be_bytes()), EntryCorruption::Position(4095));
-        check_corruption(put(44, &(size - 1).to_be_bytes()), EntryCorruption::Body { size: total, body: size - 1 });
+        let (body_size, entry_size) = (sample().len() as i32 - 48, sample().len() as i32);
+        check_corruption(overwrite(0, &4i32.to_be_bytes()), EntryCorruption::Magic(4));
+        check_corruption(overwrite(0, &0xDAA3_20A7_u32.to_be_bytes()), EntryCorruption::Magic(0xDAA3_20A7_u32 as i32));
+        check_corruption(overwrite(4, &47i32.to_be_bytes()), EntryCorruption::Size { size: 47, remaining: 1000 });
+        check_corruption(overwrite(4, &(-5i32).to_be_bytes()), EntryCorruption::Size { size: -5, remaining: 1000 });
+        check_corruption(overwrite(4, &1001i32.to_be_bytes()), EntryCorruption::Size { size: 1001, remaining: 1000 });
+        check_corruption(overwrite(24, &4095i64.to_be_bytes()), EntryCorruption::Position(4095));
+        check_corruption(overwrite(44, &(body_size - 1).to_be_bytes()), EntryCorruption::Body { size: entry_size, body: body_size - 1 });
         for (index, term) in [(8, 3), (10, 3), (9, 2), (-1, 3)] {
             let id = [i64::to_be_bytes(index), i64::to_be_bytes(term)].concat();
-            check_corruption(put(8, &id), EntryCorruption::Order { last: 8, last_term: 3, found: index, term });
+            check_corruption(overwrite(8, &id), EntryCorruption::Order { last: 8, last_term: 3, found: index, term });
         }
     }
 
     #[test]
     fn the_contained_record_is_validated() {
         // The record starts at byte 48. It has its magic at byte 4, its commit log offset at 28 and its body at 88.
-        check_corruption(put(48 + 28, &POSITION.0.to_be_bytes()), EntryCorruption::RecordPosition(POSITION));
-        check_corruption(put(48 + 4, &7i32.to_be_bytes()), EntryCorruption::Record(RecordError::BadMagic { magic: 7 }));
+        check_corruption(overwrite(48 + 28, &POSITION.0.to_be_bytes()), EntryCorruption::RecordPosition(POSITION));
+        check_corruption(overwrite(48 + 4, &7i32.to_be_bytes()), EntryCorruption::Record(RecordError::BadMagic { magic: 7 }));
         let body = 48 + 88;
         let mut bytes = sample();
         bytes[body] ^= 1;

@@ -12,7 +12,7 @@ header! {
         broker_name: &'a str => "brokerName",
         /// The broker id of the requesting master.
         master_id: BrokerId => "masterBrokerId",
-        /// The epoch in which it is master.
+        /// The master epoch of the requesting master.
         master_epoch: i32 => "masterEpoch",
     }
 }

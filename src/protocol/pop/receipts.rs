@@ -21,7 +21,7 @@ pub struct OffsetInfos {
 }
 
 impl OffsetInfos {
-    /// Records that the messages at `offsets` are delivered under a checkpoint that begins at `start`.
+    /// Records that the messages at `offsets` are delivered, and that their checkpoint begins at `start`.
     pub fn add(&mut self, source: Source, queue: QueueId, start: QueueOffset, offsets: &[QueueOffset]) {
         begin_entry(&mut self.starts, source, " ", queue);
         push_number(&mut self.starts, " ", start.0);
@@ -44,12 +44,12 @@ impl OffsetInfos {
     }
 }
 
-fn begin_entry(text: &mut String, source: Source, before_queue: &str, queue: QueueId) {
+fn begin_entry(text: &mut String, source: Source, key_prefix: &str, queue: QueueId) {
     if !text.is_empty() {
         text.push(';');
     }
     text.push_str(source.flag());
-    push_number(text, before_queue, queue.0);
+    push_number(text, key_prefix, queue.0);
 }
 
 fn push_number(text: &mut String, prefix: &str, number: impl itoa::Integer) {
@@ -80,13 +80,13 @@ impl<'a> Receipts<'a> {
     /// # Errors
     /// One of the three offset fields is malformed.
     pub fn read(response: &PopResponse<'_>, broker_name: &'a str) -> Result<Receipts<'a>, ReceiptError> {
-        let offset = |text: &str| text.parse().ok().map(QueueOffset);
+        let parse_offset = |text: &str| text.parse().ok().map(QueueOffset);
         let PopResponse { pop_time, invisible_time, revive_qid: revive_queue, .. } = *response;
         Ok(Receipts {
             template: Handle { pop_time, invisible_time, revive_queue, broker_name, ..Handle::default() },
-            starts: parse_entries("startOffsetInfo", response.start_offset_info, offset)?,
+            starts: parse_entries("startOffsetInfo", response.start_offset_info, parse_offset)?,
             offsets: parse_entries("msgOffsetInfo", response.msg_offset_info, |list| {
-                list.split(',').map(offset).collect()
+                list.split(',').map(parse_offset).collect()
             })?,
             order_counts: parse_entries("orderCountInfo", response.order_count_info, |count| count.parse().ok())?,
         })
@@ -125,7 +125,7 @@ fn parse_entries<V>(
     text: Option<&str>,
     parse_value: impl Fn(&str) -> Option<V>,
 ) -> Result<Vec<Entry<V>>, ReceiptError> {
-    let read = |entry: &str| {
+    let parse_entry = |entry: &str| {
         let (flag, rest) = entry.split_once(' ')?;
         let (key, rest) = rest.split_once(' ')?;
         let (queue, offset) = match key.strip_prefix("qo").and_then(|key| key.split_once('%')) {
@@ -135,5 +135,5 @@ fn parse_entries<V>(
         Some(((Source::from_flag(flag)?, QueueId(queue.parse().ok()?), offset), parse_value(rest)?))
     };
     let invalid = |entry| ReceiptError::new(field, entry, "a retry flag, a queue and numbers");
-    text.unwrap_or_default().split_terminator(';').map(|entry| read(entry).ok_or_else(|| invalid(entry))).collect()
+    text.unwrap_or_default().split_terminator(';').map(|entry| parse_entry(entry).ok_or_else(|| invalid(entry))).collect()
 }

@@ -64,7 +64,7 @@ impl Frame {
     /// Decodes one complete frame, whose length [`super::frame_length`] returned.
     ///
     /// # Errors
-    /// [`EnvelopeError`]; the stream cannot be trusted any more.
+    /// Returns an [`EnvelopeError`] if the frame is malformed. The rest of the stream then cannot be trusted.
     pub fn decode(frame: &[u8]) -> Result<Frame, EnvelopeError> {
         let mut reader = Reader(frame);
         let length: u32 = reader.take().map(u32::from_be_bytes)?;
@@ -120,11 +120,11 @@ mod tests {
         let mut bytes = Vec::new();
         roster(&[("g", 0, 1), ("h", 1, 1)]).encode(&mut bytes);
         for at in 0..bytes.len() {
-            assert!(Frame::decode(&bytes[..at]).is_err(), "{at}");
+            assert!(Frame::decode(&bytes[..at]).is_err(), "a roster truncated to {at} bytes must be rejected");
             for value in [0, 1, 0x7F, 0xFF] {
-                let mut other = bytes.clone();
-                other[at] = value;
-                let _any_result = Frame::decode(&other);
+                let mut corrupted = bytes.clone();
+                corrupted[at] = value;
+                let _any_result = Frame::decode(&corrupted);
             }
         }
         assert_eq!(Frame::decode(&[&bytes[..], &[0]].concat()), Err(EnvelopeError::Length(26)));

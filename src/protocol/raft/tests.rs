@@ -11,13 +11,13 @@ fn membership() -> impl Strategy<Value = Membership> {
         let is_voter = |index: usize| voter_bits >> (index % 32) & 1 == 1;
         let (voters, learners): (Vec<_>, Vec<_>) =
             members.into_iter().enumerate().partition(|(index, _)| is_voter(*index));
-        let set = |list: Vec<(usize, MemberId)>| list.into_iter().map(|(_, member)| member).collect();
+        let to_member_set = |list: Vec<(usize, MemberId)>| list.into_iter().map(|(_, member)| member).collect();
         let id = MembershipId { term: Term(term), version };
-        Membership { id, voters: set(voters), learners: set(learners) }
+        Membership { id, voters: to_member_set(voters), learners: to_member_set(learners) }
     })
 }
 
-fn log() -> impl Strategy<Value = LogEnd> {
+fn log_end() -> impl Strategy<Value = LogEnd> {
     (0..i32::MAX, 0..i64::MAX).prop_map(|(epoch, end)| LogEnd { epoch: Term(epoch), end: PhysicalOffset(end) })
 }
 
@@ -27,11 +27,11 @@ fn message() -> impl Strategy<Value = Message> {
     let term = || (0..=i32::MAX).prop_map(Term);
     let membership = || membership();
     prop_oneof![
-        (term(), log(), membership()).prop_map(|(term, log, membership)| Message::PreVote { term, log, membership }),
+        (term(), log_end(), membership()).prop_map(|(term, log, membership)| Message::PreVote { term, log, membership }),
         (term(), term(), any::<bool>(), membership()).prop_map(|(term, requested_term, granted, membership)| {
             Message::PreVoteAnswer { term, asked: requested_term, granted, membership }
         }),
-        (term(), log(), membership(), any::<bool>()).prop_map(|(term, log, membership, takes_over)| Message::Vote {
+        (term(), log_end(), membership(), any::<bool>()).prop_map(|(term, log, membership, takes_over)| Message::Vote {
             term,
             log,
             membership,
@@ -79,9 +79,9 @@ proptest! {
     fn any_decodable_bytes_encode_identically(bytes in proptest::collection::vec(any::<u8>(), 0..80), kind in 0..9_u8) {
         let bytes = [&[kind], &bytes[..]].concat();
         if let Ok(message) = Message::decode(&bytes) {
-            let mut again = Vec::new();
-            message.encode(&mut again);
-            prop_assert_eq!(again, bytes);
+            let mut reencoded = Vec::new();
+            message.encode(&mut reencoded);
+            prop_assert_eq!(reencoded, bytes);
         }
     }
 

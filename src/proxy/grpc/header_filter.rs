@@ -1,6 +1,6 @@
-//! Removal of unused request headers. The standard clients send twenty headers with each call, and the Proxy uses
-//! a few. Decoding and storing them all would be a quarter of the Proxy's work, so they are removed before `h2` sees
-//! them, and the used ones are extracted here. This module does no I/O.
+//! Removal of unused request headers. The standard clients send twenty headers with each call, and the Proxy uses a
+//! few. Decoding and storing them all would be a quarter of the Proxy's work, so this filter extracts the used headers
+//! and removes the others before `h2` sees them. This module does no I/O.
 //!
 //! Only fields that never enter the HPACK dynamic table are removed, so both ends keep the same table. Anything unusual
 //! is left unchanged for `h2` to validate.
@@ -30,34 +30,37 @@ enum FieldAction<'b> {
 /// Filters the frame at the start of `bytes` in place, if it is a complete HEADERS frame without padding. Stores the
 /// extracted headers in `pending`, and returns the frame's length before and after filtering.
 pub(super) fn filter_frame(bytes: &mut [u8], pending: &mut PendingMetadata) -> Option<(usize, usize)> {
-    let &[high, middle, low, kind, flags, stream @ ..] = bytes.first_chunk::<FRAME_HEADER_BYTES>()?;
+    let &[length_high, length_middle, length_low, kind, flags, stream @ ..] = bytes.first_chunk::<FRAME_HEADER_BYTES>()?;
     if kind != HEADERS || flags & PADDED != 0 {
         return None;
     }
-    let frame = bytes.get_mut(..FRAME_HEADER_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize)?;
+    let frame = bytes.get_mut(..FRAME_HEADER_BYTES + u32::from_be_bytes([0, length_high, length_middle, length_low]) as usize)?;
     let block_start = FRAME_HEADER_BYTES + if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES.into() };
     // The highest bit of the stream id is reserved.
     let mut metadata = pending.begin(u32::from_be_bytes(stream) & u32::MAX >> 1);
-    let (mut read, mut kept) = (block_start, block_start);
-    while let mut rest @ [_, ..] = frame.get(read..)? {
+    let (mut read_position, mut write_position) = (block_start, block_start);
+    while let mut rest @ [_, ..] = frame.get(read_position..)? {
         let field = take_field(&mut rest);
-        let end = frame.len() - if field.is_some() { rest.len() } else { 0 };
+        // An incomplete field is kept unchanged, together with the rest of the frame.
+        let field_end = frame.len() - if field.is_some() { rest.len() } else { 0 };
         match (field, &mut metadata) {
             (Some(FieldAction::Discard), _) => {}
             (Some(FieldAction::Extract { name, value }), Some(metadata)) => metadata.add_header(name, value),
             _ => {
-                frame.copy_within(read..end, kept);
-                kept += end - read;
+                frame.copy_within(read_position..field_end, write_position);
+                write_position += field_end - read_position;
             }
         }
-        read = end;
+        read_position = field_end;
     }
-    frame[..3].copy_from_slice(&((kept - FRAME_HEADER_BYTES) as u32).to_be_bytes()[1..]);
-    Some((read, kept))
+    frame[..3].copy_from_slice(&((write_position - FRAME_HEADER_BYTES) as u32).to_be_bytes()[1..]);
+    Some((read_position, write_position))
 }
 
 /// Consumes one header field and classifies it (RFC 7541, section 6). Returns `None` if the field is incomplete.
 fn take_field<'b>(rest: &mut &'b [u8]) -> Option<FieldAction<'b>> {
+    // The first byte gives the representation. In the order of the arms: an indexed field, a literal with indexing, a
+    // dynamic table size update, and a literal without indexing.
     let enters_dynamic_table = match rest.first()? {
         0x80.. => return take_integer(rest, 0x7f).map(|_index| FieldAction::Keep),
         0x40.. => true,

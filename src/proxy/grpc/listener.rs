@@ -69,11 +69,11 @@ impl Peer {
 pub(in crate::proxy) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
     let mut acceptor = Acceptor::new(listener, &shared.proxy_name, shared.transport.connection_limit());
     loop {
-        let arrived = tokio::select! {
+        let accepted = tokio::select! {
             () = shared.env.tasks.cancelled() => return,
-            arrived = acceptor.next() => arrived,
+            accepted = acceptor.next() => accepted,
         };
-        if let Ok(AcceptedConnection { stream, permit }) = arrived {
+        if let Ok(AcceptedConnection { stream, permit }) = accepted {
             let task_shared = Arc::clone(&shared);
             shared.spawn(TaskKind::Connection, async move {
                 let tls = (task_shared.options.tls_mode, &task_shared.tls.grpc);
@@ -119,7 +119,7 @@ async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: Accep
     }
     shared.metrics.open_connections.fetch_sub(1, Relaxed);
     drop((connection, socket, permit));
-    // Let the remaining calls finish, because they may have to release popped messages.
+    // Let the remaining calls finish, because they may have to make popped but undelivered messages visible again.
     while calls.next().await.is_some() {}
 }
 
@@ -158,7 +158,7 @@ async fn accept_calls(
     let tasks = peer.shared.env.tasks.child();
     let (mut shutdown, mut timer) = (pin!(tasks.cancelled()), pin!(sleep(options.connection_idle)));
     let mut pings = connection.ping_pong();
-    let (mut was_used, mut is_closing) = (false, false);
+    let (mut had_new_call, mut is_closing) = (false, false);
     loop {
         tokio::select! {
             // Poll the calls first, so that all their responses go out in one write.
@@ -167,14 +167,14 @@ async fn accept_calls(
             accepted = connection.accept() => {
                 let Some((request, mut respond)) = accepted.transpose()? else { return Ok(()) };
                 let metadata = socket.take_metadata(respond.stream_id());
-                was_used = true;
+                had_new_call = true;
                 // A call keeps running after its client cancels it, but no longer counts against the HTTP/2 stream
                 // limit. To leave room for such calls and still bound them, allow twice the stream limit in total.
                 match calls.len() / 2 < options.calls_per_connection as usize {
-                    // `unconstrained` exempts the call from Tokio's cooperative budget. A future that exhausts that
-                    // budget is woken later by the same thread, so it would stall if that thread blocked on a disk (see
-                    // env/tasks/fair_task.rs). The task still yields, because the socket reads that start new calls do
-                    // count against the budget.
+                    // `unconstrained` exempts the call from Tokio's cooperative budget. Only the current thread can
+                    // wake a future that has exhausted that budget, so the call would stall if this thread then blocked
+                    // on a disk (see `env/tasks/fair_task.rs`). The task still yields, because the socket reads that
+                    // start new calls do count against the budget.
                     true => calls.push(Box::pin(unconstrained(methods::serve(peer, metadata, request, respond)))),
                     false => respond.send_reset(h2::Reason::REFUSED_STREAM),
                 }
@@ -187,7 +187,7 @@ async fn accept_calls(
                 }
                 // The connection is not idle if a call has started since the last check, or if calls are still open and
                 // the client responds to pings.
-                if std::mem::take(&mut was_used) || !calls.is_empty() && pings.as_mut().is_some_and(try_ping) {
+                if std::mem::take(&mut had_new_call) || !calls.is_empty() && pings.as_mut().is_some_and(try_ping) {
                     timer.set(sleep(options.connection_idle));
                     continue;
                 }
@@ -199,8 +199,8 @@ async fn accept_calls(
     }
 }
 
-/// Sends a ping and returns `true` if the client has acknowledged the previous one. `h2` allows only one outstanding
-/// ping.
+/// Tries to send a ping, and returns whether it could. `h2` allows only one outstanding ping, so this fails if the
+/// client has not acknowledged the previous one.
 fn try_ping(pings: &mut h2::PingPong) -> bool {
     drop(pings.poll_pong(&mut Context::from_waker(Waker::noop())));
     pings.send_ping(h2::Ping::opaque()).is_ok()

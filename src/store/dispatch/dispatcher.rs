@@ -111,7 +111,7 @@ pub(crate) fn get_or_create_lmqs(
 }
 
 /// Returns whether a record changes the replicated metadata (such as topics or consumer offsets) of this log's DLedger
-/// group. A store without a group commit offset, as in master-slave mode, treats such records as ordinary messages.
+/// group. A store whose log has no commit offset, as in master-slave mode, treats such records as ordinary messages.
 pub(crate) fn is_metadata_change(shared: &Shared, record: &RecordView<'_>) -> bool {
     shared.options.commit_offset_source.is_some()
         && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)
@@ -135,21 +135,23 @@ pub(crate) fn remove_deleted_queues(
     let remove_queues = |topic: &str| match is_light_queue(topic) {
         // While the deletion of an ordinary topic is uncommitted, the leader holds back sends to that topic. It does
         // not do so for a light message queue, so messages after this record may already have offsets in the deleted
-        // queue. `remove_during_dispatch` makes the new queue continue with those offsets.
+        // queue. `remove_during_dispatch` makes the new queue continue after those offsets.
         true => shared.queues.remove_during_dispatch(topic, offset_source),
         false => shared.queues.remove(topic).iter().map(|queue| queue.delete()).sum(),
     };
     topic.map(|topic| (topic.to_owned(), remove_queues(topic))).into_iter().collect()
 }
 
-/// Adds a record to its queue and to the index. `offset_source` says which broker assigned the record's queue offset.
-/// `known_queue` is the record's queue if the append remembered it, which saves a lookup.
+/// Adds a record to its queue and to the index. `offset_source` says where the record's queue offset comes from: this
+/// store, a master or recovery. `known_queue` is the record's queue if that is still known from appending the record,
+/// which saves a lookup.
 pub(crate) fn dispatch(
     shared: &Shared,
     record: &RecordView<'_>,
     offset_source: OffsetSource,
     known_queue: Option<Arc<Queue>>,
 ) -> Result<Dispatched, QueueGap> {
+    // Recovery must not bring back a message that was deleted with its topic.
     if matches!(offset_source, OffsetSource::Recovered)
         && shared.deleted_topics.covers(record.topic, record.physical_offset, record.store_timestamp)
     {
@@ -211,7 +213,7 @@ pub(super) fn dispatch_digested(
     let &DigestedRecord { position: physical, size, store_time, ref digest } = record;
     // A `Unit` is a consume queue entry.
     let unit = Unit { physical, size, tags_code: digest.tags_code };
-    let enqueued = push(shared, (&assignment.queue, assignment.offset), (unit, store_time), offset_source)?;
+    let enqueued = push_unit(shared, (&assignment.queue, assignment.offset), (unit, store_time), offset_source)?;
     if shared.index.is_enabled() {
         shared.index.push(digest.key_hashes.iter().map(|&hash| Key { hash, physical, store_time }));
     }
@@ -258,10 +260,10 @@ fn enqueue(
     let size = i32::try_from(record.bytes.len()).unwrap_or(i32::MAX);
     let tags_code = tags_code(record, props, &shared.options.delay_levels);
     let unit = Unit { physical: record.physical_offset, size, tags_code };
-    push(shared, (queue, offset), (unit, record.store_timestamp), offset_source)
+    push_unit(shared, (queue, offset), (unit, record.store_timestamp), offset_source)
 }
 
-fn push(
+fn push_unit(
     shared: &Shared,
     (queue, offset): (&Arc<Queue>, QueueOffset),
     (unit, store_time): (Unit, Millis),

@@ -1,8 +1,8 @@
 //! Quarantine for log data that a replica has to discard. The data is kept in a subdirectory of the store, whereas a
 //! Java slave drops it.
 //!
-//! On disk, the quarantine directory is named `set-aside`, and the marker file with which an operator requests a resync
-//! (the store starts empty and replicates from another broker) is named `give-way`.
+//! On disk, the quarantine directory is named `set-aside`. The resync marker is a file named `give-way`, which an
+//! operator creates to make the store start empty and replicate from another broker.
 //!
 //! ```text
 //! <storePathRootDir>/set-aside/20261221041815123-from-1234/commitlog/00000000000000000000
@@ -57,9 +57,9 @@ pub(crate) fn quarantine_tail(
     let parent = quarantine_dir.parent().unwrap_or(quarantine_dir);
     let unfinished = parent.join(UNFINISHED_DIR_NAME);
     disk.remove_dir(&unfinished).map_err(Error::io("delete", &unfinished))?;
-    let kept = disk.list(parent).map_err(Error::io("list", parent))?.len();
-    if kept >= QUARANTINED_LOGS_MAX {
-        return Err(Error::QuarantineFull { path: parent.to_owned(), kept });
+    let quarantined_logs = disk.list(parent).map_err(Error::io("list", parent))?.len();
+    if quarantined_logs >= QUARANTINED_LOGS_MAX {
+        return Err(Error::QuarantineFull { path: parent.to_owned(), kept: quarantined_logs });
     }
     check_free_space(shared, disk, from, parent)?;
     let copied = copy_log_files(shared, disk, from, &unfinished).and_then(|()| {
@@ -90,13 +90,13 @@ fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quaran
     let target = quarantine_dir.join("commitlog");
     disk.create_dir(&target).map_err(Error::io("create", &target))?;
     let end = log.written();
-    let mut base = log.base_of(from);
-    while base < end.0 {
-        let path = target.join(layout::offset_name(base));
+    let mut file_start = log.base_of(from);
+    while file_start < end.0 {
+        let path = target.join(layout::offset_name(file_start));
         let len = log.segment_bytes().unsigned_abs();
         let file = disk.open(&path, OpenMode::Create { len }).map_err(Error::io("create", &path))?;
-        let mut position = PhysicalOffset(base).max(log.start());
-        while position < end && position.0 < base + log.segment_bytes() {
+        let mut position = PhysicalOffset(file_start).max(log.start());
+        while position < end && position.0 < file_start + log.segment_bytes() {
             let chunk = match log.read_up_to(position, end, COPY_CHUNK_BYTES, ReadMode::Blocking) {
                 Ok(chunk) => chunk.unwrap_or_default(),
                 Err(ReadError::Failed(error)) => return Err(error),
@@ -105,12 +105,12 @@ fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quaran
             if chunk.is_empty() {
                 break;
             }
-            let file_offset = (position.0 - base).unsigned_abs();
+            let file_offset = (position.0 - file_start).unsigned_abs();
             file.write_all_at(file_offset, &chunk).map_err(Error::io("write", &path))?;
             position = position + i64::try_from(chunk.len()).unwrap_or(0);
         }
         file.sync().map_err(Error::io("sync", &path))?;
-        base += log.segment_bytes();
+        file_start += log.segment_bytes();
     }
     [&target, quarantine_dir].into_iter().try_for_each(|dir| disk.sync_dir(dir).map_err(Error::io("sync", dir)))
 }
@@ -142,7 +142,7 @@ pub(crate) fn quarantine_store_if_requested(
     for path in paths.filter(|path| !kept_paths.contains(path) && !log_dir.starts_with(path)) {
         let to = quarantine_dir.join(path.file_name().unwrap_or_default());
         let cross_device = io::ErrorKind::CrossesDevices;
-        match if is_link(disk, root, &path) { Err(cross_device.into()) } else { disk.rename(&path, &to) } {
+        match if is_link_to_other_dir(disk, root, &path) { Err(cross_device.into()) } else { disk.rename(&path, &to) } {
             // For a mount point or a link to another disk, move only the contents, so that new data goes to the same
             // disk.
             Err(error) if matches!(error.kind(), io::ErrorKind::ResourceBusy | io::ErrorKind::CrossesDevices) => {
@@ -160,8 +160,8 @@ pub(crate) fn quarantine_store_if_requested(
     Ok(Some(quarantine_dir))
 }
 
-/// Returns the name of the directory for a whole store. The name is saved in the resync marker before anything is
-/// moved, so that a move that is resumed after a crash does not split the store between two directories.
+/// Returns the name of the quarantine directory for a whole store. The name is saved in the resync marker before
+/// anything is moved, so that a move that is resumed after a crash does not split the store between two directories.
 fn whole_store_dir_name(disk: &dyn Disk, marker: &Path, now: Millis) -> String {
     const SUFFIX: &str = "-whole";
     // The operator may have put anything into the marker.
@@ -177,7 +177,7 @@ fn whole_store_dir_name(disk: &dyn Disk, marker: &Path, now: Millis) -> String {
 }
 
 /// Returns whether `path`, an entry of `root`, links to a directory elsewhere.
-fn is_link(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
+fn is_link_to_other_dir(disk: &dyn Disk, root: &Path, path: &Path) -> bool {
     let device_and_inode = |path: &Path| Some((disk.device(path).ok()?, disk.inode(path).ok()?));
     device_and_inode(&path.join("..")).is_some_and(|parent_id| Some(parent_id) != device_and_inode(root))
 }

@@ -87,27 +87,27 @@ impl Cluster {
     ) -> Result<Vec<TargetQueue>, Error> {
         let has_route =
             self.map_concurrently(topics, async |topic| Ok(self.fetch_route(topic).await?.is_some())).await?;
-        let with_route =
+        let select_by_has_route =
             |wanted| move |(topic, has_route): (&Arc<str>, &bool)| (*has_route == wanted).then(|| Arc::clone(topic));
-        let existing_topics: Vec<Arc<str>> = topics.iter().zip(&has_route).filter_map(with_route(true)).collect();
-        let new_topics: Vec<Arc<str>> = topics.iter().zip(&has_route).filter_map(with_route(false)).collect();
-        let mut found = self
+        let existing_topics: Vec<Arc<str>> = topics.iter().zip(&has_route).filter_map(select_by_has_route(true)).collect();
+        let new_topics: Vec<Arc<str>> = topics.iter().zip(&has_route).filter_map(select_by_has_route(false)).collect();
+        let mut queues = self
             .map_concurrently(&existing_topics, async |topic| self.fetch_queues(common, topic, access, None).await)
             .await?;
         if !new_topics.is_empty() {
             let masters = self.fetch_master_addresses(common).await?;
             self.map_concurrently(&new_topics, async |topic| self.create_topic(common, topic, &masters).await).await?;
             let master_count = Some(masters.len());
-            found.extend(
+            queues.extend(
                 self.map_concurrently(&new_topics, async |topic| {
                     self.fetch_queues(common, topic, access, master_count).await
                 })
                 .await?,
             );
         }
-        let mut found: Vec<TargetQueue> = found.into_iter().flatten().collect();
-        found.sort_by_key(|target| target.queue);
-        Ok(found)
+        let mut queues: Vec<TargetQueue> = queues.into_iter().flatten().collect();
+        queues.sort_by_key(|target| target.queue);
+        Ok(queues)
     }
 
     /// Runs `fetch` for every item, at most [`CONTROL_CALLS_MAX`] at a time.
@@ -148,14 +148,14 @@ impl Cluster {
         let timeout = if expected_masters.is_some() { ROUTE_TIMEOUT } else { Duration::ZERO };
         loop {
             let route = self.fetch_route(topic).await?;
-            let mut found = route.map(|route| targets(topic, &route, access)).unwrap_or_default();
+            let mut queues = route.map(|route| targets_from_route(topic, &route, access)).unwrap_or_default();
             match common.broker.as_deref() {
-                Some(name) if expected_masters.is_none() => found = self.filter_by_broker(name, topic, found).await?,
-                Some(name) => found.retain(|target| *target.broker == *name),
+                Some(name) if expected_masters.is_none() => queues = self.filter_by_broker(name, topic, queues).await?,
+                Some(name) => queues.retain(|target| *target.broker == *name),
                 None => {}
             }
-            if !found.is_empty() && addresses(&found).len() >= expected_masters.unwrap_or(1) {
-                return Ok(found);
+            if !queues.is_empty() && distinct_addresses(&queues).len() >= expected_masters.unwrap_or(1) {
+                return Ok(queues);
             }
             if self.env.clock.monotonic().saturating_sub(started_at) >= timeout {
                 let access = if access == Access::Write { "writable" } else { "readable" };
@@ -172,10 +172,10 @@ impl Cluster {
         &self,
         name: &str,
         topic: &str,
-        found: Vec<TargetQueue>,
+        queues: Vec<TargetQueue>,
     ) -> Result<Vec<TargetQueue>, Error> {
         let (matching, others): (Vec<TargetQueue>, Vec<TargetQueue>) =
-            found.into_iter().partition(|target| *target.broker == *name);
+            queues.into_iter().partition(|target| *target.broker == *name);
         if matching.is_empty() {
             // This call only checks that the NameServer knows the broker.
             self.fetch_brokers(Some(name)).await?;
@@ -223,7 +223,7 @@ impl Cluster {
         let known: Vec<&str> = info.broker_addr_table.values().map(|broker| broker.broker_name.as_str()).collect();
         match info.broker_addr_table.values().find(|broker| broker.broker_name == name) {
             Some(broker) => Ok(vec![broker.clone()]),
-            None => Err(unknown_broker(name, namesrv, known)),
+            None => Err(unknown_broker_error(name, namesrv, known)),
         }
     }
 
@@ -362,7 +362,7 @@ fn master_address(broker: &BrokerData) -> Option<&str> {
     broker.broker_addrs.get(&0).map(String::as_str)
 }
 
-fn addresses(targets: &[TargetQueue]) -> Vec<Arc<str>> {
+fn distinct_addresses(targets: &[TargetQueue]) -> Vec<Arc<str>> {
     let mut addresses: Vec<Arc<str>> = targets.iter().map(|target| Arc::clone(&target.address)).collect();
     addresses.sort();
     addresses.dedup();
@@ -371,7 +371,7 @@ fn addresses(targets: &[TargetQueue]) -> Vec<Arc<str>> {
 
 /// Lists the queues of a route, sorted by queue ID and then by broker, so that adjacent entries are on different
 /// brokers.
-fn targets(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<TargetQueue> {
+fn targets_from_route(topic: &Arc<str>, route: &TopicRouteData, access: Access) -> Vec<TargetQueue> {
     let mut targets = Vec::new();
     for data in &route.queue_datas {
         let (allowed, queues) = match access {
@@ -401,7 +401,7 @@ pub(super) fn by_broker(targets: &[TargetQueue]) -> Vec<Vec<TargetQueue>> {
     brokers.into_values().collect()
 }
 
-fn unknown_broker(name: &str, namesrv: &str, mut known: Vec<&str>) -> Error {
+fn unknown_broker_error(name: &str, namesrv: &str, mut known: Vec<&str>) -> Error {
     known.sort();
     let known = if known.is_empty() { "no broker at all".to_owned() } else { known.join(", ") };
     Error::Arguments(format!("--broker {name}: {namesrv} knows {known}"))
@@ -460,7 +460,7 @@ mod tests {
             ..TopicRouteData::default()
         };
         let check = |access, expected: &[(&str, i32)]| {
-            let found = targets(&"T".into(), &route, access);
+            let found = targets_from_route(&"T".into(), &route, access);
             let found: Vec<_> = found.iter().map(|target| (&*target.address, target.queue.0)).collect();
             assert_eq!(found, expected);
         };
@@ -482,7 +482,7 @@ mod tests {
 
     #[test]
     fn unknown_broker_error_lists_the_known_brokers() {
-        let error_text = |known: &[&str]| unknown_broker("nope", "h:9876", known.to_vec()).to_string();
+        let error_text = |known: &[&str]| unknown_broker_error("nope", "h:9876", known.to_vec()).to_string();
         assert_eq!(error_text(&["b", "a"]), "--broker nope: h:9876 knows a, b");
         assert_eq!(error_text(&[]), "--broker nope: h:9876 knows no broker at all");
     }
@@ -495,7 +495,7 @@ mod tests {
             ..TopicRouteData::default()
         };
         assert_eq!(
-            (targets(&"T".into(), &route, Access::Write).len(), targets(&"T".into(), &route, Access::Read).len()),
+            (targets_from_route(&"T".into(), &route, Access::Write).len(), targets_from_route(&"T".into(), &route, Access::Read).len()),
             (0, 1)
         );
     }

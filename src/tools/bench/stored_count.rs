@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The target queues of each broker, and the sum of their max offsets before the load.
 pub(super) struct StoredMessageCounter {
-    brokers: Vec<Vec<TargetQueue>>,
+    queues_by_broker: Vec<Vec<TargetQueue>>,
     initial_sums: Vec<u64>,
 }
 
@@ -25,19 +25,19 @@ impl StoredMessageCounter {
     /// Takes the initial counts. Must be called before the load starts.
     pub(super) async fn take_baseline(
         cluster: &Cluster,
-        brokers: &[Vec<TargetQueue>],
+        queues_by_broker: &[Vec<TargetQueue>],
     ) -> Result<StoredMessageCounter, Error> {
         let mut initial_sums = Vec::new();
-        for targets in brokers {
+        for targets in queues_by_broker {
             initial_sums.push(fetch_max_offset_sum(cluster, targets).await?);
         }
-        Ok(StoredMessageCounter { brokers: brokers.to_vec(), initial_sums })
+        Ok(StoredMessageCounter { queues_by_broker: queues_by_broker.to_vec(), initial_sums })
     }
 
     /// Waits until the brokers have stored the messages still in transit, that is, until their max offsets stop
     /// growing.
     pub(super) async fn wait_for_pending_messages(&self, cluster: &Cluster) {
-        for targets in &self.brokers {
+        for targets in &self.queues_by_broker {
             if let Err(error) = wait_until_settled(cluster, targets, u64::MAX).await {
                 tracing::debug!(%error, "cannot fetch the max offsets of the queues");
             }
@@ -47,9 +47,9 @@ impl StoredMessageCounter {
     /// After the load, counts messages that were sent but not stored as failures. `sent` holds the statistics of each
     /// broker.
     pub(super) async fn count_unstored_as_failed(&self, cluster: &Cluster, sent: &mut [IntervalStats]) {
-        for ((targets, before), sent) in self.brokers.iter().zip(&self.initial_sums).zip(sent) {
-            match wait_until_settled(cluster, targets, before + sent.messages).await {
-                Ok(after) => sent.limit_to_stored(after.saturating_sub(*before), "not stored by the broker"),
+        for ((targets, initial_sum), sent) in self.queues_by_broker.iter().zip(&self.initial_sums).zip(sent) {
+            match wait_until_settled(cluster, targets, initial_sum + sent.messages).await {
+                Ok(final_sum) => sent.limit_to_stored(final_sum.saturating_sub(*initial_sum), "not stored by the broker"),
                 Err(_) => sent.limit_to_stored(0, "the broker does not say whether it was stored"),
             }
         }

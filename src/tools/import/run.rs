@@ -104,8 +104,8 @@ struct Import<'a> {
 impl Import<'_> {
     fn run(&self, context: &mut ImportContext<'_>) -> Result<String, ImportError> {
         let source = self.source;
-        self.check_end(&source.end)?;
-        self.check_committed()?;
+        self.check_no_entries_after(&source.end)?;
+        self.check_has_committed_entries()?;
         self.check_preceding_log()?;
         let known_topics = read_topic_names(context.disk.as_ref(), &source.root.join("config"))?;
         let settings = self.settings(context)?;
@@ -125,11 +125,11 @@ impl Import<'_> {
         // `source.end` was found from the newest files only, whereas the copy has scanned all files and may have
         // stopped at corruption in an older one.
         if end != source.end {
-            self.check_end(&end)?;
+            self.check_no_entries_after(&end)?;
         }
-        let Copier { relocator, stats, output, bar, .. } = copier;
+        let Copier { relocator, stats, output, progress_bar, .. } = copier;
         output.finish()?;
-        drop(bar);
+        drop(progress_bar);
         self.build_and_verify(settings.broker, (&relocator, &stats), context)?;
         self.target.finish()?;
         let summary = ImportSummary {
@@ -176,7 +176,7 @@ impl Import<'_> {
     /// Fails if entries follow `end`, because the scan then stopped at corruption rather than at the end of the log.
     /// Such entries are tolerated with `--cut-damaged`, and when a graceful shutdown recorded `end` as the end of the
     /// log.
-    fn check_end(&self, end: &ScanEnd) -> Result<(), ImportError> {
+    fn check_no_entries_after(&self, end: &ScanEnd) -> Result<(), ImportError> {
         if self.arguments.cut_damaged || self.source.shutdown_confirms_end(end) {
             return Ok(());
         }
@@ -195,7 +195,7 @@ impl Import<'_> {
 
     /// Fails if any member's committed index is beyond the last entry of the chosen log, unless `--cut-damaged` is
     /// given.
-    fn check_committed(&self) -> Result<(), ImportError> {
+    fn check_has_committed_entries(&self) -> Result<(), ImportError> {
         let last = self.source.end.last.map_or(-1, |last| last.index);
         let committed: Vec<i64> = self.sources.iter().map(|source| source.committed_index).collect();
         match selection::member_committed_beyond(&committed, last).filter(|_| !self.arguments.cut_damaged) {
@@ -226,14 +226,14 @@ impl Import<'_> {
         })
     }
 
-    /// Copies the JSON files of `config/`, such as the topics, groups and offsets, with their backups, and
+    /// Copies these files of `config/`: the JSON files (such as topics, groups and offsets), their backups, and
     /// `timercheck`, which records which timers have been delivered. Returns the number of files.
     fn copy_config(&self, disk: &dyn Disk) -> Result<usize, ImportError> {
         let (from, to) = (self.source.root.join("config"), self.target.staging_root().join("config"));
         disk.create_dir(&to).map_err(ImportError::io("create", &to))?;
         let mut entries = disk.list(&from).map_err(ImportError::io("list", &from))?;
         entries.retain(|entry| {
-            !entry.is_dir && [".json", ".json.bak", "timercheck"].iter().any(|end| entry.name.ends_with(end))
+            !entry.is_dir && [".json", ".json.bak", "timercheck"].iter().any(|suffix| entry.name.ends_with(suffix))
         });
         for entry in &entries {
             self.target.copy_config_file(&from.join(&entry.name), &to, &entry.name)?;
@@ -287,6 +287,8 @@ fn read_topic_names(disk: &dyn Disk, config: &Path) -> Result<Vec<String>, Impor
     Ok(names.map(|names| names.keys().cloned().collect()).unwrap_or_default())
 }
 
+/// Returns the imported topics that are not in `known`, the names in topics.json. If that list is empty, as when the
+/// file cannot be parsed, no topic counts as unknown.
 fn unknown_topics(stats: &ImportStats, known: &[String]) -> Vec<String> {
     let mut unknown_topics: Vec<String> = Vec::new();
     if !known.is_empty() {
@@ -307,7 +309,7 @@ struct Copier<'a> {
     /// Start and end offsets of the source log.
     source_range: (PhysicalOffset, PhysicalOffset),
     last_reported_offset: PhysicalOffset,
-    bar: Progress,
+    progress_bar: Progress,
 }
 
 impl<'a> Copier<'a> {
@@ -321,7 +323,7 @@ impl<'a> Copier<'a> {
             log: &mut *context.log,
             source_range: (start, source.end.at),
             last_reported_offset: start,
-            bar: Progress::bytes("log", (source.end.at - start).unsigned_abs()),
+            progress_bar: Progress::bytes("log", (source.end.at - start).unsigned_abs()),
         }
     }
 
@@ -374,24 +376,24 @@ impl<'a> Copier<'a> {
         let record =
             RecordView::parse(entry.body, BodyCrc::Trust).map_err(|error| relocation_error(error.to_string()))?;
         self.stats.add_record(&record, self.now);
-        let mut moved = bytes::BytesMut::new();
-        let relocation = self.relocator.relocate(&record, &mut moved);
+        let mut relocated_record = bytes::BytesMut::new();
+        let relocation = self.relocator.relocate(&record, &mut relocated_record);
         if relocation.blank_marker_at.is_some() {
             self.output.end_file()?;
         }
-        match record::parse_at(&moved, relocation.at, BodyCrc::Check) {
-            RecordParseResult::Record(_) => self.output.buffer()?.extend_from_slice(&moved),
+        match record::parse_at(&relocated_record, relocation.at, BodyCrc::Check) {
+            RecordParseResult::Record(_) => self.output.buffer()?.extend_from_slice(&relocated_record),
             found => return Err(relocation_error(format!("{found:?}"))),
         }
         Ok(())
     }
 
     fn report_progress(&mut self, at: PhysicalOffset) {
-        let (done, all) = (at - self.source_range.0, self.source_range.1 - self.source_range.0);
-        self.bar.set(done.unsigned_abs());
-        if !self.bar.is_enabled() && at - self.last_reported_offset >= PROGRESS_INTERVAL_BYTES {
+        let (copied_bytes, total_bytes) = (at - self.source_range.0, self.source_range.1 - self.source_range.0);
+        self.progress_bar.set(copied_bytes.unsigned_abs());
+        if !self.progress_bar.is_enabled() && at - self.last_reported_offset >= PROGRESS_INTERVAL_BYTES {
             self.last_reported_offset = at;
-            (self.log)(&format!("log: {done} of {all} bytes, {} messages", self.stats.messages));
+            (self.log)(&format!("log: {copied_bytes} of {total_bytes} bytes, {} messages", self.stats.messages));
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The container.toml lines for the new store. The regular configuration loader parses them before anything is written,
-//! so the settings printed for the operator are those that the consume queues were built with.
+//! The container.toml lines for the new store. Before the import writes anything, it parses these lines with the
+//! regular configuration loader. It builds the consume queues with the result, so the queues match the settings that it
+//! prints for the operator.
 
 use std::path::{Path, PathBuf};
 
@@ -37,16 +38,16 @@ pub(super) fn settings(
     host_env: &HostEnv,
 ) -> Result<Settings, ImportError> {
     let toml_string = |value: &str| toml::Value::from(value).to_string();
-    let path = |path: &Path| toml_string(&path.display().to_string());
+    let toml_path = |path: &Path| toml_string(&path.display().to_string());
     let mut lines = vec!["[[broker]]".to_owned()];
     if let Some(conf) = input.conf {
-        lines.push(format!("include = {}", path(conf)));
+        lines.push(format!("include = {}", toml_path(conf)));
         lines.push("enableDLegerCommitLog = false".to_owned());
-        lines.push(format!("storePathCommitLog = {}", path(&input.new_store_root.join("commitlog"))));
+        lines.push(format!("storePathCommitLog = {}", toml_path(&input.new_store_root.join("commitlog"))));
     } else {
         lines.push(format!("brokerName = {}", toml_string(PLACEHOLDER_BROKER_NAME)));
     }
-    lines.push(format!("storePathRootDir = {}", path(input.new_store_root)));
+    lines.push(format!("storePathRootDir = {}", toml_path(input.new_store_root)));
     lines.push(format!("mappedFileSizeCommitLog = {}", source.dledger_log.file_bytes()));
     if let Some(bytes) = queue_file_bytes(disk, &source.root)? {
         lines.push(format!("mappedFileSizeConsumeQueue = {bytes}"));
@@ -64,14 +65,14 @@ pub(super) fn settings(
 /// Returns the size of the source's consume queue files, or `None` if it has none. The size of a valid file is a
 /// multiple of 20 bytes, the size of one entry.
 fn queue_file_bytes(disk: &dyn Disk, root: &Path) -> Result<Option<u64>, ImportError> {
-    let queues = root.join("consumequeue");
+    let consume_queue_dir = root.join("consumequeue");
     let subdirs = |dir: &PathBuf| -> Result<Vec<PathBuf>, ImportError> {
         let entries = disk.list(dir).map_err(ImportError::io("list", dir))?;
         Ok(entries.into_iter().filter(|entry| entry.is_dir).map(|entry| dir.join(entry.name)).collect())
     };
-    for topic in subdirs(&queues)? {
-        for queue in subdirs(&topic)? {
-            let files = disk.list(&queue).map_err(ImportError::io("list", &queue))?;
+    for topic_dir in subdirs(&consume_queue_dir)? {
+        for queue_dir in subdirs(&topic_dir)? {
+            let files = disk.list(&queue_dir).map_err(ImportError::io("list", &queue_dir))?;
             if let Some(file) = files.iter().find(|file| !file.is_dir && file.len > 0 && file.len % 20 == 0) {
                 return Ok(Some(file.len));
             }

@@ -24,12 +24,11 @@ use crate::broker::requests::body::decode_body;
 const VOTE_TIMEOUT_MILLIS: u64 = 1_000;
 
 /// Handles LOCK_BATCH_MQ: locks the available queues and responds with the requested queues that the client now holds.
-/// `to` is the request to respond to.
 pub(crate) fn lock_queues(
     clients: &mut Clients,
     ha: &HaState,
     turn: &Turn,
-    to: RequestId,
+    request_id: RequestId,
     command: &Command,
     actions: &mut Vec<Action>,
 ) -> Result<(), Error> {
@@ -43,14 +42,14 @@ pub(crate) fn lock_queues(
     // A majority of `totalReplicas`.
     let quorum = turn.config.replication.total as usize / 2 + 1;
     if !turn.config.group.strict_lock || lock_request.only_this_broker || quorum == 1 {
-        actions.push(Action::Reply { to, response: ok_json(&LockResponse { locked: granted }) });
+        actions.push(Action::Reply { to: request_id, response: ok_json(&LockResponse { locked: granted }) });
         return Ok(());
     }
     let other_brokers = ha.other_members(turn);
     let vote_request = peer_request(request::LOCK_BATCH_MQ, &lock_request);
-    match clients.lock_votes.begin(to, lock_request, granted, other_brokers.len(), quorum) {
-        Some(outcome) => finish_vote(clients, ha, turn, to, outcome, actions),
-        None => call_members(other_brokers, &vote_request, &AfterCall::Lock { to }, actions),
+    match clients.lock_votes.begin(request_id, lock_request, granted, other_brokers.len(), quorum) {
+        Some(outcome) => finish_vote(clients, ha, turn, request_id, outcome, actions),
+        None => call_members(other_brokers, &vote_request, &AfterCall::Lock { to: request_id }, actions),
     }
     Ok(())
 }
@@ -60,15 +59,15 @@ pub(in crate::broker) fn on_vote_response(
     clients: &mut Clients,
     ha: &HaState,
     turn: &Turn,
-    to: RequestId,
+    request_id: RequestId,
     response: Result<Command, String>,
     actions: &mut Vec<Action>,
 ) {
     let response = response.ok().filter(|response| response.code == response::SUCCESS);
     let granted = response.and_then(|response| json::from_java::<LockResponse>(&response.body.to_bytes()).ok());
     let granted: BTreeSet<LockedQueue> = granted.unwrap_or_default().locked;
-    if let Some(outcome) = clients.lock_votes.record_response(to, granted) {
-        finish_vote(clients, ha, turn, to, outcome, actions);
+    if let Some(outcome) = clients.lock_votes.record_response(request_id, granted) {
+        finish_vote(clients, ha, turn, request_id, outcome, actions);
     }
 }
 
@@ -78,12 +77,12 @@ fn finish_vote(
     clients: &mut Clients,
     ha: &HaState,
     turn: &Turn,
-    to: RequestId,
+    request_id: RequestId,
     outcome: VoteOutcome,
     actions: &mut Vec<Action>,
 ) {
     let VoteOutcome { request: lock_request, locked, refused } = outcome;
-    actions.push(Action::Reply { to, response: ok_json(&LockResponse { locked }) });
+    actions.push(Action::Reply { to: request_id, response: ok_json(&LockResponse { locked }) });
     if !refused.is_empty() {
         unlock_everywhere(clients, ha, turn, &LockRequest { mq_set: refused, ..lock_request }, actions);
     }
@@ -128,6 +127,7 @@ fn peer_request(code: i32, lock_request: &LockRequest) -> Command {
     Command { code, body: json::to_java(&lock_request).into(), ..Command::default() }
 }
 
+/// Sends `command` to each address in `members`. `then` says how the responses are handled.
 fn call_members(members: Vec<String>, command: &Command, then: &AfterCall, actions: &mut Vec<Action>) {
     actions.extend(members.into_iter().map(|address| Action::CallMember {
         address,

@@ -2,9 +2,9 @@
 //! (Java: `BrokerController.isIsolated`, `BrokerPreOnlineService`, `changeSpecialServiceStatus`).
 //!
 //! With `enableSlaveActingMaster` and `totalReplicas > 1`, a broker starts in the pre-online phase, in which it
-//! synchronizes with the other members (`pre_online/`). So does a master that must wait for its previous slaves, for
-//! example after a crash. Other brokers go online at once. With `enableSlaveActingMaster`, an online slave is the
-//! acting master as long as no member with a smaller id is alive.
+//! synchronizes with the other members (`pre_online/`). Regardless of these settings, a master also starts pre-online
+//! if it must wait for its previous slaves, for example after a crash. Other brokers go online at once. With
+//! `enableSlaveActingMaster`, an online slave is the acting master as long as no member with a smaller id is alive.
 //!
 //! A pre-online broker is not registered with the NameServers. It rejects requests that would make its state differ
 //! from that of the other members, such as sends, but does exchange commit log offsets with them. An acting master also
@@ -51,7 +51,7 @@ pub struct GroupState {
     pre_online: Option<PreOnline>,
     /// When the pre-online phase takes its next step if no event arrives first.
     next_step_at: Option<Moment>,
-    /// The request address of the member that this broker queried last in the pre-online phase.
+    /// The remoting address of the member that this broker queried last in the pre-online phase.
     queried_address: String,
     /// The live brokers of the group, or `None` until a NameServer has reported them.
     members: Option<Members>,

@@ -19,8 +19,8 @@ use super::ReplicaIds;
 use crate::protocol::body::controller::SyncStateSet;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 
-/// How long a new master waits for a member to connect. It is also the lag allowed to a member that the Controller
-/// considers dead.
+/// How long a new master waits for a member to connect. It is also how far a member may lag before it is removed if the
+/// Controller considers it dead.
 const GRACE_MILLIS: i64 = 300;
 
 /// The largest lag with which a slave may join the set. Producers wait for the slave from then on.
@@ -55,7 +55,7 @@ struct SlaveProgress {
     caught_up_at: Option<Moment>,
     /// An end offset of the master's log and the time at which it was sampled. When the slave reaches the offset, that
     /// time becomes its `caught_up_at`.
-    target: (PhysicalOffset, Moment),
+    catch_up_target: (PhysicalOffset, Moment),
 }
 
 /// Tracks the SyncStateSet during one master epoch. Its id lists contain only slaves, not the master.
@@ -91,7 +91,7 @@ impl SyncStateTracker {
     }
 
     /// Opens the master epoch, after which slaves may connect. `start` is the current end of the log. An earlier master
-    /// may have acknowledged any message before it, so a slave must reach it to join the set.
+    /// may have acknowledged any message below `start`, so a slave must reach that offset to join the set.
     pub fn open_epoch(&mut self, now: Moment, start: PhysicalOffset) {
         (self.master_epoch_start, self.last_update) = ((start, now), (start, now));
     }
@@ -148,46 +148,47 @@ impl SyncStateTracker {
         matches!(self.proposed, Some((_, true))) || self.agreed.iter().any(|id| !self.desired.contains(id))
     }
 
-    /// Updates the slaves' progress, the desired set and the confirm offset from `links`. They are ordered oldest
-    /// first, so a slave's newest link counts.
+    /// Updates the slaves' progress, the desired set and the confirm offset from `links`. The links must be ordered
+    /// oldest first, because only the last link of each slave is used.
     pub fn update(&mut self, now: Moment, ends: LogEnds, links: &[SlaveLink]) {
         self.slaves.values_mut().for_each(|slave| slave.link = None);
         for link in links {
-            let new = SlaveProgress { target: (ends.written, now), ..SlaveProgress::default() };
-            self.slaves.entry(link.slave).or_insert(new).link = Some(*link);
+            let initial_progress = SlaveProgress { catch_up_target: (ends.written, now), ..SlaveProgress::default() };
+            self.slaves.entry(link.slave).or_insert(initial_progress).link = Some(*link);
         }
         self.slaves.retain(|_, slave| slave.link.is_some());
         for slave in self.slaves.values_mut() {
             let acked = slave.link.map(|link| link.acked_offset).unwrap_or_default();
-            let reached = [(self.last_update.0, now), slave.target].into_iter().find(|(end, _)| acked >= *end);
+            // A slave that has everything written up to the previous update counts as caught up now.
+            let reached = [(self.last_update.0, now), slave.catch_up_target].into_iter().find(|(end, _)| acked >= *end);
             if let Some((_, time)) = reached {
-                (slave.caught_up_at, slave.target) = (Some(time), (ends.written, now));
+                (slave.caught_up_at, slave.catch_up_target) = (Some(time), (ends.written, now));
             }
         }
         self.last_update = (ends.written, now);
-        let others = self.slaves.keys().filter(|id| !self.agreed.contains(id) && **id != self.own_id);
-        self.desired = self.agreed.iter().chain(others).copied().filter(|id| self.should_be_member(now, *id)).collect();
+        let non_members = self.slaves.keys().filter(|id| !self.agreed.contains(id) && **id != self.own_id);
+        self.desired = self.agreed.iter().chain(non_members).copied().filter(|id| self.should_be_member(now, *id)).collect();
         self.desired.sort_unstable();
 
         // While the set has fewer than `min_in_sync` members, including the master, nothing that was written in this
         // master epoch is newly confirmed.
-        let own_limit = match self.is_shrinking() {
+        let confirm_limit = match self.is_shrinking() {
             _ if self.agreed.len() + 1 < self.min_in_sync => self.master_epoch_start.0,
             true => ends.flushed,
             false => ends.written,
         };
         let awaited = self.electable_slaves().chain(self.desired.iter().copied());
         self.confirm_offset =
-            awaited.map(|id| self.acked_offset(id)).fold(own_limit, PhysicalOffset::min).max(self.confirm_offset);
+            awaited.map(|id| self.acked_offset(id)).fold(confirm_limit, PhysicalOffset::min).max(self.confirm_offset);
     }
 
     fn should_be_member(&self, now: Moment, id: BrokerId) -> bool {
         let is_alive = self.alive_replicas.as_ref().is_none_or(|alive| alive.contains(&id));
-        let Some(SlaveProgress { link: Some(link), caught_up_at, target }) = self.slaves.get(&id) else {
+        let Some(SlaveProgress { link: Some(link), caught_up_at, catch_up_target }) = self.slaves.get(&id) else {
             return is_alive && now.since(self.master_epoch_start.1) < GRACE_MILLIS;
         };
         if self.agreed.contains(&id) {
-            return now.since(caught_up_at.unwrap_or(target.1))
+            return now.since(caught_up_at.unwrap_or(catch_up_target.1))
                 <= if is_alive { self.max_lag_millis } else { GRACE_MILLIS };
         }
         is_alive && self.is_keeping_up(now, id) && link.has_metadata && now >= self.next_expansion_at
@@ -198,14 +199,14 @@ impl SyncStateTracker {
         if self.proposal_in_flight.is_some() || now < self.next_proposal_at || self.is_settled() {
             return None;
         }
-        let (needed, shrinks) = (self.confirm_offset.max(self.master_epoch_start.0), self.is_shrinking());
-        if shrinks && flushed < needed
-            || self.desired.iter().any(|id| !self.agreed.contains(id) && self.acked_offset(*id) < needed)
+        let (required_offset, shrinks) = (self.confirm_offset.max(self.master_epoch_start.0), self.is_shrinking());
+        if shrinks && flushed < required_offset
+            || self.desired.iter().any(|id| !self.agreed.contains(id) && self.acked_offset(*id) < required_offset)
         {
             return None;
         }
-        let earlier = self.electable_slaves().filter(|id| !self.desired.contains(id));
-        self.proposed = Some((earlier.chain(self.desired.iter().copied()).collect(), shrinks));
+        let other_electable_slaves = self.electable_slaves().filter(|id| !self.desired.contains(id));
+        self.proposed = Some((other_electable_slaves.chain(self.desired.iter().copied()).collect(), shrinks));
         self.proposal_in_flight = Some(self.desired.clone());
         let sync_state_set = self.desired.iter().chain([&self.own_id]).map(|id| id.0).collect();
         Some(SyncStateSet { sync_state_set, sync_state_set_epoch: self.set_epoch })
@@ -228,9 +229,9 @@ impl SyncStateTracker {
 
     /// Returns when `update` must next be called, given that the log now ends at `written`.
     pub fn next_deadline(&self, written: PhysicalOffset) -> Option<Moment> {
-        let (end, time) = self.last_update;
-        let needs_check = !self.is_settled() || self.agreed.iter().any(|id| self.acked_offset(*id) < end);
-        if written > end { Some(time) } else { needs_check.then(|| time.plus(CHECK_INTERVAL_MILLIS)) }
+        let (written_at_last_update, last_update_at) = self.last_update;
+        let needs_check = !self.is_settled() || self.agreed.iter().any(|id| self.acked_offset(*id) < written_at_last_update);
+        if written > written_at_last_update { Some(last_update_at) } else { needs_check.then(|| last_update_at.plus(CHECK_INTERVAL_MILLIS)) }
     }
 }
 

@@ -108,7 +108,7 @@ impl MetadataChange {
         }
     }
 
-    /// Builds the message that stores this change in the log.
+    /// Builds the message that stores this change in the log. `body` is the result of `to_body`.
     pub(super) fn to_message(&self, now: Millis, host: SocketAddr, body: Vec<u8>) -> NewMessage {
         let mut properties = String::new();
         // Omit the property if the name has a control character, which could be taken for a property separator. No
@@ -124,7 +124,7 @@ impl MetadataChange {
 mod tests {
     use super::*;
 
-    fn check(change: &MetadataChange, body: &str) {
+    fn check_round_trip(change: &MetadataChange, body: &str) {
         assert_eq!(String::from_utf8(change.to_body()).unwrap(), body);
         assert_eq!(MetadataChange::from_body(body.as_bytes()).unwrap(), *change);
     }
@@ -133,20 +133,20 @@ mod tests {
     fn record_round_trips_the_complete_entry() {
         let config = TopicConfig { topic_name: "t".to_owned(), perm: 4, ..TopicConfig::default() };
         let topic = |config| MetadataChange::Topic { name: "t".into(), config };
-        check(
+        check_round_trip(
             &topic(Some(config)),
             r#"{"name":"t","table":"TOPIC","topicConfig":{"attributes":{},"order":false,"perm":4,"readQueueNums":16,"topicFilterType":"SINGLE_TAG","topicName":"t","topicSysFlag":0,"writeQueueNums":16}}"#,
         );
-        check(&topic(None), r#"{"name":"t","table":"TOPIC"}"#);
+        check_round_trip(&topic(None), r#"{"name":"t","table":"TOPIC"}"#);
         let config = SubscriptionGroupConfig { group_name: "g".to_owned(), ..SubscriptionGroupConfig::default() };
         let text = String::from_utf8(json::to_java(&config)).unwrap();
         let forbidden = BTreeMap::from([("t".to_owned(), 4)]);
         let entry = Some(GroupEntry { config: Arc::new(config), forbidden });
-        check(
+        check_round_trip(
             &MetadataChange::Group { name: "g".into(), entry },
             &format!(r#"{{"forbidden":{{"t":4}},"groupConfig":{text},"name":"g","table":"GROUP"}}"#),
         );
-        check(&MetadataChange::Group { name: "g".into(), entry: None }, r#"{"name":"g","table":"GROUP"}"#);
+        check_round_trip(&MetadataChange::Group { name: "g".into(), entry: None }, r#"{"name":"g","table":"GROUP"}"#);
         assert!(MetadataChange::from_body(b"term 7 of g: n0 leads").is_err());
     }
 

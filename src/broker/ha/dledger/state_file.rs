@@ -1,5 +1,5 @@
 //! Loading of a DLedger member's persistent state at startup, from the `raftState` file. A store converted from
-//! master-slave mode has no such file yet. An "incarnation" is one run of the broker, from start to stop.
+//! master-slave mode has no such file yet.
 
 use std::path::{Path, PathBuf};
 
@@ -10,10 +10,9 @@ use crate::protocol::raft::{MemberId, Membership, Term};
 use crate::raft::{HardState, SuspectedLogLoss};
 use crate::replication::epochs::Epochs;
 
-/// The gap between the newest epoch of a former master and the first term of its new DLedger group. An epoch is a
-/// numbered period in which one master writes the log. A master starts an epoch at every startup, and its slaves may
-/// not know the latest ones. Without the gap, a former slave could start a term with the number of such an epoch, and
-/// different data would appear to belong to the same epoch.
+/// How far the first Raft term lies above the newest epoch when a store is converted from master-slave mode. A master
+/// starts an epoch at every startup, and its slaves may not know the latest ones. Terms serve as epoch numbers, so
+/// without the gap, a former slave could reuse the number of such an epoch for different data.
 const TERM_GAP_AFTER_EPOCHS: i32 = 1_000;
 
 /// The kernel's id of the current boot. The page cache survives only as long as this id stays the same.
@@ -24,11 +23,12 @@ const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 const SYNC_FLUSH_MARKER: &[u8] = b"synced";
 
 /// Detects whether a DLedger member or a Controller-mode replica may have lost acknowledged data that was not flushed.
-/// The marker is the file `raftLife`. It holds the id of the boot in which the broker's previous incarnation started,
+/// The marker is the file `raftLife`. It holds the kernel's boot id at the start of the broker's previous incarnation,
 /// or `SYNC_FLUSH_MARKER`.
 #[derive(Debug)]
 pub struct BootMarker {
     path: PathBuf,
+    /// What `save` writes for the new incarnation.
     content: Vec<u8>,
     /// Whether the previous incarnation ran with ASYNC_FLUSH and did not shut down gracefully, and the machine may have
     /// been rebooted since.
@@ -123,11 +123,12 @@ pub fn open_state(
             Some(hard_state.map_err(|reason| StateFileError::Corrupt { path: path.to_owned(), reason })?)
         }
     };
-    let newest = epochs.newest().map(|epoch| Term(epoch.number));
-    let mut hard_state = initial_hard_state(saved.clone(), newest, config);
+    let newest_epoch = epochs.newest().map(|epoch| Term(epoch.number));
+    let mut hard_state = initial_hard_state(saved.clone(), newest_epoch, config);
     // A membership with a term above 0 was written by a leader, so this member's log once had an epoch of that leader.
     // If it has no epochs now, it must have been emptied.
-    let was_log_emptied = newest.is_none() && hard_state.membership.id.term > Term(0);
+    let was_log_emptied = newest_epoch.is_none() && hard_state.membership.id.term > Term(0);
+    // `WholeLog` marks a pending discard, which has been carried out by now. `Unknown` means that any data may be lost.
     let suspected_loss = if was_log_emptied || hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog) {
         Some(SuspectedLogLoss::Unknown)
     } else {
@@ -154,12 +155,12 @@ fn initial_hard_state(saved: Option<HardState>, newest_epoch: Option<Term>, conf
         .map(|newest_epoch| Term(newest_epoch.0.saturating_add(TERM_GAP_AFTER_EPOCHS)));
     // A new state starts with suspected log loss, because the member may have belonged to this group before, with a
     // disk that has since been replaced.
-    let new = || HardState {
+    let new_state = || HardState {
         membership: initial_membership(config),
         suspected_log_loss: Some(SuspectedLogLoss::Unknown),
         ..HardState::default()
     };
-    let mut hard_state = saved.unwrap_or_else(new);
+    let mut hard_state = saved.unwrap_or_else(new_state);
     if let Some(term) = first_term {
         (hard_state.term, hard_state.voted_for) = (term, None);
     }
@@ -210,14 +211,14 @@ mod tests {
     fn term_starts_above_master_epochs_and_is_otherwise_kept() {
         let membership = Membership::initial([0, 1, 2].map(MemberId));
         let log_loss = Some(SuspectedLogLoss::Unknown);
-        let new = |term: i32| HardState {
+        let new_state = |term: i32| HardState {
             term: Term(term),
             voted_for: None,
             membership: membership.clone(),
             suspected_log_loss: log_loss,
         };
-        check(None, None, new(0));
-        check(None, Some(7), new(1_007));
+        check(None, None, new_state(0));
+        check(None, Some(7), new_state(1_007));
         check(Some(saved(7, Some(1))), Some(7), saved(7, Some(1)));
         check(Some(saved(7, Some(1))), None, saved(7, Some(1)));
         // The store has been used in master-slave mode since the state was saved.

@@ -1,9 +1,9 @@
 //! Commit log replication between a master and its slaves, as the broker sees it (Java: `DefaultHAService`). The
 //! transfer itself is in [`crate::replication`].
 //!
-//! `links.rs` tracks the connections, `catch_up.rs` whether a replica has caught up, and `divergence.rs` whether a
-//! slave has a different log. `queue_ends.rs` fetches the "queue ends": the max offsets of queues whose messages
-//! expired before a replica started.
+//! `links.rs` tracks the replication connections, `catch_up.rs` whether a replica has caught up, and `divergence.rs`
+//! whether a slave's log has diverged from its master's. `queue_ends.rs` fetches the "queue ends": the max offsets of
+//! queues whose messages expired before a replica started.
 //!
 //! Invariants:
 //! - Before a slave truncates messages that consumers could see, it copies them to a quarantine directory

@@ -4,8 +4,8 @@
 //! one turn (batch) or several. A lightly loaded broker then waits for at most one slice of each other broker. The
 //! total CPU time of a broker's tasks is apportioned in `env/tasks`.
 
-/// The maximum number of requests in one turn. At 4 microseconds each they take half a millisecond, and they are still
-/// enough to amortize a commit log write. A limit of 512 produced turns of 7 ms.
+/// The maximum number of requests in one turn. At 4 microseconds per request, such a turn takes half a millisecond, yet
+/// is large enough to amortize a commit log write. A limit of 512 produced turns of 7 ms.
 pub(super) const TURN_REQUESTS_MAX: usize = 128;
 
 /// Once the requests of a turn total this many bytes, the rest of the batch goes into another turn. This keeps a turn's
@@ -38,14 +38,14 @@ impl TimeSlice {
 mod tests {
     use super::*;
 
-    /// Asserts that a slice is exhausted after `batches` batches of `batch` requests each.
-    fn check(batch: usize, batches: usize) {
+    /// Asserts that a slice is exhausted after `expected_batches` batches of `batch_size` requests each.
+    fn check(batch_size: usize, expected_batches: usize) {
         let mut slice = TimeSlice::default();
         let batches_until_exhausted = (1..).find(|_| {
-            slice.record_requests(batch);
+            slice.record_requests(batch_size);
             slice.is_exhausted()
         });
-        assert_eq!(batches_until_exhausted, Some(batches), "{batch} requests at a time");
+        assert_eq!(batches_until_exhausted, Some(expected_batches), "{batch_size} requests at a time");
         slice.reset();
         assert!(!slice.is_exhausted());
     }

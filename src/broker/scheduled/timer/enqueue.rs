@@ -8,12 +8,12 @@ use crate::protocol::{timer, topic_name};
 use crate::store::NewMessage;
 
 /// Moves a message with a delivery time to the timer topic and returns its timer wheel slot, identified by the slot's
-/// start time. The message is left unchanged if it has no delivery time, the time has passed, or it has already waited
-/// as a timer and a consumer is resending it.
+/// start time. Returns `None` and leaves the message unchanged if it has no delivery time or that time has passed. The
+/// same applies to a message that has already waited as a timer and that a consumer is resending.
 ///
-/// `turn` is the handlers' shared context: time, configuration and a view of the store. A recall, which is a message
-/// that cancels another timer, is converted in the same way. It is accepted even in a congested slot, but fails if its
-/// time has passed.
+/// A congested slot, one that exceeds its limit of timers, takes no more messages. A recall, which is a message
+/// that cancels another timer, is converted like any timer message. However, it is accepted even in a congested slot,
+/// and fails if its time has passed.
 ///
 /// # Errors
 /// Fails if timers are disabled, the time is not a number or is too far ahead, or the slot is congested.

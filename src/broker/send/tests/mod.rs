@@ -36,7 +36,7 @@ fn max_offset(broker: &TestBroker, topic: &str, queue: i32) -> i64 {
 }
 
 /// Returns the property `name` of the last message in a queue.
-fn property(broker: &TestBroker, topic: &str, queue: i32, name: &str) -> Option<String> {
+fn last_message_property(broker: &TestBroker, topic: &str, queue: i32, name: &str) -> Option<String> {
     let last = QueueOffset(max_offset(broker, topic, queue) - 1);
     let unit =
         broker.machine.core.turn.view.queue_unit(topic, QueueId(queue), last, ReadMode::Blocking).unwrap().unwrap();
@@ -122,7 +122,8 @@ fn write_permissions_are_enforced() {
     let ordered: Vec<_> = fields.into_iter().filter(|(name, _)| *name != "order").chain([("order", "true")]).collect();
     assert_eq!(broker.call(UPDATE_AND_CREATE_TOPIC, &ordered, "").code, 0);
     assert_eq!(send(&mut broker, "ordered", &[], "x").code, 16);
-    // As in Java, a read-only broker rejects only sends to ordered topics, and "drained" is not ordered.
+    // As in Java, a read-only broker rejects only sends to ordered topics, so the send to the auto-created, unordered
+    // topic "drained" succeeds.
     assert_eq!(send(&mut broker, "drained", &[], "x").code, 0);
     let mut broker = TestBroker::new();
     let fields: Vec<_> = crate::broker::testing::topic_fields("r")
@@ -153,9 +154,9 @@ fn the_broker_adds_system_properties_and_response_fields() {
     assert_eq!(response.ext.get("msgId"), Some("7F00000100002A9F0000000000000000"));
     assert_eq!((response.ext.get("MSG_REGION"), response.ext.get("TRACE_ON")), (Some("DefaultRegion"), Some("true")));
     let names = ["KEYS", "MSG_REGION", "TRACE_ON", "CLUSTER", "POP_CK"];
-    let values = names.map(|name| property(&broker, "t", 0, name).unwrap_or_default());
+    let values = names.map(|name| last_message_property(&broker, "t", 0, name).unwrap_or_default());
     assert_eq!(values, ["k", "DefaultRegion", "true", "c", ""]);
-    assert_eq!(property(&broker, "t", 0, "UNIQ_KEY").as_deref(), response.ext.get("transactionId"));
+    assert_eq!(last_message_property(&broker, "t", 0, "UNIQ_KEY").as_deref(), response.ext.get("transactionId"));
 }
 
 #[test]
@@ -182,7 +183,7 @@ fn delayed_messages_are_delivered_when_due() {
     assert_eq!(max_offset(&broker, "t", 0), 0);
     broker.advance_millis(1);
     assert_eq!(max_offset(&broker, "t", 0), 1);
-    assert_eq!(property(&broker, "t", 0, "REAL_TOPIC").as_deref(), Some("t"));
+    assert_eq!(last_message_property(&broker, "t", 0, "REAL_TOPIC").as_deref(), Some("t"));
 }
 
 /// Returns the total of one of the Java-compatible broker stats.
@@ -228,8 +229,8 @@ fn a_delayed_message_is_counted_in_the_stats_of_its_real_topic_on_delivery() {
 
 #[test]
 fn put_latency_includes_the_batch_write() {
-    let measure_put_latency = |lines: &str| {
-        let mut broker = TestBroker::with_config(lines);
+    let measure_put_latency = |config_lines: &str| {
+        let mut broker = TestBroker::with_config(config_lines);
         broker.create_topic("t");
         broker.append_duration = Duration::from_millis(60);
         broker.store_jobs_enabled = false;
@@ -251,11 +252,11 @@ fn put_latency_includes_the_batch_write() {
     assert_eq!(synchronous, ("[<=0ms]:0 [0~10ms]:1 [10~50ms]:0 [50~100ms]:1 [100~2".to_owned(), "60".to_owned()));
 }
 
-/// Sends CONSUMER_SEND_MSG_BACK for the message at commit log offset `offset`. `level` is the delay level (0 lets the
-/// broker choose, -1 requests a dead letter), and `max` is `maxReconsumeTimes`.
-fn send_back(broker: &mut TestBroker, offset: &str, level: &str, max: &str) -> Command {
+/// Sends CONSUMER_SEND_MSG_BACK for the message at commit log offset `offset`. A `delay_level` of 0 lets the broker
+/// choose, and -1 requests a dead letter.
+fn send_back(broker: &mut TestBroker, offset: &str, delay_level: &str, max_reconsume_times: &str) -> Command {
     let fields =
-        [("offset", offset), ("group", "g"), ("delayLevel", level), ("originTopic", "t"), ("maxReconsumeTimes", max)];
+        [("offset", offset), ("group", "g"), ("delayLevel", delay_level), ("originTopic", "t"), ("maxReconsumeTimes", max_reconsume_times)];
     broker.call(CONSUMER_SEND_MSG_BACK, &fields, "")
 }
 
@@ -269,11 +270,12 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
     assert_eq!(max_offset(&broker, "SCHEDULE_TOPIC_XXXX", 2), 1, "level 3 for the first retry");
     broker.advance_millis(10_000);
     assert_eq!(max_offset(&broker, "%RETRY%g", 0), 1);
-    let names = ["RETRY_TOPIC", "REAL_TOPIC"].map(|name| property(&broker, "%RETRY%g", 0, name).unwrap_or_default());
+    let names = ["RETRY_TOPIC", "REAL_TOPIC"].map(|name| last_message_property(&broker, "%RETRY%g", 0, name).unwrap_or_default());
     assert_eq!(names, ["t", "%RETRY%g"]);
     assert_eq!(send_back(&mut broker, "0", "-1", "16").code, 0);
     assert_eq!(send_back(&mut broker, "0", "0", "0").code, 0);
     assert_eq!(max_offset(&broker, "%DLQ%g", 0), 2);
+    // No record starts at commit log offset 7.
     assert_eq!(response_parts(&send_back(&mut broker, "7", "0", "16")).0, 1);
     let stats = broker.call(VIEW_BROKER_STATS_DATA, &[("statsName", "SNDBCK_PUT_NUMS"), ("statsKey", "t@g")], "");
     assert_eq!(stats.code, 0);
@@ -295,8 +297,8 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
 
 #[test]
 fn send_back_waits_for_neither_flush_nor_replication() {
-    let lines = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"";
-    let mut broker = TestBroker::with_config(lines);
+    let config_lines = "brokerRole = \"SYNC_MASTER\"\ntotalReplicas = 2\ninSyncReplicas = 2\nflushDiskType = \"SYNC_FLUSH\"";
+    let mut broker = TestBroker::with_config(config_lines);
     broker.create_topic("t");
     broker.create_group("g");
     send(&mut broker, "t", &[("i", "WAIT\u{1}false\u{2}")], "x");

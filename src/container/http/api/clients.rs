@@ -1,7 +1,7 @@
 //! `/api/v1/clients`: the producers and consumers that send heartbeats to the container's brokers.
 //!
-//! A `Member` is one client in one producer or consumer group, as one broker knows it. The `CollectionCost` determines
-//! how long the result is cached.
+//! A `Member` is one client in one producer or consumer group, as one broker knows it. `CollectionCost` counts the
+//! brokers and members visited, which determines how long the list is cached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -82,6 +82,7 @@ pub(super) async fn collect(components: &Components) -> (Rows<ClientRow>, Collec
     let (mut is_complete, mut cost) = (true, CollectionCost::default());
     for broker in components.supervisor.brokers() {
         let State::Serving(serving) = &broker.state else { continue };
+        // This count also serves as the index of the current broker.
         cost.brokers += 1;
         for role in [ClientRole::Producer, ClientRole::Consumer] {
             let add = |Membership { group, member, .. }| {

@@ -37,7 +37,7 @@ pub(super) fn decode(header: &[u8]) -> Option<Command> {
         } else if cursor.take_key(b"\"remark\":") {
             let mut remark = String::new();
             cursor.expect(b'"')?;
-            cursor.unescape(&mut remark)?;
+            cursor.read_rest_of_string(&mut remark)?;
             command.remark = Some(remark);
         } else if command.ext.is_empty() && cursor.take_key(b"\"extFields\":") {
             command.ext = cursor.read_fields()?;
@@ -128,7 +128,7 @@ impl<'h> Cursor<'h> {
     }
 
     /// Consumes the rest of a string and appends it to `out`, unescaped.
-    fn unescape(&mut self, out: &mut String) -> Option<()> {
+    fn read_rest_of_string(&mut self, out: &mut String) -> Option<()> {
         loop {
             let run = self.read_literal_run()?;
             out.push_str(&self.text[run]);
@@ -181,8 +181,8 @@ impl<'h> Cursor<'h> {
         }
     }
 
-    /// Consumes a field value and returns its range in the text of `ext`. A value with escapes is unescaped and
-    /// appended to that text.
+    /// Consumes a field value and returns its range in the text buffer of `ext`, which starts with a copy of the
+    /// header. A value with escapes is unescaped and appended to that buffer.
     fn read_value(&mut self, ext: &mut ExtFields) -> Option<Range<usize>> {
         let start = self.position;
         if let Some(range) = self.read_plain_string() {
@@ -190,9 +190,9 @@ impl<'h> Cursor<'h> {
         }
         self.position = start;
         self.expect(b'"')?;
-        let from = ext.text().len();
-        self.unescape(ext.text_mut())?;
-        Some(from..ext.text().len())
+        let unescaped_start = ext.text().len();
+        self.read_rest_of_string(ext.text_mut())?;
+        Some(unescaped_start..ext.text().len())
     }
 }
 

@@ -1,8 +1,8 @@
 //! Markdown report: the conclusions, followed by every metric with its range.
 //!
 //! The report compares deployments (ways of distributing brokers over processes). A round measures each deployment once
-//! in every scenario. `BrokerCount` tests whether a deployment can run ("host") a given number of brokers. It can if
-//! each sustains `HOSTED_RATE` messages per second with a p99 latency of at most `HOSTED_P99_MS`.
+//! in every scenario. The scenario `BrokerCount` tests whether a deployment can run ("host") a given number of brokers.
+//! It can if each broker sustains `HOSTED_RATE` messages per second with a p99 latency of at most `HOSTED_P99_MS`.
 
 use std::fmt::Write as _;
 
@@ -33,7 +33,7 @@ pub(super) fn render(report: &Report) -> String {
     }
     text += "\n![Co-located and separate brokers](colocated.svg)\n\nEvery sample is in the [raw \
          results](colocated.json).\n\n";
-    table(&mut text, report);
+    append_table(&mut text, report);
     if !report.failures.is_empty() {
         text += "\n## What went wrong\n\n";
         report.failures.iter().for_each(|failure| text += &format!("- {failure}\n"));
@@ -82,18 +82,18 @@ fn describe_break_even(comparisons: &[(Scenario, Comparison)]) -> String {
     };
     let break_even_index =
         comparisons.iter().rposition(|(_, comparison)| *comparison != Comparison::Less).map_or(0, |last| last + 1);
-    let worse = loads_with(Comparison::More);
+    let loads_where_worse = loads_with(Comparison::More);
     let mut text = match comparisons.get(break_even_index) {
         Some(_) if break_even_index == 0 => "at every load that was tried".to_owned(),
         Some((scenario, _)) => format!("from {} on", scenario_label(*scenario)),
-        None if loads_with(Comparison::Less).is_empty() && worse.is_empty() => {
+        None if loads_with(Comparison::Less).is_empty() && loads_where_worse.is_empty() => {
             "there is no difference at any load".to_owned()
         }
         None if loads_with(Comparison::Less).is_empty() => "at no load".to_owned(),
         None => format!("only at {}", loads_with(Comparison::Less)),
     };
-    if !worse.is_empty() {
-        let _ = write!(text, "; a process each is better at {worse}");
+    if !loads_where_worse.is_empty() {
+        let _ = write!(text, "; a process each is better at {loads_where_worse}");
     }
     text
 }
@@ -113,20 +113,20 @@ fn capacity_summary(report: &Report) -> String {
     let mqcontainer_kinds = [DeploymentKind::OneProcess, DeploymentKind::ProcessPerBroker]
         .into_iter()
         .filter(|kind| report.deployment_kinds().contains(kind));
-    let tried = report.scenarios(|scenario| matches!(scenario, Scenario::BrokerCount(_)));
-    let smallest = tried.first().map_or_else(String::new, |scenario| scenario_label(*scenario));
+    let broker_count_scenarios = report.scenarios(|scenario| matches!(scenario, Scenario::BrokerCount(_)));
+    let smallest = broker_count_scenarios.first().map_or_else(String::new, |scenario| scenario_label(*scenario));
     let describe = |kind: DeploymentKind| {
         let (brokers, has_larger_count_failed) = report.max_hosted_brokers(kind);
         let Some(brokers) = brokers else {
             return format!("{}: fewer than the {smallest} that were tried", kind.name());
         };
-        let limit = if has_larger_count_failed { "" } else { " or more" };
+        let count_suffix = if has_larger_count_failed { "" } else { " or more" };
         let metric = |metric| report.spread(kind, Scenario::BrokerCount(brokers), metric);
         let (memory, cores) = (metric(BenchMetric::MemoryMib), metric(BenchMetric::Cores));
         let usage = memory.zip(cores).map_or_else(String::new, |(memory, cores)| {
             format!(" ({} MiB, {} cores)", format_number(memory.median), format_number(cores.median))
         });
-        format!("{}: {brokers}{limit}{usage}", kind.name())
+        format!("{}: {brokers}{count_suffix}{usage}", kind.name())
     };
     format!(
         "With {HOSTED_RATE} messages per second each, {}.",
@@ -137,8 +137,8 @@ fn capacity_summary(report: &Report) -> String {
 fn neighbour_summary(report: &Report) -> String {
     let describe = |kind: DeploymentKind| {
         let p99 = |scenario| report.spread(kind, scenario, BenchMetric::P99Ms);
-        let (alone, beside) = p99(Scenario::IdleNeighbour).zip(p99(Scenario::NoisyNeighbour))?;
-        Some(format!("{}: {} ms instead of {}", kind.name(), format_number(beside.median), format_number(alone.median)))
+        let (alone, with_neighbour) = p99(Scenario::IdleNeighbour).zip(p99(Scenario::NoisyNeighbour))?;
+        Some(format!("{}: {} ms instead of {}", kind.name(), format_number(with_neighbour.median), format_number(alone.median)))
     };
     let costs: Vec<String> = report.deployment_kinds().into_iter().filter_map(describe).collect();
     let comparison =
@@ -164,7 +164,7 @@ fn crash_summary(report: &Report) -> String {
 }
 
 /// Appends a table with one row for each metric of each scenario.
-fn table(text: &mut String, report: &Report) {
+fn append_table(text: &mut String, report: &Report) {
     let kinds = report.deployment_kinds();
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
     let _ = writeln!(text, "| | {} | one process against a process each |", names.join(" | "));

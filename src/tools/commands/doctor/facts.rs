@@ -36,11 +36,12 @@ pub(in crate::tools::commands) struct BrokerFacts {
     pub broker: Broker,
     /// The broker's runtime statistics.
     pub runtime: RuntimeInfo,
-    /// The configuration, which includes the secrets of a Java broker.
+    /// The broker's configuration. A Java broker reports it with its secrets.
     pub config: BTreeMap<String, String>,
     /// The reason why the statistics or the configuration are missing.
     pub error: Option<admin::Error>,
-    /// This machine's time in milliseconds before and after the query for the statistics, to compare the clocks.
+    /// This machine's time in milliseconds before and after the query for the statistics, for comparison with the
+    /// broker's clock.
     pub(super) queried_between: (i64, i64),
     /// Whether the broker accepts requests without credentials.
     pub(super) accepts_unsigned: bool,
@@ -92,19 +93,19 @@ pub(in crate::tools::commands) async fn collect(
 }
 
 async fn broker_facts(admin: &AdminClient, anonymous: Option<&AdminClient>, health: &BrokerHealth) -> BrokerFacts {
-    let (broker, before) = (&health.broker, admin.now().0);
+    let (broker, query_started_at) = (&health.broker, admin.now().0);
     let runtime = admin.runtime_info(broker).await;
-    let queried_between = (before, admin.now().0);
+    let queried_between = (query_started_at, admin.now().0);
     let (config, accepts_unsigned) = match (&runtime, anonymous) {
         (Err(error), _) => (Err(error.clone()), false),
         (Ok(_), Some(anonymous)) => (admin.broker_config(broker).await, anonymous.runtime_info(broker).await.is_ok()),
         (Ok(_), None) => (admin.broker_config(broker).await, false),
     };
     let (error, config) = (config.as_ref().err().cloned(), config.unwrap_or_default());
-    let store = config.get("storePathRootDir").map(Path::new).filter(|_| is_on_this_machine(&broker.address));
+    let store_root = config.get("storePathRootDir").map(Path::new).filter(|_| is_on_this_machine(&broker.address));
     // The broker's process is the one that has the store's lock file open.
-    let machine_resources = store.and_then(|store| {
-        Some((FdUsage::for_process_holding(&store.join("lock"))?, SystemDisk.inodes(store).ok().flatten()))
+    let machine_resources = store_root.and_then(|store_root| {
+        Some((FdUsage::for_process_holding(&store_root.join("lock"))?, SystemDisk.inodes(store_root).ok().flatten()))
     });
     let runtime = runtime.unwrap_or_default();
     BrokerFacts { broker: broker.clone(), runtime, config, error, queried_between, accepts_unsigned, machine_resources }

@@ -45,10 +45,10 @@ struct Screen {
     page_rows: usize,
 }
 
-/// Shows `first` and refreshes it periodically, until the user quits or a signal arrives.
-pub(super) async fn run(admin: &AdminClient, arguments: &Arguments, first: Partial<Snapshot>) -> io::Result<()> {
+/// Shows `initial_snapshot` and refreshes it periodically, until the user quits or a signal arrives.
+pub(super) async fn run(admin: &AdminClient, arguments: &Arguments, initial_snapshot: Partial<Snapshot>) -> io::Result<()> {
     let mut screen = Screen { view: arguments.view as usize, ..Screen::default() };
-    screen.update(Ok(first), admin.now().0);
+    screen.update(Ok(initial_snapshot), admin.now().0);
     // The handlers are installed first, so that no signal can leave the terminal in raw mode.
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut quit = signal(SignalKind::quit())?;
@@ -150,14 +150,14 @@ impl Screen {
         if self.problems.len() > PROBLEM_LINES_MAX {
             problems.push(Line::raw(format!("and {} more", self.problems.len() - PROBLEM_LINES_MAX)));
         }
-        let (line, problem_lines) = (Constraint::Length(1), Constraint::Length(problems.len().try_into().unwrap_or(0)));
+        let (one_line, problem_lines) = (Constraint::Length(1), Constraint::Length(problems.len().try_into().unwrap_or(0)));
         let [tabs, alerts, header, body, footer] =
-            Layout::vertical([line, problem_lines, line, Constraint::Fill(1), line]).areas(frame.area());
+            Layout::vertical([one_line, problem_lines, one_line, Constraint::Fill(1), one_line]).areas(frame.area());
         self.page_rows = usize::from(body.height);
         self.first_row = self.first_row.min(self.rows.len().saturating_sub(self.page_rows));
         let visible = self.rows.iter().skip(self.first_row).take(self.page_rows);
         let rows: Vec<Line<'_>> = visible.map(|row| Line::raw(row.as_str())).collect();
-        let state = match self.updated_at {
+        let status_text = match self.updated_at {
             Some(time) => format!("{} of {} at {}", self.first_row + rows.len(), self.rows.len(), format::time(time)),
             None => "loading".to_owned(),
         };
@@ -166,6 +166,6 @@ impl Screen {
         frame.render_widget(Paragraph::new(problems).red().bold(), alerts);
         frame.render_widget(Paragraph::new(self.header.as_str()).bold().scroll(scroll), header);
         frame.render_widget(Paragraph::new(rows).scroll(scroll), body);
-        frame.render_widget(Line::raw(format!("q quit  Tab view  arrows scroll  {state}")).reversed(), footer);
+        frame.render_widget(Line::raw(format!("q quit  Tab view  arrows scroll  {status_text}")).reversed(), footer);
     }
 }
