@@ -104,22 +104,22 @@ pub fn main() -> ExitCode {
     if matches.subcommand_matches("bench").is_some_and(|bench| bench.contains_id(IGNORED_CONFIG)) {
         logs::print_stderr("warning: -c after bench has no effect; name the cluster with --namesrv");
     }
-    let (file, log) = (arguments.config.as_deref(), arguments.log.as_deref());
+    let (file, log_filter) = (arguments.config.as_deref(), arguments.log.as_deref());
     match arguments.command.unwrap_or(Command::Run) {
-        Command::Run => run(file, log),
+        Command::Run => run(file, log_filter),
         Command::Check { keys: true, .. } => print(&config::document()),
         Command::Check { ignored_keys: true, .. } => print(&config::ignored_keys()),
         Command::Check { metrics: true, .. } => print(&catalogue::document()),
         Command::Check { built_in: true, .. } => print(config::BUILT_IN),
         Command::Check { .. } => check(file),
-        Command::Shell(command) => run_shell_command(*command, file, log),
-        Command::Bench(arguments) => run_bench(*arguments, file, log),
+        Command::Shell(command) => run_shell_command(*command, file, log_filter),
+        Command::Bench(arguments) => run_bench(*arguments, file, log_filter),
         Command::Import(arguments) => import(&arguments),
         Command::Secure(arguments) => secure(&arguments),
-        Command::Mqadmin(arguments) => run_mqadmin(&arguments, log),
+        Command::Mqadmin(arguments) => run_mqadmin(&arguments, log_filter),
         Command::Health => health(),
         Command::Java(_) if file.is_some() => fail(&"write -c after the command", EXIT_CONFIG),
-        Command::Java(command) => run_java_command(command, log),
+        Command::Java(command) => run_java_command(command, log_filter),
     }
 }
 
@@ -147,14 +147,14 @@ fn ignored_config_option() -> Arg {
 }
 
 /// Runs a shell command. If its arguments name no NameServer, it uses the NameServer from the local configuration.
-fn run_shell_command(command: commands::Command, file: Option<&Path>, log: Option<&str>) -> ExitCode {
-    if let Some(log) = log
-        && let Err(error) = logs::start_with_file(None, Some(log), None)
+fn run_shell_command(command: commands::Command, file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
+    if let Some(log_filter) = log_filter
+        && let Err(error) = logs::start_with_file(None, Some(log_filter), None)
     {
         return fail(&error, EXIT_CONFIG);
     }
     let host_env = container::host_env();
-    let local_namesrv = || match load(file, &host_env) {
+    let local_namesrv = || match load_config(file, &host_env) {
         Ok((config, _)) => Ok(namesrv_address(&config)),
         Err(errors) => {
             let first = errors.0.first().map(ToString::to_string).unwrap_or_default();
@@ -166,9 +166,9 @@ fn run_shell_command(command: commands::Command, file: Option<&Path>, log: Optio
     shell_exit_code(commands::run(command, &program))
 }
 
-fn run_mqadmin(arguments: &mqadmin::Arguments, log: Option<&str>) -> ExitCode {
-    if let Some(log) = log
-        && let Err(error) = logs::start_with_file(None, Some(log), None)
+fn run_mqadmin(arguments: &mqadmin::Arguments, log_filter: Option<&str>) -> ExitCode {
+    if let Some(log_filter) = log_filter
+        && let Err(error) = logs::start_with_file(None, Some(log_filter), None)
     {
         return fail(&error, EXIT_CONFIG);
     }
@@ -193,15 +193,15 @@ fn shell_exit_code(result: Result<commands::Outcome, commands::Error>) -> ExitCo
 }
 
 /// Runs `bench`. Without `--namesrv`, it uses the NameServer that `mqcontainer` would use with the same configuration.
-fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log: Option<&str>) -> ExitCode {
+fn run_bench(mut arguments: bench::Arguments, file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
     if !arguments.names_cluster() {
-        match load(file, &container::host_env()) {
+        match load_config(file, &container::host_env()) {
             Ok((config, _)) => arguments.set_default_namesrv(namesrv_address(&config)),
             Err(errors) => return report_config_errors(&errors),
         }
     }
-    if let Some(log) = log
-        && let Err(error) = logs::start_with_file(None, Some(log), None)
+    if let Some(log_filter) = log_filter
+        && let Err(error) = logs::start_with_file(None, Some(log_filter), None)
     {
         return fail(&error, EXIT_CONFIG);
     }
@@ -246,26 +246,26 @@ fn secure(arguments: &secure::Arguments) -> ExitCode {
     }
 }
 
-fn run(file: Option<&Path>, log: Option<&str>) -> ExitCode {
+fn run(file: Option<&Path>, log_filter: Option<&str>) -> ExitCode {
     let env_filter = std::env::var("RUST_LOG").ok();
     let host_env = container::host_env();
-    let (config, warnings) = match load(file, &host_env) {
+    let (config, warnings) = match load_config(file, &host_env) {
         Ok(loaded) => loaded,
         Err(errors) => return report_config_errors(&errors),
     };
-    if let Err(error) = logs::start_with_file(config.container.log.as_ref(), log, env_filter.as_deref()) {
+    if let Err(error) = logs::start_with_file(config.container.log.as_ref(), log_filter, env_filter.as_deref()) {
         return fail(&error, EXIT_CONFIG);
     }
     for warning in &warnings.0 {
         tracing::warn!("{warning}");
     }
-    finish(container::run_to_end(config, host_env))
+    server_exit_code(container::run_to_end(config, host_env))
 }
 
-fn run_java_command(command: java_commands::Command, log: Option<&str>) -> ExitCode {
-    match java_commands::run(command, log) {
+fn run_java_command(command: java_commands::Command, log_filter: Option<&str>) -> ExitCode {
+    match java_commands::run(command, log_filter) {
         Ok(Finished::Printed(text)) => print(&text),
-        Ok(Finished::Served(outcome)) => finish(outcome),
+        Ok(Finished::Served(outcome)) => server_exit_code(outcome),
         Err(java_commands::Error::Config(errors)) => report_config_errors(&errors),
         Err(error) => fail(&error, EXIT_CONFIG),
     }
@@ -285,7 +285,7 @@ fn health() -> ExitCode {
 }
 
 /// Flushes the log of a server that has ended, and returns its exit code.
-fn finish(outcome: Outcome) -> ExitCode {
+fn server_exit_code(outcome: Outcome) -> ExitCode {
     logs::flush();
     match outcome {
         Outcome::Clean => ExitCode::SUCCESS,
@@ -309,7 +309,7 @@ fn report_config_errors(errors: &config::Errors) -> ExitCode {
 }
 
 fn check(file: Option<&Path>) -> ExitCode {
-    match load(file, &container::host_env()) {
+    match load_config(file, &container::host_env()) {
         Ok((config, warnings)) => {
             for warning in &warnings.0 {
                 logs::print_stderr(&format!("warning: {warning}"));
@@ -326,7 +326,7 @@ fn check(file: Option<&Path>) -> ExitCode {
     }
 }
 
-/// Loads the TLS files as a start would, and returns the first problem.
+/// Loads the TLS files in the same way as at startup, and returns the first problem.
 fn tls_problem(config: &Config) -> Option<String> {
     if let Err(error) = container::ContainerTls::load(config, &SystemDisk) {
         return Some(error.to_string());
@@ -344,7 +344,7 @@ fn print(text: &str) -> ExitCode {
 }
 
 /// Loads the given configuration file, or else `DEFAULT_FILE`, or else the built-in configuration.
-fn load(file: Option<&Path>, host_env: &HostEnv) -> Result<(Config, Warnings), config::Errors> {
+fn load_config(file: Option<&Path>, host_env: &HostEnv) -> Result<(Config, Warnings), config::Errors> {
     let path = file.unwrap_or(Path::new(DEFAULT_FILE));
     let Configuration { config, warnings } = match (host_env.read)(path) {
         Err(error) if file.is_none() && error.kind() == io::ErrorKind::NotFound => {

@@ -1,4 +1,5 @@
-//! Offset resets in two steps: a plan that changes nothing, and its execution.
+//! Offset resets in two steps: a plan that changes nothing, and its execution. A `Partial` result holds the value from
+//! the brokers that succeeded and the errors of the others.
 
 use std::collections::BTreeSet;
 
@@ -77,8 +78,8 @@ fn topics_to_reset(
             .cloned()
             .collect();
     };
-    let retries = [Source::RetryV1, Source::RetryV2].map(|source| source.topic(topic, group).into_owned());
-    retries
+    let pop_retry_topics = [Source::RetryV1, Source::RetryV2].map(|source| source.topic(topic, group).into_owned());
+    pop_retry_topics
         .into_iter()
         .filter(|retry| is_skip && consumed_topics_of_group.contains(retry))
         .chain([topic.to_owned()])
@@ -101,12 +102,12 @@ impl AdminClient {
             None => self.brokers_to_query().await?,
         };
         let masters: Vec<&Broker> = brokers.iter().filter(|broker| broker.is_master()).collect();
-        let plan = |broker| async move {
+        let plan_for_master = |broker| async move {
             let Some(_) = self.group_config(broker, group).await? else { return Ok((broker, None)) };
             let topics = topics_to_reset(group, topic, position, &self.consumed_topics(broker, group).await?);
             Ok((broker, Some(self.plan_on_broker(broker, group, &topics, position).await?)))
         };
-        let plans = successes(concurrently(masters.into_iter().map(plan).collect()).await, &mut errors);
+        let plans = successes(concurrently(masters.into_iter().map(plan_for_master).collect()).await, &mut errors);
         if errors.is_empty() && plans.iter().all(|(_, changes)| changes.is_none()) {
             return Err(Error::not_found("group", group));
         }
@@ -128,8 +129,8 @@ impl AdminClient {
         steps.sort_by_key(|(_, topic, _)| (topic_name::is_retry(topic), topic.clone()));
         // Find out whether the consumers broadcast. That only affects how the plan is described, so a failure of the
         // query is ignored.
-        let online = self.consumers(&steps[0].0, group).await.ok().flatten();
-        let is_broadcasting = online.is_some_and(|online| online.message_model == MessageModel::Broadcasting);
+        let online_consumers = self.consumers(&steps[0].0, group).await.ok().flatten();
+        let is_broadcasting = online_consumers.is_some_and(|consumers| consumers.message_model == MessageModel::Broadcasting);
         Ok(Partial { value: ResetPlan { group: group.to_owned(), position, is_broadcasting, steps }, errors })
     }
 
@@ -159,6 +160,7 @@ impl AdminClient {
     /// changed in the meantime. Connected consumers continue at the new offsets.
     pub async fn reset(&self, plan: &ResetPlan) -> Partial<Vec<OffsetChange>> {
         let mut result = Partial::<Vec<OffsetChange>>::default();
+        // Reset one topic at a time, on all its masters concurrently.
         for steps in plan.steps.chunk_by(|(_, a, _), (_, b, _)| a == b) {
             let resets =
                 steps.iter().map(|(broker, topic, changes)| self.reset_on_broker(broker, plan, topic, changes));

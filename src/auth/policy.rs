@@ -22,7 +22,7 @@ named_enum! {
     Effect, "the decision", "Allow or Deny" {
         /// The request is allowed.
         Allow,
-        /// The request is refused. This wins among equally specific entries.
+        /// The request is refused. Among equally specific entries, `Deny` wins over `Allow`.
         Deny,
     }
 }
@@ -86,8 +86,8 @@ pub(super) fn deciding_entry<'e>(
     actions: Actions,
     source: IpAddr,
 ) -> Option<&'e PolicyEntry> {
-    // For a set built with `Actions::evaluated_separately`, each action is decided on its own, and the request is
-    // allowed if any action is. `Allow` sorts before `Deny`, so the minimum is an Allow entry if there is one.
+    // If `actions` was built with `Actions::evaluated_separately`, each action is decided on its own, and the request
+    // is allowed if any action is. `Allow` sorts before `Deny`, so the minimum is an Allow entry if there is one.
     if actions.is_separate() {
         let entry_per_action =
             actions.iter().filter_map(|action| deciding_entry(entries, resource, action.into(), source));

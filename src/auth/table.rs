@@ -1,4 +1,5 @@
-//! The ACL 2.0 users and policies of one broker, and the decisions that follow from them. `edit.rs` changes them.
+//! The ACL 2.0 users and policies of one broker, and the decisions that follow from them. The methods that modify users
+//! and policies are in `edit.rs`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +10,8 @@ use super::policy::deciding_entry;
 use super::{Actions, AuthenticationError, Effect, PolicyEntry, PolicyType, Resource, Right, Secret, Signature};
 use crate::protocol::body::access::{AclInfo, PolicyInfo, UserInfo};
 
-/// Users and their policies. A clone shares the users, so it is cheap enough to make one for each change.
+/// Users and their policies. Cloning the table does not copy the `User` values, so it is cheap enough to do for each
+/// change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessTable {
     pub(super) users: BTreeMap<Arc<str>, Arc<User>>,

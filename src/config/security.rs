@@ -13,7 +13,7 @@ use super::values::{Value, Values};
 /// The prefix of the keys of `[security]` in a file that has no tables.
 pub(super) const PREFIX: &str = "security.";
 
-/// The keys that each make one kind of port require credentials. A port that requires none is called open.
+/// One key per kind of port, which makes that port require credentials. Each defaults to `require_credentials`.
 const REQUIRE_CREDENTIALS_KEYS: [&str; 6] = [
     "namesrv.require_credentials",
     "controller.require_credentials",
@@ -25,7 +25,7 @@ const REQUIRE_CREDENTIALS_KEYS: [&str; 6] = [
 
 /// Moves the keys of `[security]` out of a Java file's table. An entry's `java_format_info` field marks it as coming
 /// from a Java format, in which unknown keys are tolerated. The field is cleared so that these keys are checked as
-/// strictly as TOML keys, because ignoring a misspelled key would leave a port open.
+/// strictly as TOML keys, because ignoring a misspelled key could leave a port accessible without credentials.
 pub(super) fn take_security_keys(table: &mut RawTable) -> Option<RawTable> {
     let entries: Vec<RawEntry> = table
         .entries

@@ -1,4 +1,4 @@
-//! Sizes and times with units. A plain number keeps the meaning it has for that key in Java.
+//! Sizes and times with units. A number without a suffix is in the unit that Java uses for the configuration key.
 
 /// The unit of a time value that has no suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,8 +72,8 @@ pub fn parse_time(text: &str, unit: TimeUnit) -> Option<i64> {
 #[must_use]
 pub fn parse_delay(text: &str) -> Option<i64> {
     let (number, suffix) = split_number_and_unit(text)?;
-    let allowed = matches!(suffix, "s" | "m" | "h" | "d");
-    let factor = TIME_UNITS.iter().find(|(name, _)| allowed && *name == suffix)?.1;
+    let is_delay_suffix = matches!(suffix, "s" | "m" | "h" | "d");
+    let factor = TIME_UNITS.iter().find(|(name, _)| is_delay_suffix && *name == suffix)?.1;
     number.checked_mul(factor).filter(|millis| *millis >= 0)
 }
 

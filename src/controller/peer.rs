@@ -31,6 +31,7 @@ pub(super) struct PeerMessage {
 }
 
 impl PeerMessage {
+    /// Encodes the message for the member `to`. `group` is the name of the Controllers' Raft group.
     pub(super) fn encode(self, group: &str, to: MemberId) -> Command {
         let (kind, body) = match self.payload {
             Payload::Raft(message) => {

@@ -82,11 +82,11 @@ impl Disk for SystemDisk {
         let mut file = fs::File::create(&temporary)?;
         file.write_all(content)?;
         file.sync_all()?;
-        if let Some(previous) = keep_previous
+        if let Some(backup_path) = keep_previous
             && path.exists()
         {
-            // Use a hard link instead of a rename, so that a file always exists under the real name.
-            let link = with_suffix(previous, ".new");
+            // Back up the old file with a hard link instead of a rename, so that a file exists at `path` at all times.
+            let link = with_suffix(backup_path, ".new");
             self.remove(&link)?;
             if fs::hard_link(path, &link).is_err() {
                 // Some file systems, such as FAT and shared directories of virtual machines, have no hard links.
@@ -94,7 +94,7 @@ impl Disk for SystemDisk {
                 io::copy(&mut fs::File::open(path)?, &mut copy)?;
                 copy.sync_all()?;
             }
-            fs::rename(&link, previous)?;
+            fs::rename(&link, backup_path)?;
         }
         fs::rename(&temporary, path)?;
         self.sync_dir(dir)
@@ -187,9 +187,9 @@ impl Disk for SystemDisk {
     }
 
     fn read_in_parallel(&self, count: usize, read: &(dyn Fn(usize) + Sync)) {
-        let next = AtomicUsize::new(0);
-        let numbers = || std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        let read_remaining = || numbers().take_while(|number| *number < count).for_each(read);
+        let next_index = AtomicUsize::new(0);
+        let claimed_indexes = || std::iter::repeat_with(|| next_index.fetch_add(1, Ordering::Relaxed));
+        let read_remaining = || claimed_indexes().take_while(|index| *index < count).for_each(read);
         thread::scope(|scope| {
             for _ in 1..READER_THREADS_MAX.min(count / READS_PER_THREAD_MIN) {
                 // If a thread cannot be spawned, the remaining threads do its work.
@@ -321,7 +321,7 @@ impl File for SystemFile {
         const CHUNK_BYTES: usize = 64 << 10;
         const EXT4: rustix::fs::FsWord = 0xEF53;
         const XFS: rustix::fs::FsWord = 0x5846_5342;
-        if rustix::fs::fstatfs(&self.file).is_ok_and(|found| matches!(found.f_type, EXT4 | XFS)) {
+        if rustix::fs::fstatfs(&self.file).is_ok_and(|file_system| matches!(file_system.f_type, EXT4 | XFS)) {
             let mut chunk = vec![0; CHUNK_BYTES];
             // This is only an optimization, so a failure is harmless.
             let _read_result =
@@ -360,17 +360,17 @@ impl SystemFile {
     /// Fallback for file systems that cannot punch holes. Overwrites only the chunks that are not already zero.
     fn write_zeros(&self, offset: u64, len: u64) -> io::Result<()> {
         let zeros = [0u8; 64 * 1024];
-        let mut found = [0u8; 64 * 1024];
+        let mut existing_bytes = [0u8; 64 * 1024];
         let len = len.min(self.size()?.saturating_sub(offset));
-        let mut done = 0;
-        while done < len {
-            let step = (len - done).min(zeros.len() as u64);
-            let chunk = usize::try_from(step).unwrap_or(zeros.len());
-            self.file.read_exact_at(&mut found[..chunk], offset + done)?;
-            if found[..chunk] != zeros[..chunk] {
-                self.file.write_all_at(&zeros[..chunk], offset + done)?;
+        let mut done_len = 0;
+        while done_len < len {
+            let step = (len - done_len).min(zeros.len() as u64);
+            let chunk_len = usize::try_from(step).unwrap_or(zeros.len());
+            self.file.read_exact_at(&mut existing_bytes[..chunk_len], offset + done_len)?;
+            if existing_bytes[..chunk_len] != zeros[..chunk_len] {
+                self.file.write_all_at(&zeros[..chunk_len], offset + done_len)?;
             }
-            done += step;
+            done_len += step;
         }
         Ok(())
     }
@@ -413,11 +413,11 @@ impl Volume for SystemVolume {
     }
 }
 
-/// The three locks that guard a directory such as a broker's store: the POSIX lock on its lock file, which Java brokers
-/// take too, the entry in this process's list of locked files, and the lock on its directory.
+/// The three locks that guard a directory such as a broker's store: a POSIX lock on the directory's lock file (Java
+/// brokers take this one too), an entry in `LOCKED_FILES`, and an `flock` on the directory itself.
 struct SystemLock {
-    /// Closing the file releases the POSIX lock. It must be dropped before the fields below. Otherwise another thread
-    /// could lock the file in between, and closing this descriptor would release that thread's lock.
+    /// Closing the file releases the POSIX lock. This field must be dropped before the fields below. Otherwise another
+    /// thread could lock the file in between, and closing this descriptor would release that thread's lock.
     _file: OwnedFd,
     _in_process_lock: InProcessLock,
     _dir_lock: Option<DirLock>,
@@ -484,13 +484,13 @@ struct InProcessLock {
 
 impl InProcessLock {
     fn acquire(path: &Path) -> io::Result<InProcessLock> {
-        let found = fs::metadata(path)?;
-        let file = (found.dev(), found.ino());
-        let mut held = LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner);
-        if held.contains(&file) {
+        let metadata = fs::metadata(path)?;
+        let file = (metadata.dev(), metadata.ino());
+        let mut locked_files = LOCKED_FILES.lock().unwrap_or_else(PoisonError::into_inner);
+        if locked_files.contains(&file) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        held.push(file);
+        locked_files.push(file);
         Ok(InProcessLock { device_and_inode: file })
     }
 }
@@ -529,7 +529,7 @@ mod tests {
         assert_eq!(SystemDisk.list_dirs(dir.path()).unwrap(), names);
     }
 
-    /// Whether the kernel knows of a record lock on the file.
+    /// Whether the kernel knows of a POSIX lock on the file.
     fn is_locked(path: &Path) -> bool {
         let inode = format!(":{} ", fs::metadata(path).unwrap().ino());
         let locks = fs::read_to_string("/proc/locks").unwrap();

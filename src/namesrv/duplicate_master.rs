@@ -31,8 +31,8 @@ use crate::remoting::{CallError, Client, PushError};
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Uptimes that differ by less than this are considered similar. The value must cover a slow boot plus recovery. It
-/// must also be short, because for this long a master that took over or was restored from a backup can be displaced by
-/// a returning predecessor with a longer log.
+/// must also be short. A master that took over or was restored from a backup can be displaced if its predecessor starts
+/// within this time and has a longer log.
 const SIMILAR_UPTIME: Duration = Duration::from_hours(1);
 
 /// The decision on a conflicting registration.
@@ -92,7 +92,7 @@ struct MasterStats {
 
 /// Queries both masters, given by their addresses, and decides which one keeps the broker name.
 pub(super) async fn resolve(client: &Client, registrant: &str, holder: &str) -> ConflictDecision {
-    match is_master(client, registrant, holder).await {
+    match is_holder_still_master(client, registrant, holder).await {
         Ok(true) => {}
         Ok(false) | Err(QueryError::Unreachable) => return ConflictDecision::HolderGone,
         Err(QueryError::Unresponsive) => return ConflictDecision::Undecided,
@@ -107,8 +107,8 @@ pub(super) async fn resolve(client: &Client, registrant: &str, holder: &str) -> 
     }
 }
 
-/// Compares two masters, each given by its address and statistics. The holder wins if either uptime is unknown. Ties
-/// are broken by address, so that all NameServers agree.
+/// Compares two masters, each given by its address and statistics. The holder wins if either uptime is unknown. On a
+/// tie, the lower address wins, so that all NameServers agree.
 fn compare(
     (registrant, registrant_stats): (&str, MasterStats),
     (holder, holder_stats): (&str, MasterStats),
@@ -135,8 +135,8 @@ fn compare(
 }
 
 /// Returns whether a master other than the registrant responds at the address `holder`. Brokers before 5.0 do not
-/// support the request, but their error response proves that they are alive.
-async fn is_master(client: &Client, registrant: &str, holder: &str) -> Result<bool, QueryError> {
+/// support the request, but their error response proves that they are alive, so they count as masters.
+async fn is_holder_still_master(client: &Client, registrant: &str, holder: &str) -> Result<bool, QueryError> {
     let reply = query(client, holder, request::EXCHANGE_BROKER_HA_INFO).await?;
     if reply.code != response::SUCCESS {
         return Ok(true);

@@ -41,9 +41,8 @@ pub(super) fn next_learner_change(membership: &Membership, config: &Dledger) -> 
     added.map(|member| MemberChange::AddLearner(*member)).or(removed.map(|member| MemberChange::RemoveLearner(*member)))
 }
 
-/// Returns a leadership transfer for a leader whose disk is full. The successor is the ready member (see
-/// `is_ready_successor`) with the longest log. If there is none, the leader keeps its role, so that it can serve
-/// consumers.
+/// Returns a leadership transfer for a leader whose disk is full. Of the members that pass `is_ready_successor`, the
+/// one with the longest log is chosen. If there is none, the leader keeps its role, so that it can serve consumers.
 pub(super) fn transfer_for_disk_space(raft: &Raft, now: Moment, min_matched: PhysicalOffset) -> Option<Event> {
     let candidates =
         raft.progress().filter(|(member, progress)| is_ready_successor(raft, now, min_matched, (*member, *progress)));
@@ -70,12 +69,12 @@ pub(super) fn transfer_to_preferred(
     min_matched: PhysicalOffset,
 ) -> Option<Event> {
     let more_preferred = config.preferred.iter().copied().map(MemberId).take_while(|member| *member != me);
-    let is_ready_successor = |wanted: &MemberId| {
+    let is_ready = |candidate: &MemberId| {
         raft.progress().any(|(member, progress)| {
-            member == *wanted && is_ready_successor(raft, now, min_matched, (member, progress))
+            member == *candidate && is_ready_successor(raft, now, min_matched, (member, progress))
         })
     };
-    more_preferred.into_iter().find(is_ready_successor).map(|to| Event::TransferLeadership { to })
+    more_preferred.into_iter().find(is_ready).map(|to| Event::TransferLeadership { to })
 }
 
 #[cfg(test)]
@@ -102,7 +101,7 @@ mod tests {
     }
 
     /// Returns a membership with the voters 0, 1 and 2 and the given learners.
-    fn group(learners: &[u32]) -> Membership {
+    fn membership_with_learners(learners: &[u32]) -> Membership {
         let mut membership = Membership::initial([0, 1, 2].map(MemberId));
         membership.learners = learners.iter().copied().map(MemberId).collect();
         membership
@@ -112,7 +111,7 @@ mod tests {
     fn voters_change_one_at_a_time() {
         let check = |members: &[u32], learners: &[u32], expected: Result<Option<MemberChange>, ()>| {
             assert_eq!(
-                next_voter_change(&group(&[]), &config(members, learners)).map_err(drop),
+                next_voter_change(&membership_with_learners(&[]), &config(members, learners)).map_err(drop),
                 expected,
                 "{members:?}"
             );
@@ -130,7 +129,7 @@ mod tests {
     #[test]
     fn learners_follow_the_configuration() {
         let check = |present: &[u32], wanted: &[u32], expected: Option<MemberChange>| {
-            assert_eq!(next_learner_change(&group(present), &config(&[0, 1, 2, 3, 4], wanted)), expected);
+            assert_eq!(next_learner_change(&membership_with_learners(present), &config(&[0, 1, 2, 3, 4], wanted)), expected);
         };
         // The arguments are the current learners, the configured learners, and the expected change.
         check(&[], &[], None);
@@ -141,11 +140,11 @@ mod tests {
         check(&[], &[2], None);
     }
 
-    /// Returns member 0 of a group of three, just after it has become leader. `others` gives (is caught up, has disk
+    /// Returns member 0 of a group of three, just after it has become leader. `followers` gives (is caught up, has disk
     /// space) for each follower.
-    fn leader(others: [(bool, bool); 2]) -> Raft {
+    fn leader(followers: [(bool, bool); 2]) -> Raft {
         let (now, log) = (Moment(0), LogEnd { epoch: Term(0), end: PhysicalOffset(100) });
-        let hard_state = HardState { membership: group(&[]), ..HardState::default() };
+        let hard_state = HardState { membership: membership_with_learners(&[]), ..HardState::default() };
         let mut raft = Raft::new(Options::default(), MemberId(0), hard_state, PhysicalOffset(0), Moment(-1_000), 1);
         let mut actions = Vec::new();
         raft.tick(now, log, &mut actions);
@@ -166,7 +165,7 @@ mod tests {
         }
         assert_eq!(raft.role(), Role::Leader);
         let (term, membership) = (raft.term(), raft.membership().id);
-        for ((is_caught_up, has_disk_space), member) in others.into_iter().zip([1, 2].map(MemberId)) {
+        for ((is_caught_up, has_disk_space), member) in followers.into_iter().zip([1, 2].map(MemberId)) {
             let message = Message::HeartbeatAnswer { term, sent: now, membership, has_room: has_disk_space };
             raft.handle(now, Event::Message { from: member, message }, log, &mut actions);
             let end = PhysicalOffset(if is_caught_up { 100 } else { 10 });
@@ -177,14 +176,14 @@ mod tests {
 
     #[test]
     fn a_full_disk_transfers_leadership_to_a_member_with_space() {
-        let check = |others: [(bool, bool); 2], expected: Option<u32>| {
+        let check = |followers: [(bool, bool); 2], expected: Option<u32>| {
             let expected = expected.map(|to| Event::TransferLeadership { to: MemberId(to) });
-            let raft = leader(others);
-            assert_eq!(transfer_for_disk_space(&raft, Moment(10), PhysicalOffset(50)), expected, "{others:?}");
+            let raft = leader(followers);
+            assert_eq!(transfer_for_disk_space(&raft, Moment(10), PhysicalOffset(50)), expected, "{followers:?}");
             let config = Dledger { preferred: vec![1], ..config(&[0, 1, 2], &[]) };
             let transfer_to_preferred =
                 transfer_to_preferred(&raft, Moment(10), MemberId(0), &config, PhysicalOffset(50));
-            assert_eq!(transfer_to_preferred.is_some(), others[0] == (true, true), "{others:?}");
+            assert_eq!(transfer_to_preferred.is_some(), followers[0] == (true, true), "{followers:?}");
         };
         // The arguments are (is caught up, has disk space) for members 1 and 2, and the expected successor.
         check([(true, false), (true, true)], Some(2));

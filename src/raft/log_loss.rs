@@ -6,17 +6,17 @@
 //!         --> recovered, once it is elected or has all that the leader's log held when the replication link opened
 //! ```
 //!
-//! Raft's safety depends on a voter that is both in the majority that committed a byte and in the majority that elects
-//! the next leader. That voter has the byte and votes for no candidate that lacks it. A member with suspected log loss
-//! cannot give this guarantee, so a candidate needs either a majority that does not count such members, or the votes of
-//! all voters. A unanimous election is safe because only the most up-to-date remaining log can win it. It lets a group
-//! recover by itself after all its members have lost power.
+//! Raft is safe because the majority that committed a byte and the majority that elects the next leader have at least
+//! one voter in common. That voter has the byte and votes for no candidate that lacks it. A member with suspected log
+//! loss cannot give this guarantee, so a candidate needs either a majority that does not count such members, or the
+//! votes of all voters. A unanimous election is safe because only the most up-to-date remaining log can win it. It lets
+//! a group recover by itself after all its members have lost power.
 //!
-//! A leader elected this way has every committed byte that still exists. A member follows no leader of an older term
-//! than its own, so its leader is at least as recent as any to which it acknowledged data before its restart. Once it
-//! has copied that leader's log as it was at some time after the restart, it has therefore regained all committed data
-//! that it had acknowledged. (The recovery protocol of Viewstamped Replication Revisited, 4.3, is similar, but assumes
-//! that more state is lost.)
+//! A leader elected this way has every committed byte that still exists. The member recovers by copying its leader's
+//! log up to the end that the log had at some time after the member's restart. This restores all committed data that
+//! the member had acknowledged, for the following reason. A member never follows a leader of an older term than its
+//! own, so its current leader is at least as recent as every leader that received those acknowledgements. (The recovery
+//! protocol of Viewstamped Replication Revisited, 4.3, is similar, but assumes that more state is lost.)
 //!
 //! While the member catches up, the offsets that it reports are accurate and count towards commits. Offsets that it
 //! reported before the restart do not ([`super::Event::LinkOpened`]).
@@ -25,10 +25,10 @@ use super::core::State;
 use super::{LogEnd, MemberId, Membership, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// If a member lost at most its log's tail, then for this many election timeouts (`election_max_millis`) after its
-/// start, its vote counts only in a unanimous election. If there is still no leader by then, a majority must have lost
-/// power, and a machine that never returns would block a unanimous election forever. The member's vote then counts
-/// normally again. That may lose the newest messages, which ASYNC_FLUSH permits when a majority loses power.
+/// The number of election timeouts (`election_max_millis`) after startup during which a member with `Tail` loss has a
+/// vote that counts only in a unanimous election. If there is still no leader by then, a majority must have lost power,
+/// and a machine that never returns would block a unanimous election forever. The member's vote then counts normally
+/// again. That may lose the newest messages, which ASYNC_FLUSH permits when a majority loses power.
 const TAIL_LOSS_ELECTION_TIMEOUTS: i64 = 20;
 
 /// The extent of the acknowledged data that a member may have lost.
@@ -49,8 +49,9 @@ pub enum SuspectedLogLoss {
 pub(super) struct LogLossRecovery {
     /// Until this time, the vote of a member that lost at most its log's tail counts only in a unanimous election.
     needs_all_voters_until: Moment,
-    /// Until this time, a member that lost its hard state follows no leader. By then no leader can still count a
-    /// heartbeat response from the member's previous incarnation towards its majority.
+    /// Until this time, a member that lost its hard state (its saved term, vote and membership) follows no leader. By
+    /// then, the heartbeat responses that it sent before its restart are too old to count towards any leader's
+    /// majority.
     ignore_leaders_until: Option<Moment>,
     /// The leader's term, and the end offset of its log when the replication link opened.
     catch_up_target: Option<(Term, PhysicalOffset)>,
@@ -87,7 +88,8 @@ impl Raft {
 
     /// Returns whether this member has never known a leader. Its membership (the list of voters) is then still from
     /// term 0. A voter that has known a leader has a membership from a later term, and refuses candidates with an older
-    /// one. A majority for this member therefore shows that the group never had a leader and has no data to lose.
+    /// membership. If a majority still votes for this member, then the group never had a leader and has no data to
+    /// lose.
     pub(super) fn has_never_known_leader(&self) -> bool {
         self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
             && self.saved_hard_state.membership.id.term == Term(0)
@@ -139,6 +141,7 @@ impl Raft {
         {
             return;
         }
+        // `verified_end` is the offset up to which the local log is known to match the leader's.
         let recovered_end = self.verified_end.min(self.recovery.durable).min(log.end);
         if self
             .recovery

@@ -13,7 +13,8 @@
 //!    +-- closed, idle or invalid: retry at once, then after 0.1 s .. 1 s ----+
 //! ```
 //!
-//! Follows Java's `DefaultHAClient`, but reports its offset and reconnects immediately instead of after 5 s.
+//! The follower behaves like Java's `DefaultHAClient`, but reports its offset and reconnects immediately instead of
+//! after 5 s.
 
 use super::epochs::Epochs;
 use super::sender::{LinkCloseReason, LinkOptions, LogState};
@@ -26,7 +27,7 @@ use crate::protocol::raft::Term;
 const RECONNECT_DELAY_MILLIS: (i64, i64) = (100, 1_000);
 
 /// Maximum reconnect delay in the modes with an elected leader (Controller and DLedger). The delay is short because a
-/// new leader is ready almost at once, and in a DLedger group commits nothing until followers connect.
+/// new leader is ready almost at once, and because a DLedger leader commits nothing until followers connect.
 const ELECTED_LEADER_RECONNECT_DELAY_MAX_MILLIS: i64 = 200;
 
 /// Number of already replicated bytes that a follower requests again from a Java leader in order to compare them,
@@ -145,10 +146,10 @@ impl Follower {
         Hello { broker, end: self.advertised_end(log), port: self.options.request_port, term: self.term }
     }
 
-    /// Returns the offset that the hello advertises as the end of the log. For an elected leader, this is the real end
-    /// of the local log. Any other leader may be a Java broker, which starts sending at this offset. The offset then
-    /// lies up to `COMPARED_BYTES` before the end, so that the first frame overlaps the local log and can be compared
-    /// with it. The offset stays within the newest commit log file, because the leader may have deleted older files.
+    /// Returns the offset that the hello advertises as the end of the log. An elected leader is told the real end of
+    /// the local log. Any other leader may be a Java broker, which starts sending at this offset. The offset then lies
+    /// up to `COMPARED_BYTES` before the end, so that the first frame overlaps the local log and can be compared with
+    /// it. The offset stays within the newest commit log file, because the leader may have deleted older files.
     fn advertised_end(&self, log: &LogState) -> PhysicalOffset {
         if self.term.is_some() {
             return log.end;
@@ -179,16 +180,17 @@ impl Follower {
         if log.end.0 == 0 {
             return Ok(HandshakeResult { truncate_to: None });
         }
-        let leader = Epochs::new(welcome.epochs.iter().copied());
+        let leader_epochs = Epochs::new(welcome.epochs.iter().copied());
+        // The consistent point is the offset up to which both logs are identical.
         let consistent_point = match self.term {
-            Some(_) => log.epochs.consistent_point_with_elected(log.end, &leader, welcome.end),
-            None => log.epochs.consistent_point(log.end, &leader, welcome.end),
+            Some(_) => log.epochs.consistent_point_with_elected(log.end, &leader_epochs, welcome.end),
+            None => log.epochs.consistent_point(log.end, &leader_epochs, welcome.end),
         };
         let consistent_point = match consistent_point {
             Some(consistent_point) => consistent_point,
             // A log replicated from a Java master has no epochs. As in Java, its bytes are trusted.
             None if log.epochs.list().is_empty() && log.end <= welcome.end => log.end,
-            None if self.term.is_some() => return Err(no_epoch_in_common(log, &leader)),
+            None if self.term.is_some() => return Err(close_reason_without_common_epoch(log, &leader_epochs)),
             // The logs have nothing in common. The broker decides whether the local log is discarded.
             None => log.min_offset,
         };
@@ -224,6 +226,7 @@ impl Follower {
             }
             return Err(LinkCloseReason::UnexpectedOffset { at: header.at, expected });
         }
+        // If the first frame of a Java leader is empty, that leader lacks the bytes that were requested for comparison.
         if self.overlap_end.take().is_some_and(|end| header.length == 0 && header.at < end) {
             return Err(LinkCloseReason::LeaderLogShorter { at: header.at });
         }
@@ -273,20 +276,20 @@ impl Follower {
         if idle_millis >= self.options.idle_timeout_millis {
             return Err(LinkCloseReason::IdleTimeout { millis: idle_millis });
         }
-        let deadline = self.last_received.plus(self.options.idle_timeout_millis);
+        let idle_deadline = self.last_received.plus(self.options.idle_timeout_millis);
         if dialect.is_none() {
-            return Ok(Step::Wait { until: deadline });
+            return Ok(Step::Wait { until: idle_deadline });
         }
-        let heartbeat = self.last_sent.plus(self.options.heartbeat_millis);
+        let heartbeat_at = self.last_sent.plus(self.options.heartbeat_millis);
         // Report only bytes that are durable and known to match the leader's log. `log.durable` may still include bytes
         // that the handshake has decided to truncate, and `next_frame_offset` includes bytes that are not appended yet.
         let end = self.next_frame_offset.map_or(log.durable, |next| log.durable.min(next));
-        if self.reported_offset.is_none_or(|reported| reported < end) || now >= heartbeat || now < self.last_sent {
+        if self.reported_offset.is_none_or(|reported| reported < end) || now >= heartbeat_at || now < self.last_sent {
             let end = self.reported_offset.map_or(end, |reported| reported.max(end));
             (self.reported_offset, self.last_sent) = (Some(end), now);
             return Ok(Step::Report(Report { epoch: self.epoch, end }));
         }
-        Ok(Step::Wait { until: heartbeat.min(deadline) })
+        Ok(Step::Wait { until: heartbeat_at.min(idle_deadline) })
     }
 
     fn reconnect_delay_max(&self) -> i64 {
@@ -308,10 +311,10 @@ impl Follower {
 
 /// Returns the close reason for logs without a common epoch. If the elected leader's epochs start later than the local
 /// ones, the leader has deleted the common part, which is a log gap.
-fn no_epoch_in_common(log: &LogState, leader: &Epochs) -> LinkCloseReason {
-    match (log.epochs.list().first(), leader.list().first()) {
-        (Some(own), Some(other)) if own.start < other.start => {
-            LinkCloseReason::LogGap { end: log.end, first: other.start }
+fn close_reason_without_common_epoch(log: &LogState, leader_epochs: &Epochs) -> LinkCloseReason {
+    match (log.epochs.list().first(), leader_epochs.list().first()) {
+        (Some(own_oldest), Some(leader_oldest)) if own_oldest.start < leader_oldest.start => {
+            LinkCloseReason::LogGap { end: log.end, first: leader_oldest.start }
         }
         _ => LinkCloseReason::NoCommonEpoch,
     }
@@ -363,6 +366,7 @@ mod tests {
         assert_eq!(follower.step(Moment(0), log), Ok(Step::Connect));
         let hello = Hello { broker: BrokerId(1), end: log.end, port: OPTIONS.request_port, term: log.term };
         follower.set_term(log.term);
+        // Without a term, the hello advertises the start of the overlap, which is offset 1 in these short logs.
         let hello = if log.term.is_some() { hello } else { Hello { end: PhysicalOffset(log.end.0.min(1)), ..hello } };
         assert_eq!(follower.on_connected(Moment(0), log), hello);
         follower
@@ -410,31 +414,31 @@ mod tests {
 
     #[test]
     fn only_what_is_appended_and_durable_is_reported() {
-        let start = log(100, 100, &[(1, 0)]);
-        let mut follower = follower(&start);
-        assert_eq!(follower.step(Moment(1), &start), Ok(Step::Wait { until: Moment(20_000) }));
+        let initial_log = log(100, 100, &[(1, 0)]);
+        let mut follower = follower(&initial_log);
+        assert_eq!(follower.step(Moment(1), &initial_log), Ok(Step::Wait { until: Moment(20_000) }));
         let welcome = Welcome { end: PhysicalOffset(300), epochs: epochs(&[(1, 0)]), reign: None };
-        follower.on_welcome(Moment(1), &welcome, &start).unwrap();
-        assert_eq!(follower.step(Moment(1), &start), Ok(report(1, 100)));
+        follower.on_welcome(Moment(1), &welcome, &initial_log).unwrap();
+        assert_eq!(follower.step(Moment(1), &initial_log), Ok(report(1, 100)));
         follower.on_frame(Moment(2), &header(1, 100, 50)).unwrap();
-        assert_eq!(follower.step(Moment(2), &start), Ok(Step::Wait { until: Moment(5_001) }));
+        assert_eq!(follower.step(Moment(2), &initial_log), Ok(Step::Wait { until: Moment(5_001) }));
         assert_eq!(follower.step(Moment(2), &log(150, 100, &[(1, 0)])), Ok(Step::Wait { until: Moment(5_001) }));
         assert_eq!(follower.step(Moment(3), &log(150, 150, &[(1, 0)])), Ok(report(1, 150)));
         assert_eq!(follower.step(Moment(5_003), &log(150, 150, &[(1, 0)])), Ok(report(1, 150)));
         let expected = LinkCloseReason::UnexpectedOffset { at: PhysicalOffset(200), expected: PhysicalOffset(150) };
         assert_eq!(follower.on_frame(Moment(5_004), &header(1, 200, 50)), Err(expected));
-        let refused = LogState { rejected_writes: 1, ..log(150, 150, &[(1, 0)]) };
-        assert_eq!(follower.step(Moment(5_004), &refused), Err(LinkCloseReason::WriteRejected));
+        let log_after_rejection = LogState { rejected_writes: 1, ..log(150, 150, &[(1, 0)]) };
+        assert_eq!(follower.step(Moment(5_004), &log_after_rejection), Err(LinkCloseReason::WriteRejected));
         // Without the delay, two brokers in one process would reconnect in a busy loop until the log accepts frames.
         let mut disconnected = follower.clone();
         disconnected.on_disconnected(Moment(5_004));
-        assert_eq!(disconnected.step(Moment(5_004), &refused), Ok(Step::Wait { until: Moment(5_104) }));
-        assert_eq!(follower.step(Moment(25_004), &start), Err(LinkCloseReason::IdleTimeout { millis: 20_000 }));
+        assert_eq!(disconnected.step(Moment(5_004), &log_after_rejection), Ok(Step::Wait { until: Moment(5_104) }));
+        assert_eq!(follower.step(Moment(25_004), &initial_log), Err(LinkCloseReason::IdleTimeout { millis: 20_000 }));
     }
 
     #[test]
     fn a_dledger_link_closes_when_the_term_changes() {
-        let log_with = |term: i32| LogState { term: Some(Term(term)), ..log(100, 100, &[(1, 0)]) };
+        let log_in_term = |term: i32| LogState { term: Some(Term(term)), ..log(100, 100, &[(1, 0)]) };
         let welcome = |term: Option<i32>| Welcome {
             end: PhysicalOffset(300),
             epochs: epochs(&[(1, 0)]),
@@ -446,15 +450,15 @@ mod tests {
         };
         for other in [None, Some(2), Some(4)] {
             assert_eq!(
-                follower(&log_with(3)).on_welcome(Moment(1), &welcome(other), &log_with(3)),
+                follower(&log_in_term(3)).on_welcome(Moment(1), &welcome(other), &log_in_term(3)),
                 Err(term_mismatch(other))
             );
         }
-        let mut follower = follower(&log_with(3));
-        follower.on_welcome(Moment(1), &welcome(Some(3)), &log_with(3)).unwrap();
-        assert_eq!(follower.step(Moment(1), &log_with(3)), Ok(report(1, 100)));
+        let mut follower = follower(&log_in_term(3));
+        follower.on_welcome(Moment(1), &welcome(Some(3)), &log_in_term(3)).unwrap();
+        assert_eq!(follower.step(Moment(1), &log_in_term(3)), Ok(report(1, 100)));
         assert_eq!(
-            follower.step(Moment(2), &LogState { end: PhysicalOffset(150), ..log_with(4) }),
+            follower.step(Moment(2), &LogState { end: PhysicalOffset(150), ..log_in_term(4) }),
             Err(term_mismatch(Some(4)))
         );
     }
@@ -469,23 +473,23 @@ mod tests {
             epochs: epochs(list),
             reign: Some(LeaderInfo { term: Term(3), requests: leader_request_address() }),
         };
-        let own = log_with(100, &[(1, 0)]);
-        let mut member = follower(&own);
-        member.on_welcome(Moment(1), &welcome(&[(1, 0), (3, 8_000)]), &own).unwrap();
+        let own_log = log_with(100, &[(1, 0)]);
+        let mut member = follower(&own_log);
+        member.on_welcome(Moment(1), &welcome(&[(1, 0), (3, 8_000)]), &own_log).unwrap();
         assert_eq!(member.on_frame(Moment(2), &header(1, 5_000, 50)), log_gap(100, 5_000));
         // The leader has also deleted the epochs of the missing range.
-        let refused = |list: &[(i32, i64)]| follower(&own).on_welcome(Moment(1), &welcome(list), &own).map(drop);
-        assert_eq!(refused(&[(3, 8_000)]), log_gap(100, 8_000));
+        let handshake_result = |list: &[(i32, i64)]| follower(&own_log).on_welcome(Moment(1), &welcome(list), &own_log).map(drop);
+        assert_eq!(handshake_result(&[(3, 8_000)]), log_gap(100, 8_000));
         // The follower's bytes from offset 50 on were never committed, and the leader has deleted the epoch before
         // them.
-        assert_eq!(refused(&[(3, 50)]), log_gap(100, 50));
+        assert_eq!(handshake_result(&[(3, 50)]), log_gap(100, 50));
         // The leader's epochs start before the follower's, so retention at the leader does not explain the mismatch.
-        let trimmed = log_with(100, &[(1, 60)]);
-        let result = follower(&trimmed).on_welcome(Moment(1), &welcome(&[(3, 0)]), &trimmed).map(drop);
+        let trimmed_log = log_with(100, &[(1, 60)]);
+        let result = follower(&trimmed_log).on_welcome(Moment(1), &welcome(&[(3, 0)]), &trimmed_log).map(drop);
         assert_eq!(result, Err(LinkCloseReason::NoCommonEpoch));
         // A gap after a link's first frame is a protocol error and must not cause the log to be discarded.
-        member.on_connected(Moment(3), &own);
-        member.on_welcome(Moment(3), &welcome(&[(1, 0), (3, 8_000)]), &own).unwrap();
+        member.on_connected(Moment(3), &own_log);
+        member.on_welcome(Moment(3), &welcome(&[(1, 0), (3, 8_000)]), &own_log).unwrap();
         member.on_frame(Moment(3), &header(1, 100, 50)).unwrap();
         let expected = LinkCloseReason::UnexpectedOffset { at: PhysicalOffset(200), expected: PhysicalOffset(150) };
         assert_eq!(member.on_frame(Moment(3), &header(1, 200, 50)), Err(expected));

@@ -44,7 +44,7 @@ pub(super) struct Shared {
     /// in their consume queues and can be read.
     pub(super) flushed: AtomicI64,
     pub(super) dispatched: AtomicI64,
-    /// End of the log after recovery. Data below it was written by earlier runs and comes from the disk.
+    /// End of the log after recovery. Data below it was written before this start of the broker.
     recovered_end: AtomicI64,
     /// Store time of the newest appended record.
     pub(super) newest_time: AtomicI64,
@@ -131,8 +131,8 @@ impl Shared {
         PhysicalOffset(self.flushed.load(Ordering::Acquire))
     }
 
-    /// Makes all topic deletions so far durable, so that the topics stay deleted after a crash. If one is recreated,
-    /// its queues start at offset 0.
+    /// Makes all topic deletions so far durable, so that the topics stay deleted after a crash. If such a topic is
+    /// recreated, its queues start at offset 0.
     pub(super) fn persist_deletions(&self, disk: &dyn Disk) -> Result<(), Error> {
         self.deleted_topics.save(disk, self.log.start())?;
         self.queues.ends_file.save(disk, &self.queues)

@@ -38,8 +38,8 @@ impl PendingTombstones {
     }
 
     /// Returns whether an undispatched tombstone of `topic` follows the commit log offset `position`. A tombstone whose
-    /// append is still in progress counts too. The recorded end is capped at the end of the log, so that a tombstone
-    /// that a truncation has removed does not stay pending.
+    /// append is still in progress counts too. The tombstone's end offset is capped at the end of the log. Otherwise a
+    /// tombstone that was truncated away would stay pending.
     fn is_pending(&self, turn: &Turn, topic: &str, position: PhysicalOffset) -> bool {
         let is_undispatched_and_later =
             |end: PhysicalOffset| position.max(turn.view.dispatched()) < end.min(turn.view.log_range().1);

@@ -22,18 +22,18 @@ pub struct Histogram {
 pub struct StageMetrics {
     /// Time from the arrival of a request until the actor takes it.
     pub mailbox_wait: Histogram,
-    /// Duration of the single write for all appends of a batch.
+    /// Duration of the single write for all appends of a turn.
     pub append: Histogram,
     /// Duration of a commit log flush, from submission to completion.
     pub flush: Histogram,
-    /// Duration of a whole batch: handling its requests, the commit log write, the dispatch and the responses. The sum
+    /// Duration of a whole turn: handling its requests, the commit log write, the dispatch and the responses. The sum
     /// is the actor's busy time.
     pub turn: Histogram,
-    /// Requests taken in one batch.
+    /// Requests taken in one turn.
     pub requests_per_turn: Histogram,
     /// Appends per write. Each append is one message or one client batch.
     pub appends_per_write: Histogram,
-    /// When the last batch began, in milliseconds of monotonic time.
+    /// When the last turn began, in milliseconds of monotonic time.
     turn_started_at: AtomicU64,
     /// Monotonic time in milliseconds after which sends are rejected if the current log write is still running; 0 if no
     /// write is running.
@@ -41,7 +41,7 @@ pub struct StageMetrics {
 }
 
 impl StageMetrics {
-    /// Records the start of a batch, even an empty one. An idle broker starts a batch every second.
+    /// Records the start of a turn, even one without requests. An idle broker runs a turn every second.
     pub(crate) fn on_turn_started(&self, now: Duration) {
         self.turn_started_at.store(millis(now), Ordering::Relaxed);
     }
@@ -62,7 +62,7 @@ impl StageMetrics {
         deadline != 0 && millis(now) >= deadline
     }
 
-    /// Returns the time since the last batch began. More than a few seconds means that the broker's disk is hung.
+    /// Returns the time since the last turn began. More than a few seconds means that the broker's disk is hung.
     #[must_use]
     pub fn time_since_last_turn(&self, now: Duration) -> Duration {
         Duration::from_millis(millis(now).saturating_sub(self.turn_started_at.load(Ordering::Relaxed)))

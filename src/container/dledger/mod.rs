@@ -1,6 +1,6 @@
 //! The container's part in running a broker as a member of a DLedger group (Java: `DLedgerRoleChangeHandler`).
 //!
-//! `group_member` connects the broker to the other members while it runs. `peers` works out the effective `dLegerPeers`
+//! `group_member.rs` connects a running broker to the other members. `peers.rs` works out the effective `dLegerPeers`
 //! from the configuration and the group's persisted state.
 //!
 //! Invariants:

@@ -12,9 +12,9 @@ use std::sync::{Arc, PoisonError, RwLock, Weak};
 /// How far a share's virtual time may be ahead of that of a share with waiting tasks. This is roughly the longest that
 /// another broker's task waits for a thread, not counting the time until the running tasks yield.
 const LEAD_MAX_NANOS: u64 = 500_000;
-/// How far the virtual time of a lightly loaded share may lag behind that of the waiting shares. This exceeds
-/// [`LEAD_MAX_NANOS`], so when a task of such a share wakes up, the busy shares are too far ahead and their tasks are
-/// deferred.
+/// How far the virtual time of a lightly loaded share may lag behind that of the shares with waiting tasks. This value
+/// exceeds [`LEAD_MAX_NANOS`], so when a task of such a share wakes up, the busy shares are too far ahead and their
+/// tasks are deferred.
 const CREDIT_MAX_NANOS: u64 = 1_000_000;
 /// Maximum lead in virtual time that a share can build up by running while the others are idle. Any excess is
 /// discarded, so that the share is not held back for long afterwards.
@@ -62,7 +62,7 @@ impl CpuShares {
     }
 
     /// Returns the lowest virtual time among the other shares that have waiting tasks.
-    fn min_time_of_waiting_others(&self, share: &CpuShare) -> Option<u64> {
+    fn min_virtual_time_of_other_waiting_shares(&self, share: &CpuShare) -> Option<u64> {
         let all = self.all.read().unwrap_or_else(PoisonError::into_inner);
         let others = all.iter().filter_map(Weak::upgrade).filter(|other| !std::ptr::eq(&raw const **other, share));
         others.filter(|other| other.has_waiting()).map(|other| other.virtual_time.load(Relaxed)).min()
@@ -90,15 +90,15 @@ impl CpuShare {
         self.shares.count.load(Relaxed) == 1
     }
 
-    /// Decides whether a task may run at `now`, the monotonic time in nanoseconds. If not, it must retry after the
-    /// other tasks in its thread's queue. Also clamps the share's virtual time to the credit and debt limits, and
-    /// schedules the next comparison.
+    /// Decides whether a task may run at `now`, the monotonic time in nanoseconds. If not, the task must retry after
+    /// the other tasks in its thread's queue. This method also clamps the share's virtual time to the credit and debt
+    /// limits, and schedules the next comparison.
     pub(super) fn try_admit_task(&self, now: u64) -> bool {
         if now < self.next_check_at.load(Relaxed) {
             return true;
         }
         let virtual_time = self.virtual_time.load(Relaxed);
-        if let Some(lowest) = self.shares.min_time_of_waiting_others(self) {
+        if let Some(lowest) = self.shares.min_virtual_time_of_other_waiting_shares(self) {
             let clamped = virtual_time.clamp(lowest.saturating_sub(CREDIT_MAX_NANOS), lowest + DEBT_MAX_NANOS);
             if clamped != virtual_time {
                 // This may overwrite a concurrent charge, which is acceptable.
@@ -150,7 +150,7 @@ mod tests {
 
     /// Simulates one thread for a second, with one share per load. Returns for each share its percentage of the time,
     /// and the longest wait of its tasks in nanoseconds.
-    fn run(loads: &[Load]) -> Vec<(u64, u64)> {
+    fn simulate(loads: &[Load]) -> Vec<(u64, u64)> {
         let shares = Arc::new(CpuShares::default());
         let load_shares: Vec<_> = loads.iter().map(|load| shares.add_share(load.weight)).collect();
         let tasks = |(share, load): (usize, &Load)| std::iter::repeat_n((0, share), load.tasks);
@@ -185,7 +185,7 @@ mod tests {
 
     /// Checks that each share gets its expected percentage of the thread, to within 2 percentage points.
     fn check(loads: &[Load], expected_percent: &[u64]) {
-        let usage: Vec<u64> = run(loads).into_iter().map(|(time, _)| time).collect();
+        let usage: Vec<u64> = simulate(loads).into_iter().map(|(time, _)| time).collect();
         let is_near = usage.iter().zip(expected_percent).all(|(usage, wanted)| usage.abs_diff(*wanted) <= 2);
         assert!(is_near, "{usage:?} instead of {expected_percent:?}");
     }
@@ -211,8 +211,8 @@ mod tests {
     #[test]
     fn lightly_loaded_share_runs_first() {
         for tasks in [16, 200] {
-            let waited = run(&[busy(1, tasks, 100_000), LIGHT])[1].1;
-            assert!(waited <= LEAD_MAX_NANOS + 2 * CHECK_INTERVAL_NANOS, "{waited} ns beside {tasks} tasks");
+            let longest_wait = simulate(&[busy(1, tasks, 100_000), LIGHT])[1].1;
+            assert!(longest_wait <= LEAD_MAX_NANOS + 2 * CHECK_INTERVAL_NANOS, "the light share waited {longest_wait} ns behind {tasks} busy tasks");
         }
     }
 

@@ -5,8 +5,8 @@
 //! |            | serialize type u8, length u24 | JSON / binary | raw bytes |
 //! ```
 //!
-//! `length` counts the bytes that follow it. The "header word" after it holds the header's encoding and length. The
-//! format follows Java's `NettyDecoder` and `RemotingCommand`.
+//! The first field, the "length word", counts the bytes that follow it. The second, the "header word", holds the
+//! header's encoding and length. The format follows Java's `NettyDecoder` and `RemotingCommand`.
 //!
 //! Invariants: the body is not copied out of the read buffer; each check is made as soon as its bytes have arrived, so
 //! a hostile length is rejected after four bytes and never allocated. The module does not interpret request codes,
@@ -168,9 +168,9 @@ fn take_body(input: &mut BytesMut, start: usize, end: usize) -> Body {
 /// Appends the head of a frame, which is everything before the body: the length word, the header word and the header of
 /// `command`. The pieces of the body can then follow in the same vectored write without being copied.
 ///
-/// The length word includes the body. The caller keeps the frame within [`MAX_FRAME`] (a broker's responses are bounded
-/// by its transfer limits); the peer would reject a longer one. Panics if the header's length needs more than 24 bits,
-/// so the caller must also limit the length of the remark.
+/// The length word includes the body. The caller must keep the frame within [`MAX_FRAME`], because the peer would
+/// reject a longer one. For a broker's responses, its transfer limits ensure that. This function panics if the header's
+/// length needs more than 24 bits, so the caller must also limit the length of the remark.
 pub fn encode_head(command: &Command, out: &mut BytesMut) {
     let start = out.len();
     out.put_u64(0);
@@ -178,16 +178,16 @@ pub fn encode_head(command: &Command, out: &mut BytesMut) {
         Serialization::Json => json::encode(command, out),
         Serialization::Binary => binary::encode(command, out),
     }
-    let header = out.len() - start - PREFIX_BYTES;
-    assert!(header < 1 << 24, "a header of {header} bytes");
-    let kind: u32 = match command.serialization {
+    let header_length = out.len() - start - PREFIX_BYTES;
+    assert!(header_length < 1 << 24, "a header of {header_length} bytes");
+    let serialize_type: u32 = match command.serialization {
         Serialization::Json => 0,
         Serialization::Binary => 1,
     };
-    let length = u32::try_from(4 + header + command.body.len()).unwrap_or(u32::MAX);
-    let word = kind << 24 | header as u32;
+    let length = u32::try_from(4 + header_length + command.body.len()).unwrap_or(u32::MAX);
+    let header_word = serialize_type << 24 | header_length as u32;
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
-    out[start + 4..start + PREFIX_BYTES].copy_from_slice(&word.to_be_bytes());
+    out[start + 4..start + PREFIX_BYTES].copy_from_slice(&header_word.to_be_bytes());
 }
 
 /// Appends the whole frame, including a copy of the body. Clients and tests use it to send a frame as one buffer.

@@ -36,10 +36,10 @@ pub(super) fn read<T: DeserializeOwned>(json: &[u8]) -> Result<T, serde_json::Er
 
 /// Returns whether two names are equal apart from letter case, underscores and hyphens, as fastjson 1 compares them.
 pub(crate) fn is_same_name(one: &str, other: &str) -> bool {
-    fn folded(name: &str) -> impl Iterator<Item = u8> {
+    fn normalized(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(|byte| !matches!(byte, b'_' | b'-')).map(|byte| byte.to_ascii_lowercase())
     }
-    folded(one).eq(folded(other))
+    normalized(one).eq(normalized(other))
 }
 
 /// Returns the entry of `names` that `given` refers to. An exact match takes precedence.
@@ -72,10 +72,10 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Coerced<T> {
 struct Lenient<T>(T);
 
 /// Implements `deserialize_*` methods that accept any JSON value and coerce it with the given visitor.
-macro_rules! convert {
-    ($($method:ident)* => $conversion:ident) => {
+macro_rules! coerce_with {
+    ($($method:ident)* => $visitor_type:ident) => {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-            self.0.deserialize_any($conversion(visitor))
+            self.0.deserialize_any($visitor_type(visitor))
         })*
     };
 }
@@ -83,10 +83,10 @@ macro_rules! convert {
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for Lenient<D> {
     type Error = D::Error;
 
-    convert!(deserialize_bool => BoolVisitor);
-    convert!(deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 => NumberVisitor);
-    convert!(deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 => NumberVisitor);
-    convert!(deserialize_str deserialize_string => StringVisitor);
+    coerce_with!(deserialize_bool => BoolVisitor);
+    coerce_with!(deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 => NumberVisitor);
+    coerce_with!(deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 => NumberVisitor);
+    coerce_with!(deserialize_str deserialize_string => StringVisitor);
 
     /// Passes the value through unchanged, because there is no target type.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
@@ -221,8 +221,8 @@ impl Visitor<'_> for FieldNames {
     }
 }
 
-/// Defines a visitor that forwards the given `visit_*` methods to the wrapped visitor. Any other input is an error that
-/// names the expected type.
+/// Defines a visitor that wraps another one. The given `visit_*` methods convert their input and pass it on. Any other
+/// input is an error that names the expected type.
 macro_rules! visitor {
     ($name:ident { $($body:tt)* }) => {
         struct $name<V>(V);

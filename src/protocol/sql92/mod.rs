@@ -109,7 +109,8 @@ impl Filter {
         self.prepare(properties).matches()
     }
 
-    /// Finds the values that the expression uses, in one pass over a message's properties.
+    /// Finds the values that the expression uses, in one pass over a message's properties. The caller can then check
+    /// the cost of the evaluation before running it.
     #[must_use]
     pub fn prepare<'a>(&'a self, properties: &'a str) -> Evaluation<'a> {
         let mut values = smallvec![None; self.property_indexes.len()];

@@ -54,23 +54,23 @@ fn a_type_mismatch_filters_the_message_out() {
 
 #[test]
 fn syntax_errors_report_their_position() {
-    let check = |expression: &str, expected: &str| {
+    let check_error = |expression: &str, expected: &str| {
         let error = Filter::parse(expression).expect_err(expression);
         assert_eq!(error.to_string(), expected, "{expression}");
     };
-    check("", "a property, a literal or ( is expected, at the end of the expression");
-    check("a >", "a property, a literal or ( is expected, at the end of the expression");
-    check("ä = 1", "an unexpected character, at character 1 of the expression: ä = 1");
-    check(
+    check_error("", "a property, a literal or ( is expected, at the end of the expression");
+    check_error("a >", "a property, a literal or ( is expected, at the end of the expression");
+    check_error("ä = 1", "an unexpected character, at character 1 of the expression: ä = 1");
+    check_error(
         "t = 'ä' AND a > 'x'",
         "only numbers and properties are less or greater than others, at character 15 of the expression: > 'x'",
     );
-    check("a = 'open", "an unterminated string, at character 5 of the expression: 'open");
-    check(
+    check_error("a = 'open", "an unterminated string, at character 5 of the expression: 'open");
+    check_error(
         "a = NULL",
         "nothing is equal to NULL: write IS NULL or IS NOT NULL, at character 3 of the expression: = NULL",
     );
-    check("5", "a value where a condition is expected, at character 1 of the expression: 5");
+    check_error("5", "a value where a condition is expected, at character 1 of the expression: 5");
     for invalid in [
         "a BETWEEN 2 AND 1",
         "a IN (1)",
@@ -94,10 +94,10 @@ fn syntax_errors_report_their_position() {
 
 #[test]
 fn trailing_input_is_ignored_and_reported() {
-    let ignored = |expression: &str| Filter::parse(expression).unwrap().ignored_from();
-    assert_eq!(ignored("a = 1 "), None);
-    assert_eq!(ignored("a LIKE 'x'"), Some(2));
-    assert_eq!(ignored("a = 007"), Some(5));
+    let ignored_from = |expression: &str| Filter::parse(expression).unwrap().ignored_from();
+    assert_eq!(ignored_from("a = 1 "), None);
+    assert_eq!(ignored_from("a LIKE 'x'"), Some(2));
+    assert_eq!(ignored_from("a = 007"), Some(5));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn deep_or_long_expressions_do_not_overflow_the_stack() {
     let chain = |part: &str, count: usize| format!("a{}", part.repeat(count));
     let nested = |count: usize| format!("{}a{}", "(".repeat(count), ")".repeat(count));
     assert!(Filter::parse(&nested(NESTING_MAX - 1)).is_ok_and(|filter| !filter.matches(PROPERTIES)));
-    for deep in [
+    for too_deep in [
         nested(NESTING_MAX),
         chain(" = a", 10_000),
         chain(" IS NULL", 5_000),
@@ -115,7 +115,7 @@ fn deep_or_long_expressions_do_not_overflow_the_stack() {
         "NOT ".repeat(10_000),
         "-".repeat(LENGTH_MAX),
     ] {
-        assert!(Filter::parse(&deep).is_err(), "{} bytes", deep.len());
+        assert!(Filter::parse(&too_deep).is_err(), "{} bytes", too_deep.len());
     }
     assert!(Filter::parse(&chain(" = 5 OR a", 5_000)).is_ok_and(|filter| filter.matches(PROPERTIES)));
     assert!(Filter::parse(&chain(" = a = a OR a", 1_000)).is_ok());

@@ -1,7 +1,8 @@
 //! Access checks, quotas and signing for a request that the Proxy is about to send to one broker.
 //!
 //! A broker or Proxy is "protected" if it requires credentials. A local broker is one that runs in this process, and
-//! `master` is the destination broker.
+//! `master` is the destination broker. A `Requester` says on whose behalf the request is sent. An account is a client's
+//! user with its policies.
 
 use super::decision::{Denial, decide};
 use super::requester::ClientRequester;
@@ -13,7 +14,7 @@ use crate::proxy::Error;
 use crate::proxy::api::Code;
 use crate::proxy::routes::Master;
 
-/// The quotas against which a fetch (pull or pop) is counted once its response shows how much was delivered.
+/// The quotas that apply to a fetch (pull or pop). They are charged when the response shows how much was delivered.
 #[derive(Default)]
 pub(in crate::proxy) struct Charges(Vec<FetchCharge>);
 
@@ -33,7 +34,7 @@ pub(in crate::proxy) enum Signing {
 }
 
 impl Signing {
-    /// Returns whether the Proxy may modify `command`, which it may not if the client's signature has to stay valid.
+    /// Returns whether the Proxy may modify `command`. It must not if the client's signature has to stay valid.
     pub fn allows_changes(&self, command: &Command) -> bool {
         matches!(self, Signing::Replace(_)) || command.ext.get(SIGNATURE_FIELD).is_none()
     }
@@ -67,28 +68,28 @@ impl Access {
         master: &Master,
         command: &mut Command,
     ) -> Result<Charges, Error> {
-        let mut local = None;
+        let mut local_broker = None;
         if self.any_requires_credentials() || self.credentials.is_some() {
             self.check_cached(requester, master)?;
-            local = self.local_broker(master);
+            local_broker = self.local_broker(master);
         }
-        let policy = local.as_deref().and_then(LocalBroker::enforced_policy);
+        let policy = local_broker.as_deref().and_then(LocalBroker::enforced_policy);
         let mut charges = Charges::default();
         if !matches!(requester, Requester::Proxy) {
             // Apply the Proxy's quotas and those of a protected local broker. That broker cannot apply its own, because
             // it does not know which user a request of the Proxy is for.
             for quotas in [Some(&self.quotas), policy.map(BrokerPolicy::quotas)].into_iter().flatten() {
-                let exceeded = |refusal: Box<Command>| {
+                let quota_error = |refusal: Box<Command>| {
                     Error::Refused(Code::TooManyRequests, format!("flow limit; {}", refusal.remark.unwrap_or_default()))
                 };
-                charges.0.extend(quotas.admit(requester.quota_user(), command).map_err(exceeded)?);
+                charges.0.extend(quotas.admit(requester.quota_user(), command).map_err(quota_error)?);
             }
             if self.settings.authorizes || policy.is_some_and(|policy| policy.config().authorizes) {
                 // Make the broker verify that a message addressed by commit log offset belongs to the authorized topic.
                 bind_to_named_topic(command);
             }
         }
-        let credentials = match local {
+        let credentials = match local_broker {
             Some(_) => policy.and_then(BrokerPolicy::proxy_credentials),
             None => self.credentials.as_ref(),
         };
@@ -112,11 +113,11 @@ impl Access {
     /// signed with the client's credentials and sent over a connection that reports the client's address, so that the
     /// broker can apply its own access control to that client.
     pub(in crate::proxy) fn signing(&self, requester: &Requester, master: &Master) -> Signing {
-        let as_client = || requester.user().map(|(name, secret)| Credentials::new(name, secret.clone()));
+        let client_credentials = || requester.user().map(|(name, secret)| Credentials::new(name, secret.clone()));
         let credentials = match self.local_broker(master) {
             Some(broker) if broker.enforced_policy().is_none() => return Signing::Replace(None),
-            Some(_) => as_client(),
-            None => self.credentials.clone().or_else(as_client),
+            Some(_) => client_credentials(),
+            None => self.credentials.clone().or_else(client_credentials),
         };
         credentials.map_or(Signing::Keep, |credentials| Signing::Replace(Some(credentials)))
     }
@@ -182,8 +183,8 @@ impl Access {
     /// settings, and also under the broker's if that is a protected local broker.
     pub(super) fn decide_by_broker(&self, client: &ClientRequester, master: &Master) -> Result<(), Denial> {
         let ClientRequester { identity, request, rights, .. } = client;
-        let local = self.local_broker(master);
-        let users = || match (&local, &client.remote_user) {
+        let local_broker = self.local_broker(master);
+        let users = || match (&local_broker, &client.remote_user) {
             (Some(broker), _) => users_of(broker),
             (None, Some(remote_user)) if !identity.has_container_credentials => {
                 remote_user.at_broker(&master.name, self.clock.monotonic())
@@ -193,10 +194,11 @@ impl Access {
             (None, _) => Some(super::Users::Table(Default::default())),
         };
         if self.requires_credentials() {
+            // If the Proxy has its own ACL 1.0 files, their accounts take the place of the broker's users.
             let users = self.own_users().or_else(users).ok_or(Denial::UsersUnavailable)?;
             decide(&self.settings, &users, identity, *request, rights)?;
         }
-        let Some(policy) = local.as_deref().and_then(LocalBroker::enforced_policy) else { return Ok(()) };
+        let Some(policy) = local_broker.as_deref().and_then(LocalBroker::enforced_policy) else { return Ok(()) };
         decide(policy.config(), &users().ok_or(Denial::UsersUnavailable)?, identity, *request, rights)
     }
 }

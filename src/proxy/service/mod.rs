@@ -114,21 +114,21 @@ fn checked_invisible_millis(shared: &Shared, requested: Option<api::Duration>, m
     Ok(requested)
 }
 
-/// Returns the error for a route without a readable or writable master. `kind` is the word that the error message uses
-/// for the missing queue, for example "readable". This function also makes routes refresh sooner, because a newer route
-/// may have such a master.
-fn no_queue_error(shared: &Shared, topic: &str, kind: &str) -> Error {
+/// Returns the error for a route without a readable or writable master. `queue_kind` describes the missing queue in the
+/// error message, for example "readable". This function also brings the next refresh of the cached routes forward,
+/// because a newer route may have such a master.
+fn no_queue_error(shared: &Shared, topic: &str, queue_kind: &str) -> Error {
     shared.routes.refresh_sooner();
-    Error::Refused(Code::Forbidden, format!("no {kind} queue; no master has one of {topic}"))
+    Error::Refused(Code::Forbidden, format!("no {queue_kind} queue; no master has one of {topic}"))
 }
 
 /// Like `no_queue_error`, but with the exception prefix that the Java Proxy adds for sends and polls.
-fn prefixed_no_queue_error(shared: &Shared, topic: &str, kind: &str) -> Error {
-    Error::Refused(Code::Forbidden, format!("{PROXY_EXCEPTION_PREFIX}{}", no_queue_error(shared, topic, kind)))
+fn prefixed_no_queue_error(shared: &Shared, topic: &str, queue_kind: &str) -> Error {
+    Error::Refused(Code::Forbidden, format!("{PROXY_EXCEPTION_PREFIX}{}", no_queue_error(shared, topic, queue_kind)))
 }
 
-/// Prefixes a failure message with the name of its code. This matches the Java Proxy, which uses that name as the
-/// message in the overall status of a failed batch call.
+/// Prefixes a failure message with the name of its code. The Java Proxy uses that name as the message of a failed batch
+/// call's overall status, so the messages of both proxies start alike.
 fn with_code_prefix(status: Status) -> Status {
     match status.code() {
         Code::Ok | Code::MultipleResults => status,

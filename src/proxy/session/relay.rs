@@ -170,7 +170,8 @@ impl Session {
     }
 
     /// Queues a command for the client. The command is dropped if the outbox is full. That is safe, because a broker
-    /// repeats a transaction check-back, and an admin tool's query fails with an error.
+    /// repeats a transaction check-back, and an admin tool's query fails with an error. If too many requests already
+    /// await a response, the command is sent but `pending` is dropped, so the broker receives an error.
     fn send_command(&self, client_command: ClientCommand, pending: Option<PendingRequest>) {
         let frame = encode_frame(&TelemetryCommand { status: Some(Code::Ok.into()), command: Some(client_command) });
         let mut state = self.state();
@@ -181,9 +182,9 @@ impl Session {
     }
 
     /// Builds Java's `ConsumerRunningInfo`, with only the properties that `mqadmin consumerStatus` requires.
-    fn running_info(&self, stack: Option<&str>) -> Command {
+    fn running_info(&self, stack_trace: Option<&str>) -> Command {
         let properties = json!({ "PROP_CONSUME_TYPE": "CONSUME_POP", "PROP_CONSUMER_START_TIMESTAMP": "0" });
-        let info = json!({ "properties": properties, "subscriptionSet": self.profile().topics, "jstack": stack });
+        let info = json!({ "properties": properties, "subscriptionSet": self.profile().topics, "jstack": stack_trace });
         command_with_body(response::SUCCESS, &info)
     }
 }

@@ -23,6 +23,7 @@ pub(crate) struct Prefault {
     /// Time and log offset at which the current step began.
     step_start: (Moment, PhysicalOffset),
     prefaulted_until: PhysicalOffset,
+    /// Whether a prefault job is in progress.
     is_running: bool,
 }
 
@@ -38,10 +39,10 @@ impl Prefault {
         if (0..STEP_BYTES).contains(&(end - self.step_start.1)) || self.is_running {
             return None;
         }
-        let (step_started_at, from) = std::mem::replace(&mut self.step_start, (now, end));
+        let (step_started_at, step_start_offset) = std::mem::replace(&mut self.step_start, (now, end));
         let range = self.prefaulted_until.max(end)..file_end.min(end + PREFAULT_BYTES);
-        // The first call (`from` is 0) only records the initial end of the log.
-        let is_fast = from.0 > 0 && from < end && now.since(step_started_at) <= STEP_MILLIS;
+        // The first call (`step_start_offset` is 0) only records the initial end of the log.
+        let is_fast = step_start_offset.0 > 0 && step_start_offset < end && now.since(step_started_at) <= STEP_MILLIS;
         self.is_running = is_fast && !range.is_empty();
         self.prefaulted_until = if is_fast { range.end } else { end };
         self.is_running.then_some(range)
@@ -60,16 +61,16 @@ mod tests {
     #[test]
     fn prefaults_each_range_once_and_only_when_the_log_grows_fast() {
         let mut prefault = Prefault::default();
-        // `due` takes the time in milliseconds and the end of the log in MiB, and returns the range to prefault in MiB.
-        // The file ends at 128 MiB.
-        let mut due = |millis: i64, mib: i64| {
+        // `next_range` takes the time in milliseconds and the end of the log in MiB, and returns the range to prefault
+        // in MiB. The file ends at 128 MiB.
+        let mut next_range = |millis: i64, mib: i64| {
             prefault.finish();
             let range = prefault.start_next_range(Moment(millis), PhysicalOffset(mib << 20), PhysicalOffset(128 << 20));
             range.map(|range| range.start.0 >> 20..range.end.0 >> 20)
         };
-        assert_eq!([due(0, 100), due(1_000, 104), due(1_005, 106)], [None, None, None]);
-        assert_eq!([due(1_010, 108), due(1_020, 112)], [Some(108..120), Some(120..124)]);
-        assert_eq!([due(1_030, 118), due(1_040, 122)], [Some(124..128), None], "up to the end of the file");
-        assert_eq!([due(1_090, 50), due(1_100, 54)], [None, Some(54..66)], "after a truncation");
+        assert_eq!([next_range(0, 100), next_range(1_000, 104), next_range(1_005, 106)], [None, None, None]);
+        assert_eq!([next_range(1_010, 108), next_range(1_020, 112)], [Some(108..120), Some(120..124)]);
+        assert_eq!([next_range(1_030, 118), next_range(1_040, 122)], [Some(124..128), None], "a range stops at the end of the file");
+        assert_eq!([next_range(1_090, 50), next_range(1_100, 54)], [None, Some(54..66)], "prefaulting resumes after a truncation");
     }
 }

@@ -7,8 +7,8 @@
 //! property. Java checks that property only with `forceVerifyPropCRC`, which is off by default.
 //!
 //! No CRC covers topic and properties, so a power loss can leave the body intact while the disk sector that holds them
-//! is still all zeros. [`has_zero_sector`] identifies the records that could be affected. That check is left to
-//! recovery, which alone knows whether power may have been lost.
+//! is still all zeros. [`has_zero_sector`] identifies the records that could be affected. Parsing does not reject such
+//! records, because only recovery knows whether power may have been lost.
 
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordError, RecordView};
@@ -85,24 +85,24 @@ pub(super) fn topic_or_properties_have_zero_sector(end: PhysicalOffset, topic: &
 /// Returns whether the record ends with a matching `enabledAppendPropCRC` checksum: ten digits, least significant
 /// first, computed over all preceding bytes. Any other property of that name is treated as client data.
 pub(crate) fn has_property_crc(record: &[u8]) -> bool {
-    let Some((before, last)) = record.split_last_chunk::<PROPERTY_CRC_BYTES>() else { return false };
-    *last == property_crc(before)
+    let Some((covered_bytes, crc_property)) = record.split_last_chunk::<PROPERTY_CRC_BYTES>() else { return false };
+    *crc_property == property_crc(covered_bytes)
 }
 
 /// Recomputes the CRC property at the end of a record after other fields have changed.
 pub(crate) fn update_property_crc(record: &mut [u8]) {
-    if let Some((before, last)) = record.split_last_chunk_mut::<PROPERTY_CRC_BYTES>() {
-        *last = property_crc(before);
+    if let Some((covered_bytes, crc_property)) = record.split_last_chunk_mut::<PROPERTY_CRC_BYTES>() {
+        *crc_property = property_crc(covered_bytes);
     }
 }
 
-fn property_crc(before: &[u8]) -> [u8; PROPERTY_CRC_BYTES] {
+fn property_crc(covered_bytes: &[u8]) -> [u8; PROPERTY_CRC_BYTES] {
     let mut property = [0; PROPERTY_CRC_BYTES];
     property[..PROPERTY_CRC.len()].copy_from_slice(PROPERTY_CRC);
     // The byte 0x01 separates a property's name from its value, and 0x02 ends the property.
     property[PROPERTY_CRC.len()] = 1;
     property[PROPERTY_CRC_BYTES - 1] = 2;
-    let mut crc = crc32fast::hash(before) & 0x7FFF_FFFF;
+    let mut crc = crc32fast::hash(covered_bytes) & 0x7FFF_FFFF;
     for digit in &mut property[PROPERTY_CRC.len() + 1..PROPERTY_CRC_BYTES - 1] {
         *digit = b'0' + u8::try_from(crc % 10).unwrap_or(0);
         crc /= 10;
@@ -120,7 +120,7 @@ mod tests {
 
     const POSITION: PhysicalOffset = PhysicalOffset(400);
 
-    fn sample(properties: &[u8]) -> BytesMut {
+    fn record_with_properties(properties: &[u8]) -> BytesMut {
         let host = "127.0.0.1:10911".parse().unwrap();
         let record = NewRecord {
             topic: "TopicTest",
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_record_is_valid_only_at_its_own_position() {
-        let bytes = sample(b"a\x01b\x02");
+        let bytes = record_with_properties(b"a\x01b\x02");
         assert!(matches!(parse_at(&bytes, POSITION, BodyCrc::Check), RecordParseResult::Record(_)));
         assert_eq!(
             parse_at(&bytes, POSITION + 1, BodyCrc::Trust),
@@ -158,28 +158,28 @@ mod tests {
 
     #[test]
     fn a_zeroed_sector_in_the_properties_is_detected_but_a_zero_byte_is_not() {
-        let has_zeroed = |bytes: &[u8]| match parse_at(bytes, POSITION, BodyCrc::Check) {
+        let finds_zero_sector = |bytes: &[u8]| match parse_at(bytes, POSITION, BodyCrc::Check) {
             RecordParseResult::Record(record) => has_zero_sector(&record),
             found => panic!("a record must be valid whatever its properties contain: {found:?}"),
         };
         // The properties begin at byte 104 of the record (91 of fixed fields, 9 of topic, 4 of body), which is byte 504
         // of the log. Eight bytes are thus in one sector, and the rest in the next.
-        let mut bytes = sample(b"name\x01value-and-more\x02");
-        assert!(!has_zeroed(&bytes));
+        let mut bytes = record_with_properties(b"name\x01value-and-more\x02");
+        assert!(!finds_zero_sector(&bytes));
         bytes[104..112].fill(0);
-        assert!(has_zeroed(&bytes));
-        let mut bytes = sample(b"name\x01value-and-more\x02");
+        assert!(finds_zero_sector(&bytes));
+        let mut bytes = record_with_properties(b"name\x01value-and-more\x02");
         bytes[112..].fill(0);
-        assert!(has_zeroed(&bytes));
-        assert!(!has_zeroed(&sample(b"name\x01va\x00ue\x02")));
-        assert!(!has_zeroed(&sample(b"")));
+        assert!(finds_zero_sector(&bytes));
+        assert!(!finds_zero_sector(&record_with_properties(b"name\x01va\x00ue\x02")));
+        assert!(!finds_zero_sector(&record_with_properties(b"")));
     }
 
     #[test]
     fn a_property_crc_is_recognized_only_when_it_matches() {
         let with_crc = |crc_error: u32| {
             let placeholder = format!("a\x01b\x02__CRC32#\x01{:010}\x02", 0);
-            let mut bytes = sample(placeholder.as_bytes());
+            let mut bytes = record_with_properties(placeholder.as_bytes());
             let covered = bytes.len() - PROPERTY_CRC_BYTES;
             let crc = (crc32fast::hash(&bytes[..covered]) & 0x7FFF_FFFF).wrapping_add(crc_error);
             let reversed: Vec<u8> = format!("{crc:010}").bytes().rev().collect();
@@ -187,7 +187,7 @@ mod tests {
             bytes[at..at + 10].copy_from_slice(&reversed);
             bytes
         };
-        for (record, is_valid) in [(with_crc(0), true), (with_crc(1), false), (sample(b"__CRC32#\x011\x02"), false)] {
+        for (record, is_valid) in [(with_crc(0), true), (with_crc(1), false), (record_with_properties(b"__CRC32#\x011\x02"), false)] {
             assert!(matches!(parse_at(&record, POSITION, BodyCrc::Check), RecordParseResult::Record(_)));
             assert_eq!(has_property_crc(&record), is_valid);
         }

@@ -2,7 +2,8 @@
 //!
 //! A unit (`Unit`) is one 20-byte consume queue entry. A file is identified by the queue offset of its first entry
 //! (`file_start`). A stale entry is one that a file holds after the end of its queue. At startup, these are the entries
-//! that point beyond the part of the commit log that is loaded.
+//! that point beyond the part of the commit log that is loaded. A blank is a filler entry for a queue offset that has
+//! no message.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -27,8 +28,8 @@ pub(crate) enum FileSearch {
     ListAll,
     /// Assume that an LMQ has no other file if the first file of queue 0 is not full. This saves two thirds of the
     /// system calls. The assumption fails after a power loss, and for an ordinary topic whose name starts with `%LMQ%`.
-    /// Loading then overlooks entries, so recovery chooses this only if it would notice the missing entries or rebuilds
-    /// them anyway.
+    /// Loading then overlooks entries. Recovery therefore uses this mode only when it can detect missing entries, or is
+    /// going to rebuild them anyway.
     AssumeSingleFile,
 }
 
@@ -91,7 +92,8 @@ impl<'a> UnitPageReader<'a> {
         partition_point_near(file_start, file_end, |at| Ok(self.read_unit(at)?.is_written()))
     }
 
-    /// Runs [`Search::boundary`] on the entries at `offsets`.
+    /// Finds the point in `offsets` at which `is_before` changes from true to false. Returns the range of blanks at
+    /// that point, which is usually empty.
     fn boundary(&mut self, offsets: Range<i64>, is_before: impl Fn(Unit) -> bool) -> Result<Range<i64>, Error> {
         Search::Exponential.boundary(offsets, |at| self.read_unit(at).map(Some), |unit| Ok(is_before(unit)))
     }
@@ -104,9 +106,11 @@ impl<'a> UnitPageReader<'a> {
         for (index, &file_start) in file_starts.iter().enumerate().rev() {
             let file_end = file_start + self.queues.units_per_file;
             let blanks = self.boundary(file_start..file_end, |unit| unit.is_written() && unit.physical < log_end)?;
-            // Blanks at the start of the next file belong to the queue only if all of this file does.
-            let continues = end > file_end && blanks.end == file_end && file_starts.get(index + 1) == Some(&file_end);
-            if !continues {
+            // The files are visited newest first, so `end` may lie after leading blanks of the next newer file. That
+            // `end` stands only if the newer file directly follows this one, and this file is valid up to its last
+            // entry.
+            let continues_in_next_file = end > file_end && blanks.end == file_end && file_starts.get(index + 1) == Some(&file_end);
+            if !continues_in_next_file {
                 end = if blanks.end > file_start { blanks.end } else { 0 };
             }
             let has_valid_message = blanks.start > file_start;
@@ -249,14 +253,14 @@ impl QueueTable {
         Ok((bounds, stale_end))
     }
 
-    /// Returns the first file of the contiguous sequence that ends with the last of `files`.
-    fn first_contiguous_file(&self, queue: &Queue, files: &[i64]) -> i64 {
-        let gap = files.windows(2).rposition(|pair| pair[0] + self.units_per_file != pair[1]);
+    /// Returns the start of the oldest file in the gapless run of files that ends with the last of `file_starts`.
+    fn first_contiguous_file(&self, queue: &Queue, file_starts: &[i64]) -> i64 {
+        let gap = file_starts.windows(2).rposition(|pair| pair[0] + self.units_per_file != pair[1]);
         if let Some(gap) = gap {
-            let unit = files[gap] + self.units_per_file;
+            let unit = file_starts[gap] + self.units_per_file;
             tracing::warn!(topic = %queue.topic, queue = queue.id.0, unit, "a consume queue file is missing; older files of the queue are ignored");
         }
-        files[gap.map_or(0, |gap| gap + 1)]
+        file_starts[gap.map_or(0, |gap| gap + 1)]
     }
 
     /// Returns the first queue offset of each of the queue's files, in order. Deletes incomplete files first, and fails
@@ -283,8 +287,8 @@ impl QueueTable {
     fn list_files_and_delete_incomplete(&self, disk: &dyn Disk, queue: &Queue) -> Result<Vec<(i64, DirEntry)>, Error> {
         let dir = self.queue_dir(queue);
         let entries = disk.list(&dir).map_err(Error::io("list", &dir))?;
-        let offset = |entry: DirEntry| layout::parse_offset_name(&entry.name).map(|offset| (offset, entry));
-        let mut files: Vec<_> = entries.into_iter().filter(|entry| !entry.is_dir).filter_map(offset).collect();
+        let with_offset = |entry: DirEntry| layout::parse_offset_name(&entry.name).map(|offset| (offset, entry));
+        let mut files: Vec<_> = entries.into_iter().filter(|entry| !entry.is_dir).filter_map(with_offset).collect();
         files.sort_by_key(|(offset, _)| *offset);
         let nonempty_count = files.iter().position(|(_, entry)| entry.len == 0).unwrap_or(files.len());
         for (_, entry) in files.drain(nonempty_count..).rev() {
@@ -299,13 +303,13 @@ impl QueueTable {
     pub(crate) fn erase_stale_entries(&self, disk: &dyn Disk, queue: &Queue) -> Result<(), Error> {
         let dir = self.queue_dir(queue);
         let end = queue.written_end();
-        let mut removed = false;
+        let mut has_removed_files = false;
         for (byte_offset, entry) in self.list_files_and_delete_incomplete(disk, queue)? {
             let file_start = byte_offset / UNIT_BYTES as i64;
             let path = dir.join(&entry.name);
             if !queue.uses_file(file_start) {
                 self.files.remove(FileId::Queue(queue.serial, file_start), &path)?;
-                removed = true;
+                has_removed_files = true;
             } else if end < file_start + self.units_per_file && self.has_data_at(queue, file_start, end - file_start)? {
                 let handle =
                     self.files.get_or_open(FileId::Queue(queue.serial, file_start), &path, OpenMode::Existing)?;
@@ -314,7 +318,7 @@ impl QueueTable {
                 handle.sync().map_err(Error::io("sync", &path))?;
             }
         }
-        if removed { disk.sync_dir(&dir).map_err(Error::io("sync", &dir)) } else { Ok(()) }
+        if has_removed_files { disk.sync_dir(&dir).map_err(Error::io("sync", &dir)) } else { Ok(()) }
     }
 
     /// Returns whether entry `index_in_file` of the file that starts at queue offset `file_start` has any non-zero

@@ -20,9 +20,10 @@ use crate::store::read::view::store_time_of;
 /// Size of the fixed-length fields of a record. This many bytes include its magic, position and store time.
 const RECORD_HEADER_BYTES: usize = 91;
 
-/// Collects the facts from which recovery chooses where to start replaying the log. If the checkpoint has no usable
-/// position, this function collects a substitute: after a graceful shutdown, the highest log position in the consume
-/// queues; after a crash or without queues, the first store time of each log file (segment).
+/// Collects the facts from which recovery chooses where to start replaying the log. Normally that is the position in
+/// the checkpoint. If the checkpoint has no usable position, this function finds the highest log position in the
+/// consume queues instead. If the store also crashed or has no queues, it reads the first store time of each log file
+/// (segment).
 pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<DiskState, Error> {
     let disk = shared_disk.as_ref();
     let store = &options.store;
@@ -49,9 +50,9 @@ pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Dis
     } else if !disk_state.crashed && disk_state.has_queues {
         disk_state.max_queued_position = max_queued_position(options, shared_disk, disk_state.log_start)?;
     } else {
-        for base in segment_starts {
-            let header = read_header(options, disk, PhysicalOffset(base))?;
-            disk_state.segment_times.push((base, store_time_of(&header)));
+        for segment_start in segment_starts {
+            let header = read_header(options, disk, PhysicalOffset(segment_start))?;
+            disk_state.segment_times.push((segment_start, store_time_of(&header)));
         }
     }
     Ok(disk_state)
@@ -76,13 +77,13 @@ fn list_segment_starts(options: &Options, disk: &dyn Disk) -> Result<Vec<i64>, E
                 key: "mappedFileSizeCommitLog",
             });
         }
-        let base = layout::parse_offset_name(&entry.name).unwrap_or(0);
+        let segment_start = layout::parse_offset_name(&entry.name).unwrap_or(0);
         if let Some(last) = segment_starts.last()
-            && last + options.segment_bytes() != base
+            && last + options.segment_bytes() != segment_start
         {
             return Err(Error::MissingFile { path: dir.join(layout::offset_name(last + options.segment_bytes())) });
         }
-        segment_starts.push(base);
+        segment_starts.push(segment_start);
     }
     Ok(segment_starts)
 }
@@ -121,8 +122,8 @@ fn classify_data_at_checkpoint(
 fn read_header(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -> Result<Vec<u8>, Error> {
     let segment_bytes = options.segment_bytes();
     let file_offset = position.0.rem_euclid(segment_bytes);
-    let base = position.0 - file_offset;
-    let path = options.store.commit_log.join(layout::offset_name(base));
+    let segment_start = position.0 - file_offset;
+    let path = options.store.commit_log.join(layout::offset_name(segment_start));
     if !disk.exists(&path) {
         return Ok(Vec::new());
     }

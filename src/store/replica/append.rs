@@ -1,5 +1,6 @@
 //! Appending to a replica's log. The log is a byte-for-byte copy of the master's, received in frames that may split a
-//! record anywhere (Java: `CommitLog.appendData`).
+//! record anywhere (Java: `CommitLog.appendData`). A *blank* is the marker that ends the records of a commit log file.
+//! The rest of that file is padding.
 //!
 //! ```text
 //!            written              received
@@ -96,7 +97,7 @@ impl ReplicaStream {
     /// bytes are consumed. Corrupt data is rejected the first time, and repaired if the master sends it again.
     pub(crate) fn next_chunk(&mut self, bytes: &mut Bytes) -> Result<Option<ReplicatedChunk>, AppendError> {
         if self.corrupt_region.is_none() {
-            match self.next_complete(bytes) {
+            match self.next_valid_chunk(bytes) {
                 Err(AppendError::Corrupt { position, reason }) => {
                     let last_rejection = self.last_rejection.replace((position, reason.clone()));
                     if last_rejection.is_none_or(|(at, previous_reason)| (at, &previous_reason) != (position, &reason))
@@ -108,11 +109,11 @@ impl ReplicaStream {
                 next => return next,
             }
         }
-        Ok(self.next_repaired(bytes))
+        Ok(self.next_repaired_chunk(bytes))
     }
 
     /// Buffers bytes until the end of the corruption is known, then returns the repaired chunk.
-    fn next_repaired(&mut self, bytes: &mut Bytes) -> Option<ReplicatedChunk> {
+    fn next_repaired_chunk(&mut self, bytes: &mut Bytes) -> Option<ReplicatedChunk> {
         let (end, file_end) = (self.end, self.file_end());
         let taken = bytes.split_to(bytes.len().min(usize::try_from(file_end - self.received).unwrap_or(0)));
         self.partial.extend_from_slice(&taken);
@@ -135,7 +136,7 @@ impl ReplicaStream {
 
     /// Takes the next chunk of whole records, or the blank that ends a file, from `bytes`. Buffers an incomplete
     /// record.
-    fn next_complete(&mut self, bytes: &mut Bytes) -> Result<Option<ReplicatedChunk>, AppendError> {
+    fn next_valid_chunk(&mut self, bytes: &mut Bytes) -> Result<Option<ReplicatedChunk>, AppendError> {
         loop {
             if self.in_padding {
                 let skipped = (self.file_end() - self.received).min(i64::try_from(bytes.len()).unwrap_or(i64::MAX));
@@ -154,16 +155,19 @@ impl ReplicaStream {
             if self.in_padding {
                 continue;
             }
-            let more = bytes.split_to(missing_len.min(bytes.len()));
-            self.partial.extend_from_slice(&more);
-            self.received = self.received + i64::try_from(more.len()).unwrap_or(0);
-            if more.len() < missing_len {
+            let new_bytes = bytes.split_to(missing_len.min(bytes.len()));
+            self.partial.extend_from_slice(&new_bytes);
+            self.received = self.received + i64::try_from(new_bytes.len()).unwrap_or(0);
+            if new_bytes.len() < missing_len {
                 return Ok(None);
             }
+            // A record's header (size and magic) has `BLANK_SIZE` bytes. If `partial` is longer, it now holds a whole
+            // record.
             if self.partial.len() > BLANK_SIZE {
                 let record = self.partial.split().freeze();
                 self.partial = BytesMut::new();
                 let complete_len = self.complete_records_len(&record);
+                // Keep an invalid record buffered, because `next_repaired_chunk` may need it.
                 if !matches!(complete_len, Ok(1..)) {
                     self.partial = BytesMut::from(&record[..]);
                 }
@@ -302,9 +306,9 @@ impl Store {
             Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
                 // Accept the master's data even above `diskSpaceWarningLevelRatio`, up to `pending_work_limit_offset`,
                 // the higher limit for finishing work that was already accepted. Otherwise the replica could never free
-                // space. Retention keeps a file while it holds pending messages, such as timers. The master delivers
-                // those or copies them to the end of the log, and the replica can delete the file only after it has
-                // replicated the resulting records.
+                // space, because retention keeps a file while it holds pending messages, such as timers. The replica
+                // can delete such a file only after it has replicated the records with which the master delivers these
+                // messages or copies them to the end of the log.
                 let is_admitted = self.written() < self.admission.byte_limits.pending_work_limit_offset;
                 self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
             }),
@@ -483,18 +487,18 @@ mod tests {
     #[test]
     fn invalid_and_misplaced_records_are_rejected() {
         let valid_record = record(SEGMENT_BYTES, 100);
-        let next = valid_record.len() as i64 + START.0;
+        let second_position = valid_record.len() as i64 + START.0;
         let after_first = |bytes: &[u8]| [&valid_record, bytes].concat();
-        check_corruption(&after_first(&[0; 8]), next, "magic 0x00000000 is not that of a record");
-        check_corruption(&after_first(&valid_record), next, "the record belongs at physical offset 1024");
-        let mut flipped = valid_record.clone();
-        flipped[100] ^= 1;
-        let text =
-            RecordError::BadCrc { stored: record_crc(&valid_record), computed: record_crc(&flipped) }.to_string();
-        check_corruption(&flipped, START.0, &text);
+        check_corruption(&after_first(&[0; 8]), second_position, "magic 0x00000000 is not that of a record");
+        check_corruption(&after_first(&valid_record), second_position, "the record belongs at physical offset 1024");
+        let mut corrupt_record = valid_record.clone();
+        corrupt_record[100] ^= 1;
+        let crc_error =
+            RecordError::BadCrc { stored: record_crc(&valid_record), computed: record_crc(&corrupt_record) }.to_string();
+        check_corruption(&corrupt_record, START.0, &crc_error);
         check_corruption(&record(SEGMENT_BYTES, SEGMENT_BYTES), START.0, "it goes beyond the end of its file");
-        let full = record(SEGMENT_BYTES, SEGMENT_BYTES - record(0, 0).len() - 4);
-        check_corruption(&[&full[..], &[0; 8]].concat(), START.0 + full.len() as i64, "its file ends without a blank");
+        let file_filling_record = record(SEGMENT_BYTES, SEGMENT_BYTES - record(0, 0).len() - 4);
+        check_corruption(&[&file_filling_record[..], &[0; 8]].concat(), START.0 + file_filling_record.len() as i64, "its file ends without a blank");
     }
 
     /// Returns the CRC of a record's body of 100 bytes, which starts at byte 88.

@@ -62,9 +62,9 @@ pub(crate) struct TruncationResult {
     pub(crate) checkpoint: Checkpoint,
     /// Number of buffered consume queue entries that were dropped.
     pub(crate) dropped_units: usize,
-    /// Index files that were truncated and not yet fsynced.
+    /// Names (creation timestamps) of the index files that were truncated and not yet fsynced.
     pub(crate) truncated_index_files: Vec<u64>,
-    /// Index files that were deleted. Both lists hold file names, which are timestamps.
+    /// Names of the index files that were deleted.
     pub(crate) deleted_index_files: Vec<u64>,
 }
 
@@ -165,8 +165,8 @@ impl Store {
 
     /// Updates the store's in-memory positions after a truncation has finished.
     pub(crate) fn on_truncated(&mut self, result: &TruncationResult, events: &mut Vec<Event>) {
-        // Clearing `reported_ends_position` marks the queues' max offsets that the master reported as outdated, so that
-        // the broker fetches them again.
+        // The queue max offsets that the master reported earlier are now outdated. Clearing `reported_ends_position`
+        // makes the broker fetch them again.
         (self.truncation, self.reported_ends_position) = (None, None);
         if result.end < self.reput.dispatched() {
             self.timers = timers::TimerScheduler::new(&self.shared);
@@ -193,12 +193,12 @@ pub(crate) fn truncate(
 ) -> Result<TruncationResult, Error> {
     let end = record_boundary(shared, to)?;
     shared.truncate(end);
-    let (dropped_units, shortened) = truncate_queues(shared, end)?;
+    let (dropped_units, shortened_queues) = truncate_queues(shared, end)?;
     let checkpoint = lower_checkpoint(shared, disk, end, checkpoint)?;
     durable_offset::lower(disk, &durable_offset::path(&shared.options.store), end)?;
     timers::invalidate_timer_log_if_stale(shared, disk, end)?;
     erase_after(shared, disk, end)?;
-    for queue in &shortened {
+    for queue in &shortened_queues {
         shared.queues.erase_stale_entries(disk, queue)?;
     }
     let (truncated_index_files, deleted_index_files) = truncate_index(&shared.index, disk, end)?;
@@ -222,14 +222,14 @@ fn record_boundary(shared: &Shared, to: PhysicalOffset) -> Result<PhysicalOffset
 
 /// Truncates the queues in memory. Returns the number of buffered entries dropped and the queues that became shorter.
 fn truncate_queues(shared: &Shared, end: PhysicalOffset) -> Result<(usize, Vec<Arc<Queue>>), Error> {
-    let (mut dropped_units, mut shortened) = (0, Vec::new());
+    let (mut dropped_units, mut shortened_queues) = (0, Vec::new());
     for queue in shared.queues.all() {
         if let Some(offset) = shared.queues.first_offset_at_or_after(&queue, end)? {
             dropped_units += queue.truncate(offset);
-            shortened.push(queue);
+            shortened_queues.push(queue);
         }
     }
-    Ok((dropped_units, shortened))
+    Ok((dropped_units, shortened_queues))
 }
 
 /// Lowers the checkpoint, the saved position up to which the queues are durable, to `end` if it is higher. This is
@@ -243,6 +243,7 @@ fn lower_checkpoint(
     if checkpoint.queues_flushed_up_to <= end {
         return Ok(checkpoint);
     }
+    // The sum of the queues' max offsets is not known for the lower position.
     let lowered =
         Checkpoint { extension: Some(CheckpointExtension { max_offset_sum: None }), ..checkpoint.lowered_to(end) };
     lowered.save(disk, &shared.options.store.checkpoint())?;
@@ -252,18 +253,18 @@ fn lower_checkpoint(
 /// Erases the log after `end`.
 fn erase_after(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result<(), Error> {
     let (log, dir) = (&shared.log, &shared.options.store.commit_log);
-    let base = log.base_of(end);
+    let end_file_start = log.base_of(end);
     let entries = disk.list(dir).map_err(Error::io("list", dir))?;
     let mut later_file_starts: Vec<i64> =
         entries.iter().filter_map(|entry| layout::parse_offset_name(&entry.name)).collect();
-    let has_end_file = later_file_starts.contains(&base);
-    later_file_starts.retain(|file| *file > base);
+    let has_end_file = later_file_starts.contains(&end_file_start);
+    later_file_starts.retain(|file| *file > end_file_start);
     later_file_starts.sort();
     later_file_starts.iter().rev().try_for_each(|file| log.remove(*file))?;
     if has_end_file {
-        let path = log.path_of(base);
-        let file = log.open(base)?;
-        let file_offset = (end.0 - base).unsigned_abs();
+        let path = log.path_of(end_file_start);
+        let file = log.open(end_file_start)?;
+        let file_offset = (end.0 - end_file_start).unsigned_abs();
         let rest = log.segment_bytes().unsigned_abs() - file_offset;
         file.zero(file_offset, rest).map_err(Error::io("erase the end of", &path))?;
         file.sync().map_err(Error::io("sync", &path))?;

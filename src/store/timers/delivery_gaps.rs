@@ -21,15 +21,15 @@ use crate::protocol::ids::Millis;
 pub(super) struct ProgressExceptions {
     /// Slots in which the master may have timers that this replica lacks.
     pub(super) not_replicated: Range<Millis>,
-    /// Slots in which this slave, as acting master, skipped timers that POP consumption uses internally, because only
-    /// its master can deliver them.
+    /// Slots in which this slave, as acting master, skipped POP timers (those that POP consumption uses internally).
+    /// Only the real master can deliver them.
     pub(super) left_to_master: Range<Millis>,
     /// Slots with timers that Java has rolled (appended again), so that one timer has several entries in the timer log.
     pub(super) rolled: Range<Millis>,
-    /// The timers that this broker processed as acting master: it forwarded them to other masters (Java: escape),
-    /// except for the POP timers, which it skipped. If this broker is promoted to master, it rescans the slots of
-    /// `left_to_master` to deliver those POP timers. The rescan skips all other timers in this set, because they have
-    /// already been forwarded.
+    /// The timers that this broker processed as acting master. It skipped the POP timers among them, and forwarded the
+    /// rest to other masters (Java: escape). If this broker is promoted to master, it rescans the slots of
+    /// `left_to_master` to deliver the POP timers. This set keeps the rescan from delivering the forwarded timers
+    /// again.
     pub(super) escaped: TimerProgress,
 }
 
@@ -39,10 +39,10 @@ impl ProgressExceptions {
         !self.not_replicated.is_empty() || !self.left_to_master.is_empty()
     }
 
-    /// Removes the slots before `before` from the gaps, because a Java master has delivered them itself.
-    pub(super) fn close_gaps(&mut self, before: Millis) {
+    /// Removes the slots before `delivered_until` from the gaps, because a Java master has delivered them itself.
+    pub(super) fn close_gaps(&mut self, delivered_until: Millis) {
         for gap in [&mut self.not_replicated, &mut self.left_to_master] {
-            gap.start = gap.start.max(before);
+            gap.start = gap.start.max(delivered_until);
         }
     }
 

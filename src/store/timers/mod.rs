@@ -11,8 +11,8 @@
 //! The commit log is the source of truth for both the timers and their delivery. Every replica builds its own wheel, so
 //! the next leader, or this broker after a crash, resumes delivery right after the last delivery that its log records
 //! (`partial_batch.rs`). A Java broker, or a slave that acts as master, delivers timers without writing progress
-//! records. How far it got is called external progress, and is kept in `config/timercheck` until a leader has recorded
-//! it in the log.
+//! records. The delivery progress of such a broker is called external progress. It is kept in `config/timercheck` until
+//! a leader has recorded it in the log.
 //!
 //! The files use Java's format, so a Java broker can take them over. Files that a Java broker has modified are rebuilt
 //! from the log. All work is done by one job at a time, in bounded steps. Memory use and startup time (`snapshot.rs`)
@@ -23,7 +23,7 @@
 //! - A timer is delivered only after every record stored before its due time is indexed, because one of them may recall
 //!   (cancel) it.
 //! - A progress record follows the messages that it covers.
-//! - The checkpoint refers only to durable parts of the commit log.
+//! - The wheel's checkpoint refers only to durable parts of the commit log.
 //! - A store without timers has no wheel.
 
 mod checkpoint;

@@ -1,5 +1,5 @@
 //! Execution of one benchmark run, from its options to its report. The targets are the queues under load, and a worker
-//! is a task that sends the requests of one connection.
+//! is a task that sends the requests of one connection. The generator is this process, which produces the load.
 
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
@@ -77,13 +77,13 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
         pool: IoPool::start(1, 1).map_err(Error::Start)?,
         tasks: Tasks::new(),
     };
-    let load = match &arguments.command {
-        Command::Load(load) => load.as_ref(),
+    let workload = match &arguments.command {
+        Command::Load(workload) => workload.as_ref(),
         Command::Colocated(arguments) => return runtime.block_on(colocated::run(arguments, &env)),
     };
-    let common = load.common();
+    let common = workload.common();
     let show_progress = true;
-    let report = runtime.block_on(measure(load, &env, show_progress))?;
+    let report = runtime.block_on(measure(workload, &env, show_progress))?;
     print(&report::table(&report));
     if let Some(path) = &common.json {
         write_json(&env, path, &report)?;
@@ -158,13 +158,13 @@ fn build_report(
     env: &Env,
     settings: Settings,
     targets: &[TargetQueue],
-    measured: Measurement,
+    measurement: Measurement,
 ) -> Report {
-    let in_flight = measured.brokers.iter().fold(InFlightAtEnd::default(), |sum, (_, in_flight)| sum.plus(*in_flight));
+    let in_flight = measurement.brokers.iter().fold(InFlightAtEnd::default(), |sum, (_, in_flight)| sum.plus(*in_flight));
     let broker_names = cluster::by_broker(targets).into_iter().map(|targets| targets[0].broker.to_string());
-    let broker = |(name, (interval, in_flight)): (String, &(IntervalStats, InFlightAtEnd))| BrokerTotals {
+    let broker_totals = |(name, (interval, in_flight)): (String, &(IntervalStats, InFlightAtEnd))| BrokerTotals {
         name,
-        result: Totals::new(interval, *in_flight, measured.elapsed),
+        result: Totals::new(interval, *in_flight, measurement.elapsed),
     };
     Report {
         load: if matches!(workload, Workload::Send(_)) { "send" } else { "consume" },
@@ -173,17 +173,17 @@ fn build_report(
         machine: Machine::read(env.disk.as_ref()),
         settings: Settings {
             targets: self::target_names(targets),
-            warmup_s: measured.warmup.as_secs_f64(),
+            warmup_s: measurement.warmup.as_secs_f64(),
             ..settings
         },
-        result: Totals::new(&measured.total, in_flight, measured.elapsed),
-        brokers: broker_names.zip(&measured.brokers).map(broker).collect(),
-        server: measured
+        result: Totals::new(&measurement.total, in_flight, measurement.elapsed),
+        brokers: broker_names.zip(&measurement.brokers).map(broker_totals).collect(),
+        server: measurement
             .server
             .as_ref()
-            .map(|(before, after)| ServerUsage::new(before, after, measured.total.messages)),
-        generator: measured.generator.as_ref().map(|(before, after)| GeneratorUsage::new(before, after, &measured)),
-        seconds: measured.per_second_samples,
+            .map(|(before, after)| ServerUsage::new(before, after, measurement.total.messages)),
+        generator: measurement.generator.as_ref().map(|(before, after)| GeneratorUsage::new(before, after, &measurement)),
+        seconds: measurement.per_second_samples,
     }
 }
 
@@ -265,8 +265,8 @@ pub(super) fn print(text: &str) {
 }
 
 fn write_json(env: &Env, path: &Path, report: &Report) -> Result<(), Error> {
-    let failed = |source| Error::Write { path: path.display().to_string(), source };
-    let json = serde_json::to_vec_pretty(report).map_err(|error| failed(error.into()))?;
+    let write_error = |source| Error::Write { path: path.display().to_string(), source };
+    let json = serde_json::to_vec_pretty(report).map_err(|error| write_error(error.into()))?;
     let path = if path.is_absolute() { path.to_owned() } else { Path::new(".").join(path) };
-    env.disk.replace(&path, &json, None).map_err(failed)
+    env.disk.replace(&path, &json, None).map_err(write_error)
 }

@@ -11,7 +11,7 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
     }
 }
 
-/// Formats a number with three digits, or more if its integer part needs them.
+/// Formats a number with two decimals below 10, one below 100, and none from 100 on.
 pub fn format_number(value: f64) -> String {
     match value.abs() {
         magnitude if magnitude >= 100.0 => format!("{value:.0}"),

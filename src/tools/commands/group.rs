@@ -158,11 +158,11 @@ pub(super) fn list_table(groups: &[Group]) -> Table {
         topics.sort();
         topics.dedup();
         let topics = format_topics(&topics.into_iter().map(String::as_str).collect::<Vec<_>>());
-        let (lag, oldest) = match group.is_broadcasting {
+        let (lag, oldest_age) = match group.is_broadcasting {
             true => ("broadcast".to_owned(), "-".to_owned()),
             false => (group.lag.to_string(), format_age(group.lag_millis)),
         };
-        table.row(&[&group.name, &group.consumers.len(), &lag, &oldest, &format::rate(group.get_rate), &topics]);
+        table.row(&[&group.name, &group.consumers.len(), &lag, &oldest_age, &format::rate(group.get_rate), &topics]);
     }
     table
 }
@@ -194,9 +194,9 @@ fn print_group(group: &Group, out: &mut Output) -> Result<(), Error> {
     let mut queues =
         Table::new(&["TOPIC", "BROKER", ">QUEUE", ">OFFSET", ">MAX OFFSET", ">LAG", ">OLDEST", "CONSUMER"]);
     for queue in &group.queues {
-        let (oldest, client_id) = (format_age(queue.lag_millis), format::optional(queue.client_id.as_ref()));
+        let (oldest_age, client_id) = (format_age(queue.lag_millis), format::optional(queue.client_id.as_ref()));
         let (offset, max_offset) = (&queue.consumer_offset, &queue.max_offset);
-        queues.row(&[&queue.topic, &queue.broker, &queue.queue, offset, max_offset, &queue.lag, &oldest, &client_id]);
+        queues.row(&[&queue.topic, &queue.broker, &queue.queue, offset, max_offset, &queue.lag, &oldest_age, &client_id]);
     }
     out.section(&queues)
 }

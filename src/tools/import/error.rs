@@ -126,7 +126,8 @@ pub enum ImportError {
         /// Index of the last committed entry.
         committed: i64,
     },
-    /// The ordinary commit log that precedes the DLedger log does not end where the DLedger log starts.
+    /// The source has an ordinary commit log from before its broker switched to DLedger, and that log does not end
+    /// where the DLedger log starts.
     #[error(
         "the commit log that precedes the DLedger log ({}) ends at {end}, but the DLedger log starts at \
          {dledger_start}; name the right directory with --from {},commitlog=DIR, or move its files away to import \

@@ -2,8 +2,9 @@
 //! request that only mqcontainer has, or polls the user list of a Java master.
 //!
 //! A ledger is a broker's users and policies in a form that can be merged. The first request carries only a digest of
-//! it. A ledger holds passwords, so the slave sends its own, and merges the master's, only after the master has proved
-//! its identity by signing a response. Each later request confirms what the slave has saved.
+//! the slave's ledger. A ledger holds passwords, so the master must first prove its identity by signing a response.
+//! Only then does the slave send its own ledger and merge the master's. Each later request confirms what the slave has
+//! saved.
 
 use std::time::Duration;
 
@@ -23,8 +24,8 @@ use crate::remoting::CallError;
 
 /// The timeout of a request that is not a long poll.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The delay after a failed request. It is short because a new master holds back its clients' requests until its
-/// replicas have sent it their users.
+/// The delay after a failed request. It is short because a new master delays client requests until it has received the
+/// users of its replicas.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The delay after the master has refused the credentials, and between polls of a master without `own::SYNC_USERS`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,8 +49,8 @@ pub(super) enum Link {
 
 /// What the master last reported in a response with a valid signature.
 struct MasterState {
-    /// A random id that the master generates whenever its role changes. Revisions are comparable only within one
-    /// session.
+    /// A random id that the master generates whenever its role changes. Two revisions are comparable only if they have
+    /// the same `session`.
     session: i64,
     /// The master's count of changes to its ledger.
     revision: i64,
@@ -59,7 +60,7 @@ struct MasterState {
 enum Failure {
     /// The master may be available soon.
     Unavailable(String),
-    /// The master has rejected the request with this code.
+    /// The master has rejected the request, or its response is unusable. The fields are a response code and a reason.
     Rejected(i32, String),
 }
 
@@ -70,7 +71,7 @@ impl UserService {
         let Some(master) = upstream else { return self.set_link(Link::Down, upstream) };
         let (mut master_state, mut last_failure) = (None, None);
         loop {
-            let (reason, delay) = match self.exchange(id, (master, credentials), master_state.take()).await {
+            let (reason, delay) = match self.sync_once(id, (master, credentials), master_state.take()).await {
                 Ok(state) => {
                     (master_state, last_failure) = (state, None);
                     self.set_link(Link::Synced, upstream);
@@ -94,6 +95,7 @@ impl UserService {
         }
     }
 
+    /// Publishes the state of the replication, and the master's address unless the state is `Down`.
     fn set_link(&self, link: Link, master: Option<&str>) {
         self.session.send_if_modified(|session| std::mem::replace(&mut session.link, link) != link);
         self.synced_master.send_replace(master.filter(|_| link != Link::Down).map(str::to_owned));
@@ -101,22 +103,22 @@ impl UserService {
 
     /// Sends one `own::SYNC_USERS` request and returns the master's new state. If this slave's ledger changes during
     /// the long poll, the request is abandoned and `master_state` is returned unchanged.
-    async fn exchange(
+    async fn sync_once(
         &self,
         id: BrokerId,
         (master, credentials): (&str, &Credentials),
         master_state: Option<MasterState>,
     ) -> Result<Option<MasterState>, Failure> {
-        let unavailable = |error: Error| Failure::Unavailable(error.to_string());
-        let mut snapshots = self.storage.subscribe();
-        let saved = self.storage.saved().await.map_err(unavailable)?;
+        let to_unavailable = |error: Error| Failure::Unavailable(error.to_string());
+        let mut ledger_changes = self.storage.subscribe();
+        let saved_ledger = self.storage.saved().await.map_err(to_unavailable)?;
         let nonce = self.env.entropy.next_u64().cast_signed();
-        let command = self.sync_request(id, nonce, &saved, master_state.as_ref());
+        let command = self.sync_request(id, nonce, &saved_ledger, master_state.as_ref());
         let has_sent_ledger = !command.body.is_empty();
         let timeout = if master_state.is_some() { LONG_POLL_TIMEOUT + RESPONSE_TIMEOUT } else { RESPONSE_TIMEOUT };
         let response = tokio::select! {
             response = self.call(master, credentials, command, timeout) => response?,
-            Ok(()) = snapshots.changed(), if master_state.is_some() => return Ok(master_state),
+            Ok(()) = ledger_changes.changed(), if master_state.is_some() => return Ok(master_state),
         };
         let secret = response_credentials(credentials, nonce).secret_key;
         let is_signed =
@@ -125,7 +127,7 @@ impl UserService {
             return Err(Failure::Rejected(response::SUCCESS, "the master's response is not signed".to_owned()));
         };
         if !response.body.is_empty() {
-            let merged = self.storage.merge(response.body.to_bytes()).await.map_err(unavailable)?;
+            let merged = self.storage.merge(response.body.to_bytes()).await.map_err(to_unavailable)?;
             // The ledgers still differ, perhaps because two releases merge differently. Pause to avoid a busy loop.
             if has_sent_ledger && merged.digest != header.digest {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -134,20 +136,20 @@ impl UserService {
         Ok(Some(MasterState { session: header.session, revision: header.revision, digest: header.digest.to_owned() }))
     }
 
-    fn sync_request(&self, id: BrokerId, nonce: i64, saved: &Snapshot, master_state: Option<&MasterState>) -> Command {
+    fn sync_request(&self, id: BrokerId, nonce: i64, saved_ledger: &Snapshot, master_state: Option<&MasterState>) -> Command {
         let mut command = Command { code: own::SYNC_USERS, ..Command::default() };
         SyncUsersRequest {
             cluster_name: &self.config.identity.cluster,
             broker_name: &self.config.identity.name,
             broker_id: id,
             nonce,
-            digest: &saved.digest,
+            digest: &saved_ledger.digest,
             session: master_state.map(|master| master.session),
             revision: master_state.map_or(0, |master| master.revision),
         }
         .encode(&mut command.ext);
-        if master_state.is_some_and(|master| master.digest != saved.digest) {
-            command.body = saved.json.clone().into();
+        if master_state.is_some_and(|master| master.digest != saved_ledger.digest) {
+            command.body = saved_ledger.json.clone().into();
         }
         command
     }
@@ -176,8 +178,8 @@ impl UserService {
     }
 
     /// Polls a master that has rejected `own::SYNC_USERS` with `code`, and adopts its users if it is a Java broker.
-    /// Returns true if the master does not support the request, and false if it may have rejected the credentials. The
-    /// code alone does not show this, because Java 5.5.1 uses the same code for both.
+    /// Returns true if the master does not support the request, and false if it may have rejected the credentials.
+    /// `code` alone does not distinguish the two cases, because RocketMQ 5.5.1 uses the same code for both.
     async fn poll_java_master(&self, master: &str, credentials: &Credentials, code: i32) -> bool {
         let mut is_unsupported = code == response::REQUEST_CODE_NOT_SUPPORTED;
         for poll in 0..POLLS_BEFORE_SYNC_RETRY {
@@ -198,7 +200,8 @@ impl UserService {
         is_unsupported
     }
 
-    /// Fetches and adopts a Java master's users. Returns false if the master is not a Java broker after all.
+    /// Fetches and adopts a Java master's users. Returns whether the master is a Java broker, even if nothing was
+    /// adopted.
     async fn adopt_java_users(&self, master: &str, credentials: &Credentials) -> Result<bool, Failure> {
         let list = |code| self.call(master, credentials, Command { code, ..Command::default() }, RESPONSE_TIMEOUT);
         let users = list(request::AUTH_LIST_USER).await?;

@@ -34,6 +34,8 @@ fn slave(extra_config: &str) -> TestBroker {
     broker
 }
 
+/// Tells the broker that the NameServers list these broker ids in its group. An empty list ends a slave's pre-online
+/// phase, because there is no member to synchronize with.
 fn report_members(broker: &mut TestBroker, ids: &[i64]) {
     let members = ids.iter().map(|id| (BrokerId(*id), format!("10.0.0.{id}:10911"))).collect();
     broker.handle_event(Event::MembersUpdated(Members(members)));
@@ -101,7 +103,7 @@ fn connect_slave(broker: &mut TestBroker, slave: i64) {
     broker.handle_event(Event::Replication(LinkEvent::FollowerOpened { session, info, traffic: Arc::default() }));
 }
 
-/// Completes the escape (the forwarding of a message to another master) identified by `then` with the given result.
+/// Completes an escape with the given result. `then` is the value from its `Action::Escape`.
 fn finish_escape(broker: &mut TestBroker, then: AfterEscape, result: Result<(), &str>) {
     broker.handle_event(Event::Escaped { then, result: result.map_err(str::to_owned) });
 }
@@ -121,28 +123,28 @@ fn rejected_codes(config: &str, reason: &str) -> Vec<i32> {
 fn slaves_and_pre_online_brokers_reject_requests_they_cannot_serve() {
     // The request codes are grouped by kind: changes of topics and groups, sends and other writes, pulls, and POP.
     let metadata_writes = [17, 18, 200, 207, 215, 225, 316, 353, 401];
-    let slave = "brokerRole = \"SLAVE\"\nbrokerId = 2\n";
-    let all = |lists: &[&[i32]]| {
+    let slave_config = "brokerRole = \"SLAVE\"\nbrokerId = 2\n";
+    let sorted_codes = |lists: &[&[i32]]| {
         let mut all = lists.concat();
         all.sort_unstable();
         all
     };
     let (writes, reads) = ([10, 37, 310, 320, 323, 324, 325, 370], [11, 361]);
     let pops = [200_050, 200_051, 200_052, 200_053, 200_054, 200_055, 200_070, 200_071, 200_151];
-    assert_eq!(rejected_codes(slave, "this broker is a slave"), all(&[&writes, &reads, &pops]));
+    assert_eq!(rejected_codes(slave_config, "this broker is a slave"), sorted_codes(&[&writes, &reads, &pops]));
     assert_eq!(
-        rejected_codes(&format!("{slave}slaveReadEnable = true"), "this broker is a slave"),
-        all(&[&writes, &pops])
+        rejected_codes(&format!("{slave_config}slaveReadEnable = true"), "this broker is a slave"),
+        sorted_codes(&[&writes, &pops])
     );
-    assert_eq!(rejected_codes(slave, "Can't modify topic or subscription group"), metadata_writes);
-    assert_eq!(rejected_codes(slave, "Can not reset offset in slave broker"), [222, 314]);
+    assert_eq!(rejected_codes(slave_config, "Can't modify topic or subscription group"), metadata_writes);
+    assert_eq!(rejected_codes(slave_config, "Can not reset offset in slave broker"), [222, 314]);
     let pre_online_reason = "this broker joins its group";
     // 14 and 15 query and update consumer offsets, 36 sends a message back, and 41 and 42 lock and unlock queues.
-    let client_codes = all(&[&writes, &reads, &pops, &[14, 15, 36, 41, 42]]);
-    assert_eq!(rejected_codes(&format!("{slave}{GROUP_CONFIG}"), pre_online_reason), client_codes);
+    let client_codes = sorted_codes(&[&writes, &reads, &pops, &[14, 15, 36, 41, 42]]);
+    assert_eq!(rejected_codes(&format!("{slave_config}{GROUP_CONFIG}"), pre_online_reason), client_codes);
     // These are the requests with which a slave fetches its master's metadata.
     let slave_sync_codes = [21, 43, 45, 201, 990_101, 990_102];
-    assert_eq!(rejected_codes(GROUP_CONFIG, pre_online_reason), all(&[&client_codes, &slave_sync_codes]));
+    assert_eq!(rejected_codes(GROUP_CONFIG, pre_online_reason), sorted_codes(&[&client_codes, &slave_sync_codes]));
 }
 
 #[test]
@@ -159,9 +161,9 @@ fn the_slave_with_the_smallest_id_becomes_acting_master() {
     check("", &[], true);
     check("", &[1, 2], false);
     check("", &[0, 2], false);
-    let mut plain = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 2\ntotalReplicas = 3");
-    report_members(&mut plain, &[2, 3]);
-    assert!(!plain.machine.core.ha.group.is_acting());
+    let mut slave_without_acting_mode = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 2\ntotalReplicas = 3");
+    report_members(&mut slave_without_acting_mode, &[2, 3]);
+    assert!(!slave_without_acting_mode.machine.core.ha.group.is_acting());
 }
 
 #[test]
@@ -237,8 +239,8 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
     assert_eq!(take_actions(&mut broker), [""; 0]);
     connect_slave(&mut broker, 1);
     assert_eq!(take_actions(&mut broker), ["21 to 10.0.0.1:10911"]);
-    let newer = r#"{"dataVersion":{"counter":99},"topicConfigTable":{"made-later":{"perm":6}}}"#;
-    respond(&mut broker, PreOnlineQuery::Topics, newer);
+    let newer_topics = r#"{"dataVersion":{"counter":99},"topicConfigTable":{"made-later":{"perm":6}}}"#;
+    respond(&mut broker, PreOnlineQuery::Topics, newer_topics);
     assert_eq!(take_actions(&mut broker), ["201 to 10.0.0.1:10911"]);
     respond(&mut broker, PreOnlineQuery::Groups, r#"{"subscriptionGroupTable":{"older":{}}}"#);
     assert!(
@@ -246,10 +248,10 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
             && broker.machine.core.metadata.topics.get("t").is_some()
     );
     assert_eq!(take_actions(&mut broker), ["990103 to 10.0.0.1:10911"]);
-    let unknown = Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
+    let not_supported = Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
     broker.handle_event(Event::CallCompleted {
         then: AfterCall::PreOnline { request: PreOnlineQuery::StepDown },
-        response: Ok(unknown),
+        response: Ok(not_supported),
     });
     assert_eq!(take_actions(&mut broker), ["45 to 10.0.0.1:10911"]);
     respond(&mut broker, PreOnlineQuery::DelayOffsets, r#"{"offsetTable":{1:1,2:99}}"#);
@@ -296,12 +298,12 @@ fn a_returning_master_waits_longer_for_tables_than_for_other_responses() {
     complete_query(&mut broker, PreOnlineQuery::Groups, r#"{"subscriptionGroupTable":{}}"#);
     complete_query(&mut broker, PreOnlineQuery::StepDown, "");
     complete_query(&mut broker, PreOnlineQuery::DelayOffsets, r#"{"offsetTable":{}}"#);
-    let seconds = broker.recorded_actions.iter().filter_map(|action| match action {
+    let codes_and_timeout_seconds = broker.recorded_actions.iter().filter_map(|action| match action {
         Action::CallMember { command, timeout_millis, .. } => Some((command.code, *timeout_millis / 1_000)),
         _ => None,
     });
     let expected = [(1007, 3), (906, 3), (21, 30), (201, 30), (own::STEP_DOWN, 3), (45, 3), (43, 30)];
-    assert_eq!(seconds.collect::<Vec<_>>(), expected);
+    assert_eq!(codes_and_timeout_seconds.collect::<Vec<_>>(), expected);
 }
 
 #[test]
@@ -309,8 +311,8 @@ fn a_table_that_arrives_after_the_master_is_online_is_ignored() {
     let mut broker = master_awaiting_topics();
     report_members(&mut broker, &[0]);
     assert_eq!(broker.machine.core.ha.presence(), Presence::Online);
-    let newer = r#"{"dataVersion":{"counter":99},"topicConfigTable":{"late":{"perm":6}}}"#;
-    complete_query(&mut broker, PreOnlineQuery::Topics, newer);
+    let newer_topics = r#"{"dataVersion":{"counter":99},"topicConfigTable":{"late":{"perm":6}}}"#;
+    complete_query(&mut broker, PreOnlineQuery::Topics, newer_topics);
     assert!(broker.machine.core.metadata.topics.get("late").is_none());
 }
 
@@ -343,8 +345,8 @@ fn a_master_catches_up_with_a_longer_slave_log() {
     // the master's log, and `MORE` for an offset beyond that.
     let check = |slave_log: &str, expected: &[&str]| {
         let mut broker = TestBroker::with_config(&format!("brokerRole = \"SYNC_MASTER\"\n{GROUP_CONFIG}"));
-        let adopted = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
-        broker.handle_event(Event::Replication(LinkEvent::AdoptEpochs { epochs: adopted, term: None }));
+        let master_epochs = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
+        broker.handle_event(Event::Replication(LinkEvent::AdoptEpochs { epochs: master_epochs, term: None }));
         let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
         broker.append_as_replicated(replicated);
         report_members(&mut broker, &[0, 1]);
@@ -376,8 +378,8 @@ fn a_master_catches_up_with_a_longer_slave_log() {
     assert_eq!(take_actions(&mut broker), takes_lead);
     assert!(broker.machine.core.ha.accepts_followers(&broker.machine.core.turn));
     // The epochs from a delayed handshake must not replace the master's new epoch.
-    let late = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
-    broker.handle_event(Event::Replication(LinkEvent::AdoptEpochs { epochs: late, term: None }));
+    let late_epochs = Epochs::new([Epoch { number: 3, start: PhysicalOffset(0) }]);
+    broker.handle_event(Event::Replication(LinkEvent::AdoptEpochs { epochs: late_epochs, term: None }));
     assert!(broker.machine.core.ha.log.epoch_log.epochs().newest().is_some_and(|epoch| epoch.number > 3));
 }
 
@@ -401,6 +403,8 @@ fn messages_sent_back_to_a_slave_escape_to_another_master() {
     let replicated = message(&broker, "t", "KEYS\u{1}k\u{2}".to_owned());
     broker.append_as_replicated(replicated);
     take_actions(&mut broker);
+    // Sends a message back with the delay level `level`, checks that the escape's `AfterEscape` contains `expected`,
+    // and completes the escape with `result`. Returns the response code.
     let mut send_back = |level: &str, expected: &str, result: Result<(), &str>| {
         let fields = [("offset", "0"), ("group", "g"), ("delayLevel", level), ("maxReconsumeTimes", "4")];
         let id = broker.send(command(CONSUMER_SEND_MSG_BACK, &fields, ""));

@@ -1,8 +1,8 @@
 //! A replica's session with the Controllers: the requests that it sends and the handling of their responses.
 //!
-//! To register, a replica finds the Controller leader (request code 1005), fetches the next free id (1012), saves it,
-//! applies for it (1013), saves it as granted, and registers (1003). From then on it sends heartbeats to all
-//! Controllers (904).
+//! To register, a replica finds the Controller leader (request code 1005), fetches the next free broker id (1012) and
+//! saves it in a temporary file. It then asks the Controller to grant that id (1013), saves the id permanently, and
+//! registers (1003). From then on it sends heartbeats to all Controllers (904).
 //!
 //! - An mqcontainer Controller starts elections itself. Its leader responds to a heartbeat with the master, the
 //!   SyncStateSet and a lease: a period in which it will elect no other master.
@@ -45,7 +45,8 @@ pub(super) struct Assignment {
     /// it.
     pub master_incarnation: Option<i64>,
     pub sync_state_set: SyncStateSet,
-    /// When the request was sent, and for how many milliseconds from then no other replica will be elected.
+    /// When the replica sent the request that returned this assignment, and for how many milliseconds from then no
+    /// other replica will be elected.
     pub lease: (Moment, i64),
     /// Whether the Controller asks the master to hand its role over to another replica.
     pub requests_handover: bool,
@@ -75,7 +76,7 @@ pub(super) struct Heartbeat {
 }
 
 /// The next step of registering with the Controller. A temp identity is an id that is not granted yet, together with a
-/// check code by which the Controller recognizes a repeated application from the same replica.
+/// check code by which the Controller recognizes that the same replica is asking for that id again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RegistrationStep {
     GetNextId,
@@ -97,13 +98,14 @@ pub(super) struct ControllerSession {
     /// The addresses in `controllerAddr`, followed by the leader's address if that is not one of them.
     controllers: Vec<Arc<str>>,
     configured_controller_count: usize,
-    /// When each Controller last responded to a heartbeat. After a whole heartbeat timeout of silence, this time is
-    /// reset, and the next heartbeat is marked so that the connection is reopened if that heartbeat times out too.
+    /// When each Controller last responded to a heartbeat. If a Controller is silent for a whole heartbeat timeout, the
+    /// next heartbeat to it is flagged (`is_silent`) and this time is reset. If the flagged heartbeat times out too,
+    /// the connection is reopened.
     last_response_at: Vec<Moment>,
     /// For each Controller, whether the last heartbeat still awaits a response. If so, the next heartbeat to it is
-    /// skipped, unless the report has changed. This matters for a master that can send but not receive. It gets no
-    /// lease and cannot write, but a steady stream of heartbeats would make the Controller consider it alive and never
-    /// elect another master.
+    /// skipped, unless the `ReplicaReport` has changed. This matters for a master that can send but not receive. Such a
+    /// master gets no lease and cannot write. Without the skipping, its steady stream of heartbeats would make the
+    /// Controller consider it alive and never elect another master.
     heartbeat_pending: Vec<bool>,
     /// The index of the Controller leader in `controllers`, if it is known.
     leader: Option<usize>,
@@ -322,6 +324,7 @@ impl ControllerSession {
             }
             (ReplicaFile::Identity, RegistrationStep::SaveId(id)) => {
                 (self.id, self.registration) = (Some(id), RegistrationStep::Register);
+                // Saving `None` deletes the file.
                 effects.push(Effect::Save(ReplicaFile::TempIdentity, None));
             }
             _ => {}

@@ -1,5 +1,5 @@
-//! Catch-up status of a replica. Its master may be stopped, or the master's disk replaced, only after the replica has
-//! caught up.
+//! Catch-up status of a replica. An operator can safely stop the master, or replace its disk, only after the replica
+//! has caught up.
 //!
 //! The upstream broker is the master or DLedger leader that the replica replicates from. A slave polls its master's max
 //! offset every second (`catch_up_task.rs`), and a DLedger follower receives the commit offset from its leader.
@@ -28,8 +28,8 @@ pub enum UpstreamStatus {
 /// The replication progress of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CatchUpStatus {
-    /// The offset up to which the replica has the log: for a slave the written end or, with SYNC_FLUSH, the flushed
-    /// end, and for a DLedger follower its own commit offset.
+    /// The offset up to which the replica has the log. For a slave, this is the written offset, or the flushed offset
+    /// with SYNC_FLUSH. For a DLedger follower, it is its own commit offset.
     pub end: PhysicalOffset,
     /// The last known state of the upstream broker.
     pub upstream: UpstreamStatus,

@@ -24,11 +24,11 @@ pub(in crate::broker) fn consumes_lite_topics(catalogue: &Catalogue, group: &str
 }
 
 /// Validates INVOKE_BROKER_TO_RESET_OFFSET for a group that consumes lite topics.
-pub(in crate::broker) fn check_reset(search: &ResetLookup, has_queue_id: bool) -> Result<(), Error> {
+pub(in crate::broker) fn check_reset(lookup: &ResetLookup, has_queue_id: bool) -> Result<(), Error> {
     if has_queue_id {
         let reason = format!(
             "group {} consumes lite topics, for which a queue of the parent topic means nothing; reset it by time",
-            search.group
+            lookup.group
         );
         return Err(Error::InvalidParameter { reason });
     }
@@ -36,8 +36,8 @@ pub(in crate::broker) fn check_reset(search: &ResetLookup, has_queue_id: bool) -
 }
 
 /// Returns the action that starts the offset reset of a group that consumes lite topics.
-pub(in crate::broker) fn reset_scan(search: ResetLookup) -> Action {
-    Action::Scan(Arc::new(ResetScan(search)))
+pub(in crate::broker) fn reset_scan(lookup: ResetLookup) -> Action {
+    Action::Scan(Arc::new(ResetScan(lookup)))
 }
 
 /// Handles the lite topic part of CLONE_GROUP_OFFSET, after the offsets of ordinary queues were copied.
@@ -72,7 +72,7 @@ pub(in crate::broker) fn delete_group(core: &mut Core, group: &str, actions: &mu
 ///
 /// Outside a DLedger group, metadata and offsets are replicated separately from the commit log. A slave could miss the
 /// deletion of a topic that is recreated immediately, and a crash could bring back the deleted topic's offsets. A
-/// journal record therefore marks the point in the commit log at which its lite topics were deleted.
+/// journal record therefore marks the point in the commit log at which the topic's lite topics were deleted.
 pub(in crate::broker) fn delete_lite_topics_of(core: &mut Core, topic: &str, actions: &mut Vec<Action>) {
     let is_parent = core.metadata.topics.get(topic).is_some_and(|(_, config)| attributes::is_parent_topic(config));
     if is_parent && core.ha.dledger_member().is_none() {

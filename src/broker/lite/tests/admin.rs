@@ -4,23 +4,24 @@
 //! offset 1 of `a`. `one` and `two` are client IDs. A reset to time -1 skips to the end. Response codes: 0 is SUCCESS
 //! and 29 is INVALID_PARAMETER.
 //!
-//! `subscribe` takes a client, an action, the lite topics and extra JSON fields. `pop` polls once, and `consume` also
-//! acknowledges the messages. `ack_or_change_time` without extra fields is an ack. The parent topic is `t` and the
-//! group is `g`, so `%LMQ%$t$a` is the queue of `a`.
+//! `lite_fixture` takes broker configuration lines and group attributes. `subscribe` takes a client, an action, the
+//! lite topics and extra JSON fields. `poll` starts a POP request, `pop` also returns its messages, and `consume` also
+//! acknowledges them. `ack_or_change_time` without extra fields is an ack. The parent topic is `t` and the group is
+//! `g`, so `%LMQ%$t$a` is the queue of `a`.
 
 use super::*;
 
 #[test]
 fn offset_reset_applies_to_all_lite_topics() {
-    for attributes in ["", WILDCARD] {
-        let broker = &mut lite_fixture("", attributes);
+    for group_attributes in ["", WILDCARD] {
+        let broker = &mut lite_fixture("", group_attributes);
         subscribe(broker, "one", "COMPLETE_ADD", "abc", "");
         send(broker, "ab");
         broker.advance_millis(100);
-        let middle = broker.now.wall.0;
+        let time_between_sends = broker.now.wall.0;
         send(broker, "ab");
         assert_eq!(consume(broker, "one"), "a0 a1 b0 b1");
-        assert_eq!((reset(broker, middle, &[]), pop(broker, "one", &[])), (0, "a1 b1".to_owned()));
+        assert_eq!((reset(broker, time_between_sends, &[]), pop(broker, "one", &[])), (0, "a1 b1".to_owned()));
         send(broker, "c");
         assert_eq!(reset(broker, -1, &[]), 0, "a reset to the end, as mqadmin skipAccumulatedMessage sends, succeeds");
         broker.advance_millis(5_000);
@@ -64,9 +65,9 @@ fn recreated_group_inherits_no_state() {
     }
     pop(broker, "two", &[]);
     ack_or_change_time(broker, "a0", &[]);
-    let waiting = poll(broker, "two", &[("pollTime", "20000")]);
+    let long_poll = poll(broker, "two", &[("pollTime", "20000")]);
     broker.call(request::DELETE_SUBSCRIPTIONGROUP, &[("groupName", "g")], "");
-    assert_eq!(take_and_describe_response(broker, waiting), POLLING_TIMEOUT);
+    assert_eq!(take_and_describe_response(broker, long_poll), POLLING_TIMEOUT);
     create_group(broker, "g", EXCLUSIVE);
     subscribe(broker, "one", "COMPLETE_ADD", "a", "");
     assert_eq!(["two", "one"].map(|client| pop(broker, client, &[])), [POLLING_TIMEOUT, "a0 a1"]);

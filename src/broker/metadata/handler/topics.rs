@@ -53,8 +53,8 @@ pub const QUEUES_MAX: i32 = 65_536;
 pub(super) const PAGE_SIZE_MAX: usize = 2_000;
 
 impl Core {
-    /// DELETE_TOPIC_IN_BROKER: deletes the topic with its queues, consumer offsets and stats. As in Java, this also
-    /// applies to a topic that is not in the table, because it may still have queues.
+    /// DELETE_TOPIC_IN_BROKER: deletes the topic with its queues, consumer offsets and stats. As in Java, the deletion
+    /// runs even if the topic is not in the topic table, because the topic may still have queues.
     pub(crate) fn delete_topic(
         &mut self,
         now: Millis,
@@ -70,9 +70,9 @@ impl Core {
         self.metadata.check_not_being_deleted(&self.turn, name)?;
         self.consumption.recent_changes.record_offsets_replaced_or_deleted(request_id, None, Some(name));
         lite::handler::admin::delete_lite_topics_of(self, name, actions);
-        // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is empty
-        // if the requested topic must stay because it is both one group's pull retry topic and another group's POP
-        // retry topic.
+        // The result lists the topics to delete now: normally the requested one and its POP retry topics. Retry topic
+        // names can collide, so the requested topic may hold both one group's pull retries and another group's POP
+        // retries. Such a topic must stay, and the list is then empty.
         let topics = RetryTopics::new(self).before_topic_deletion(&name.into());
         let (requested_topics, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
         let needs_tombstone = self.ha.dledger_member().is_none() && !requested_topics.is_empty();
@@ -116,9 +116,9 @@ impl Core {
 pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<str>>, actions: &mut Vec<Action>) {
     let needs_tombstone =
         |topic: &&Arc<str>| core.ha.dledger_member().is_none() && core.metadata.topics.get(topic).is_some();
-    let existing: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
+    let topics_needing_tombstone: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
     remove_topics(core, now, topics, actions);
-    actions.extend(existing.iter().filter_map(|topic| tombstone::append(&mut core.metadata, &core.turn, None, topic)));
+    actions.extend(topics_needing_tombstone.iter().filter_map(|topic| tombstone::append(&mut core.metadata, &core.turn, None, topic)));
 }
 
 /// Deletes topics with their queues and offsets.
@@ -208,8 +208,8 @@ fn check_topic_capacity<'t>(
     catalogue: &Catalogue,
     topics: impl IntoIterator<Item = &'t TopicConfig>,
 ) -> Result<(), Error> {
-    let new = topics.into_iter().filter(|topic| catalogue.topics.get(&topic.topic_name).is_none()).count();
-    if catalogue.topics.len() + new > TOPICS_MAX {
+    let new_topic_count = topics.into_iter().filter(|topic| catalogue.topics.get(&topic.topic_name).is_none()).count();
+    if catalogue.topics.len() + new_topic_count > TOPICS_MAX {
         return Err(TOPICS_FULL);
     }
     Ok(())
@@ -290,7 +290,7 @@ pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Res
     }))
 }
 
-/// Returns the page that a client requests (`TopicConfigManager.subTopicConfigTable`).
+/// Returns the page that a client requests (Java: `TopicConfigManager.subTopicConfigTable`).
 ///
 /// The result is `None` for a client without pagination, which gets the whole table.
 ///
@@ -298,21 +298,22 @@ pub(crate) fn subscription_of_group(clients: &Clients, command: &Command) -> Res
 /// remain after this page, the page includes it, because the Java client requests no further page for a single entry.
 pub(crate) fn requested_page(
     command: &Command,
-    version: DataVersion,
+    table_version: DataVersion,
     entry_count: usize,
     client_version: Option<&str>,
-    first: Option<i32>,
-    size: Option<i32>,
+    first_index: Option<i32>,
+    page_size: Option<i32>,
 ) -> Option<Page> {
-    if client_version.is_none() && first.is_none() && size.is_none() {
+    if client_version.is_none() && first_index.is_none() && page_size.is_none() {
         return None;
     }
     let is_same_version = client_version
         .and_then(|text| json::from_java::<DataVersion>(text.as_bytes()).ok())
-        .is_some_and(|client_version| client_version == version);
-    let first = first.filter(|_| is_same_version).and_then(|first| usize::try_from(first).ok()).unwrap_or(0);
-    let size = size.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_SIZE_MAX).min(PAGE_SIZE_MAX);
-    let size = if first + size + 1 == entry_count { size + 1 } else { size };
-    let after = command.ext.get(AFTER_NAME_FIELD).filter(|_| first > 0).map(Arc::from);
-    Some(Page { positions: first..first + size, after })
+        .is_some_and(|client_version| client_version == table_version);
+    let first_index = first_index.filter(|_| is_same_version).and_then(|first_index| usize::try_from(first_index).ok()).unwrap_or(0);
+    let page_size = page_size.and_then(|page_size| usize::try_from(page_size).ok()).unwrap_or(PAGE_SIZE_MAX).min(PAGE_SIZE_MAX);
+    let page_size = if first_index + page_size + 1 == entry_count { page_size + 1 } else { page_size };
+    // An mqcontainer slave also sends the name of the last entry that it has received.
+    let after = command.ext.get(AFTER_NAME_FIELD).filter(|_| first_index > 0).map(Arc::from);
+    Some(Page { positions: first_index..first_index + page_size, after })
 }

@@ -1,7 +1,8 @@
 //! In-flight messages: popped and not yet acknowledged (Java: `PopCheckPoint`). This module does no I/O.
 //!
 //! A *lease* is the record of one in-flight message. A *checkpoint* groups the leases that expire together. A *cursor*
-//! holds a group's leases in one queue and the next offset to pop.
+//! holds a group's leases in one queue and the next offset to pop. The diagram shows one cursor, and below it the
+//! phases of a checkpoint.
 //!
 //! ```text
 //! Queue offsets:   0  1  2  3  4  5  6  7  8
@@ -9,7 +10,7 @@
 //! Checkpoints:       [1]   [3  4]
 //!
 //! Invisible --invisible time ends--> Expired --copied to the retry topic--> removed
-//!    |                                  '--ordered, or the copy fails--> Visible --popped again--> new checkpoint
+//!    |                                  '--ordered POP, or copy fails--> Visible --popped again--> new checkpoint
 //!    '--acknowledged--> removed
 //! ```
 //!

@@ -1,7 +1,8 @@
 //! Tests of unordered POP consumption: acks, invisible time and redelivery.
 //!
-//! Expected results list message bodies, and each apostrophe marks one earlier delivery. With `exactHandle`, a request
-//! is valid only with the message's newest receipt handle.
+//! `broker` takes configuration lines and the bodies of the messages to store in topic `t`. The group is `g`. Expected
+//! results list message bodies, and each apostrophe marks one earlier delivery. With `exactHandle`, a request is valid
+//! only with the message's newest receipt handle.
 //!
 //! Response codes: 0 is SUCCESS, 1 SYSTEM_ERROR, 13 MESSAGE_ILLEGAL, 17 TOPIC_NOT_EXIST, 23 SUBSCRIPTION_PARSE_FAILED,
 //! 29 INVALID_PARAMETER, 208 NO_MESSAGE and 210 POLLING_TIMEOUT.
@@ -18,10 +19,10 @@ fn unacked_messages_are_redelivered_after_their_invisible_time() {
         test_broker.advance_millis(INVISIBLE_MILLIS - 1);
         assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");
         test_broker.advance_millis(1);
-        let again = pop(test_broker, &[]);
-        assert_eq!((&*bodies_with_retry_marks(&again), &*again[0].topic), ("a' c'", "t"));
+        let redelivered = pop(test_broker, &[]);
+        assert_eq!((&*bodies_with_retry_marks(&redelivered), &*redelivered[0].topic), ("a' c'", "t"));
         assert!(test_broker.machine.core.metadata.topics.get(retry_topic).is_some());
-        ack(test_broker, &again[0]);
+        ack(test_broker, &redelivered[0]);
         test_broker.advance_millis(INVISIBLE_MILLIS);
         assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "c''");
     }
@@ -102,11 +103,11 @@ fn queues_are_served_round_robin() {
 fn initial_offset_of_a_new_group_matches_java() {
     // Returns what a new group pops first. `initMode` 0 starts at the min offset, and 1 at the newest message. However,
     // with `initPopOffsetByCheckMsgInMem` (the default), mode 1 starts at offset 0 if the first message is recent.
-    let first = |config_lines, mode| {
+    let first_pop = |config_lines, mode| {
         bodies_with_retry_marks(&pop(&mut broker(config_lines, &["a", "b"]), &[("initMode", mode)]))
     };
     let memory_check_off = "initPopOffsetByCheckMsgInMem = false";
-    assert_eq!([first("", "1"), first(memory_check_off, "0"), first(memory_check_off, "1")], ["a b", "a b", "b"]);
+    assert_eq!([first_pop("", "1"), first_pop(memory_check_off, "0"), first_pop(memory_check_off, "1")], ["a b", "a b", "b"]);
 }
 
 #[test]
@@ -163,6 +164,8 @@ fn lag_includes_in_flight_messages_until_they_are_acked() {
 
 #[test]
 fn higher_priorities_come_first_also_on_redelivery() {
+    // Each message's body is its priority. The topic has two queues, so priorities 1 and 7 share a queue and rank
+    // equally.
     for (ascends, expected) in [("true", ["1 7 0 0", "1' 7' 0' 0'"]), ("false", ["0 0 1 7", "0' 0' 1' 7'"])] {
         let broker =
             &mut TestBroker::with_config(&format!("useSeparateRetryQueue = true\npriorityOrderAsc = {ascends}"));
@@ -196,8 +199,8 @@ fn priority_factor_sets_the_share_of_pops_served_by_priority() {
         let group = format!(r#"{{"groupName":"{factor}","attributes":{{"+priority.factor":"{factor}"}}}}"#);
         assert_eq!(broker.call(request::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &[], &group).code, 0);
         let fields = [("consumerGroup", factor), ("maxMsgNums", "1")];
-        let higher = (0..100).filter(|_| bodies_with_retry_marks(&pop(broker, &fields)) == "1").count();
-        assert!(higher.abs_diff(expected) <= 5, "{higher} with {factor}");
+        let high_priority_pops = (0..100).filter(|_| bodies_with_retry_marks(&pop(broker, &fields)) == "1").count();
+        assert!(high_priority_pops.abs_diff(expected) <= 5, "{high_priority_pops} high-priority pops with factor {factor}");
     }
 }
 

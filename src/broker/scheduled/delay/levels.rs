@@ -2,19 +2,20 @@
 //!
 //! ```text
 //! SCHEDULE_TOPIC_XXXX, queue level-1:  | delivered and flushed | delivered | being delivered | not due yet |
-//!                                                              ^ durable (in the file)       ^ next
+//!                                                              ^ durable (saved offset)      ^ next
 //! ```
 //!
 //! The queue id of a level is its number minus 1. A message is delivered by appending a copy to its real topic. The
-//! offset in the file never passes a message whose copy is not flushed or that is still being delivered. After a crash,
-//! a message may therefore be delivered twice but is never lost (Java, in contrast, may save the offset before the copy
-//! is flushed). An *acting slave* (a slave acting as master) forwards its messages to other masters instead. These
-//! *escapes* may complete in any order.
+//! offset saved in `delayOffset.json` never passes a message whose copy is not flushed or that is still being
+//! delivered. After a crash, a message may therefore be delivered twice but is never lost (Java, in contrast, may save
+//! the offset before the copy is flushed). An *acting slave* (a slave acting as master) forwards its messages to other
+//! masters instead. These *escapes* may complete in any order.
 //!
 //! The master records a message's due time by the wall clock, which may be adjusted later. A message is therefore
-//! delivered as soon as it is due by either the wall clock or the steady (monotonic) clock. Its steady due time is its
-//! arrival time plus the delay that remained at that point, capped at its level's delay. The cap matters if the due
-//! time came from another broker's clock, or if this broker's clock has since been set back.
+//! delivered as soon as it is due by either the wall clock or the steady (monotonic) clock. Its due time on the steady
+//! clock is the time when it arrived in this broker's queue plus its remaining delay. The remaining delay is capped at
+//! the level's delay. The cap matters if the due time came from another broker's clock, or if this broker's clock has
+//! since been set back.
 //!
 //! A message that retention has deleted on an acting slave may still exist on its master, so the slave never saves an
 //! offset past a missing message. The same applies to a DLedger leader with a corrupt commit log: it saves no offset
@@ -63,8 +64,9 @@ struct Level {
     durable: QueueOffset,
     /// The first message that is missing locally and that another replica may have.
     first_missing: Option<QueueOffset>,
-    /// Messages from `durable` on, in queue order, that are being delivered (`None`) or whose copy awaits a flush up to
-    /// the given commit log offset.
+    /// The deliveries from `durable` on, in queue order. Each entry has the message's queue offset and the commit log
+    /// offset at which its copy ends, or `None` while the delivery is running. An entry stays until its copy is
+    /// flushed.
     pending_deliveries: VecDeque<(QueueOffset, Option<PhysicalOffset>)>,
     /// When `next` comes due, as far as known. The type `Now` holds any time on both clocks, not only the present.
     due: Now,
@@ -119,10 +121,10 @@ impl Level {
         while self.clock_samples.len() > 1 && self.clock_samples.back().is_some_and(|last| last.first_offset > offset) {
             self.clock_samples.pop_back();
         }
-        let is_covered_by = |last: &ClockSample| {
+        let applies_to_message = |last: &ClockSample| {
             last.first_offset <= offset && (wall_ahead_millis - last.wall_ahead_millis).abs() < CLOCK_STEP_MILLIS
         };
-        if self.clock_samples.back().is_some_and(is_covered_by) {
+        if self.clock_samples.back().is_some_and(applies_to_message) {
             return;
         }
         self.clock_samples.push_back(ClockSample { first_offset: offset, wall_ahead_millis, sampled_at: now.steady });
@@ -140,7 +142,7 @@ impl Level {
 
     /// Counts one delivery as finished. Once none is in flight, rewinds `next` to the first failed delivery, if any.
     fn finish_delivery(&mut self, now: Now) {
-        assert!(self.deliveries_in_flight > 0, "a delivery ends once");
+        assert!(self.deliveries_in_flight > 0, "a delivery finished while none was in flight");
         self.deliveries_in_flight -= 1;
         if self.deliveries_in_flight == 0
             && let Some(first) = self.first_failed.take()
@@ -153,7 +155,7 @@ impl Level {
 
     /// Removes the oldest pending delivery if its copy is flushed and no earlier message must be retried. Returns
     /// whether it did.
-    fn pop_flushed(&mut self, flushed: PhysicalOffset) -> bool {
+    fn remove_flushed_delivery(&mut self, flushed: PhysicalOffset) -> bool {
         let Some((offset, Some(end))) = self.pending_deliveries.front().copied() else { return false };
         let is_safe = end <= flushed && self.first_failed.is_none_or(|failed| offset < failed);
         if is_safe {
@@ -227,12 +229,13 @@ impl Delays {
             self.ensure_levels(now, last);
         }
         for (index, level) in self.levels.iter_mut().enumerate() {
-            let stored = file.offset_table.get(&(index + 1).to_string()).copied().unwrap_or(0);
+            let saved_offset = file.offset_table.get(&(index + 1).to_string()).copied().unwrap_or(0);
             let (min, max) = range(queue_of(index + 1));
-            level.next = QueueOffset(stored).clamp(min, max.max(min));
+            level.next = QueueOffset(saved_offset).clamp(min, max.max(min));
             // Messages that expired locally do not count as delivered, because another broker may have them.
-            level.durable = QueueOffset(stored).min(level.next);
+            level.durable = QueueOffset(saved_offset).min(level.next);
             level.max_offset = max;
+            // The arrival times of the existing messages are unknown, so the startup sample begins after them.
             level.clock_samples.iter_mut().for_each(|sample| sample.first_offset = max);
         }
         Ok(())
@@ -246,9 +249,9 @@ impl Delays {
     pub fn adopt_offsets(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
         let file: DelayFile = json::from_java(content)?;
         for (index, level) in self.levels.iter_mut().enumerate() {
-            let Some(stored) = file.offset_table.get(&(index + 1).to_string()) else { continue };
-            self.changes.record_change_if(level.durable != QueueOffset(*stored));
-            (level.next, level.durable, level.first_missing) = (QueueOffset(*stored), QueueOffset(*stored), None);
+            let Some(saved_offset) = file.offset_table.get(&(index + 1).to_string()) else { continue };
+            self.changes.record_change_if(level.durable != QueueOffset(*saved_offset));
+            (level.next, level.durable, level.first_missing) = (QueueOffset(*saved_offset), QueueOffset(*saved_offset), None);
         }
         self.changes.record_change_if(self.version != file.data_version);
         self.version = file.data_version;
@@ -263,9 +266,9 @@ impl Delays {
     pub fn merge_offsets(&mut self, content: &[u8]) -> Result<(), json::JsonError> {
         let file: DelayFile = json::from_java(content)?;
         for (index, level) in self.levels.iter_mut().enumerate() {
-            let stored = file.offset_table.get(&(index + 1).to_string()).copied().unwrap_or(0);
-            if level.next.0 < stored {
-                (level.next, level.durable) = (QueueOffset(stored), QueueOffset(stored));
+            let saved_offset = file.offset_table.get(&(index + 1).to_string()).copied().unwrap_or(0);
+            if level.next.0 < saved_offset {
+                (level.next, level.durable) = (QueueOffset(saved_offset), QueueOffset(saved_offset));
                 self.changes.record_change();
             }
         }
@@ -370,9 +373,9 @@ impl Delays {
     }
 
     /// Makes all waiting levels read again when retention selects another file for deletion, since that file may hold
-    /// their messages.
-    pub fn wake_for_retention(&mut self, now: Now, expiring: Option<PhysicalOffset>) {
-        if std::mem::replace(&mut self.expiring_before, expiring) != expiring && expiring.is_some() {
+    /// their messages. `expiring_before` is the commit log offset below which retention wants to delete files.
+    pub fn wake_for_retention(&mut self, now: Now, expiring_before: Option<PhysicalOffset>) {
+        if std::mem::replace(&mut self.expiring_before, expiring_before) != expiring_before && expiring_before.is_some() {
             self.levels.iter_mut().filter(|level| level.has_waiting_messages()).for_each(|level| level.due = now);
         }
     }
@@ -409,8 +412,8 @@ impl Delays {
     /// Decides whether the message at `offset` is due. `due` is the time in the tags code of its consume queue entry.
     ///
     /// A due time further away than the level's delay means that the clock was set back before this broker started, or
-    /// that the level used to be longer. Java delivers such a message immediately, so starting it with a clock that is
-    /// far behind delivers every message early. Here the message waits for its level's delay.
+    /// that the level used to be longer. Java delivers such a message immediately, so a Java broker that starts with
+    /// its clock far behind delivers every message early. Here the message waits for its level's delay.
     #[must_use]
     pub fn due(&self, now: Now, level: usize, offset: QueueOffset, due: Millis) -> Due {
         let Some(level) = level.checked_sub(1).and_then(|index| self.levels.get(index)) else { return Due::Now };
@@ -418,15 +421,15 @@ impl Delays {
         if is_due(due, now) { Due::Now } else { Due::At(due) }
     }
 
-    /// Completes a read. Each message below `next` is either listed in `delivering` or was skipped. `due` is the due
-    /// time of the message at `next`.
-    pub fn on_read_done(&mut self, level: usize, next: QueueOffset, delivering: &[QueueOffset], due: Option<Now>) {
+    /// Completes a read. Each message below `next` is either listed in `offsets_in_delivery` or was skipped. `due` is
+    /// the due time of the message at `next`.
+    pub fn on_read_done(&mut self, level: usize, next: QueueOffset, offsets_in_delivery: &[QueueOffset], due: Option<Now>) {
         let Some(level) = self.level_mut(level) else { return };
-        assert!(level.is_reading, "a read of a level ends once");
+        assert!(level.is_reading, "a read finished while the level was not reading");
         level.is_reading = false;
         level.next = next;
-        level.deliveries_in_flight += delivering.len();
-        level.pending_deliveries.extend(delivering.iter().map(|offset| (*offset, None)));
+        level.deliveries_in_flight += offsets_in_delivery.len();
+        level.pending_deliveries.extend(offsets_in_delivery.iter().map(|offset| (*offset, None)));
         level.due = due.unwrap_or_default();
         if level.deliveries_in_flight == 0 && level.pending_deliveries.is_empty() && level.durable < next {
             // Entries without a readable record were skipped, so there is no flush to wait for.
@@ -438,7 +441,7 @@ impl Delays {
     /// Records that the copy of the message at `offset` was appended and ends at commit log offset `end`.
     pub fn on_delivered(&mut self, now: Now, level: usize, offset: QueueOffset, end: PhysicalOffset) {
         let Some(level) = self.level_mut(level) else { return };
-        if let Some((_, copy_end)) = level.pending_deliveries.iter_mut().find(|(delivering, _)| *delivering == offset) {
+        if let Some((_, copy_end)) = level.pending_deliveries.iter_mut().find(|(pending_offset, _)| *pending_offset == offset) {
             *copy_end = Some(end);
         }
         level.finish_delivery(now);
@@ -454,7 +457,7 @@ impl Delays {
     /// Advances the durable offsets past all copies below the commit log offset `flushed`.
     pub fn on_flushed(&mut self, flushed: PhysicalOffset) {
         for level in &mut self.levels {
-            while level.pop_flushed(flushed) {
+            while level.remove_flushed_delivery(flushed) {
                 self.changes.record_change();
             }
         }
@@ -500,11 +503,11 @@ mod tests {
         Now::default().plus(millis)
     }
 
-    /// Returns two levels of 1 s and 5 s with three messages each. `stored` is the content of `delayOffset.json`.
-    fn delays(stored: &str) -> Delays {
+    /// Returns two levels of 1 s and 5 s with three messages each. `file_content` is the content of `delayOffset.json`.
+    fn delays(file_content: &str) -> Delays {
         let mut delays = Delays::new(at(0), &[1_000, 5_000]);
         let range = |queue: QueueId| (QueueOffset(0), if queue.0 < 2 { MAX_OFFSET } else { QueueOffset(0) });
-        delays.load(at(0), Some(stored.as_bytes()), range).unwrap();
+        delays.load(at(0), Some(file_content.as_bytes()), range).unwrap();
         delays
     }
 
@@ -558,9 +561,9 @@ mod tests {
 
     #[test]
     fn escapes_may_complete_in_any_order() {
-        // `ended` lists the escapes in order of completion, as (offset, whether it was stored). `expected` is the
+        // `completions` lists the escapes in order of completion, as (offset, whether it was stored). `expected` is the
         // durable offset after each.
-        let check = |ended: &[(i64, bool)], expected: &[i64]| {
+        let check = |completions: &[(i64, bool)], expected: &[i64]| {
             let mut delays = delays(r#"{"offsetTable":{}}"#);
             delays.start_due_reads(at(0));
             delays.on_read_done(1, QueueOffset(3), &[0, 1, 2].map(QueueOffset), None);
@@ -573,7 +576,7 @@ mod tests {
                 }
                 delays.levels[0].durable.0
             };
-            assert_eq!(ended.iter().map(complete).collect::<Vec<_>>(), expected, "{ended:?}");
+            assert_eq!(completions.iter().map(complete).collect::<Vec<_>>(), expected, "{completions:?}");
         };
         check(&[(0, true), (1, true), (2, true)], &[1, 2, 3]);
         check(&[(2, true), (0, true), (1, true)], &[0, 1, 3]);

@@ -34,15 +34,16 @@ pub struct TimerDelivery {
     paused_until: Option<Moment>,
     /// When this leader began to wait for a member with an intact log to take over (`SUCCESSOR_WAIT_MILLIS`).
     successor_wait_start: Option<Moment>,
-    /// The progress to report once the current batch has been forwarded.
+    /// The delivery progress to pass to the timer wheel once the current batch has been forwarded.
     progress_after_escape: Option<TimerProgress>,
     /// The messages of the current batch that still have to be forwarded.
-    unsent: Vec<NewMessage>,
+    unsent_messages: Vec<NewMessage>,
     /// The number of forwarded messages that await a response.
     escapes_in_flight: usize,
     /// Deliveries that left no progress record in this commit log, and that the timer wheel has not been told about.
     pending_progress: Vec<ExternalProgress>,
-    /// Whether progress has been passed from `pending_progress` to the timer wheel but is not in its checkpoint yet.
+    /// Whether progress has been passed from `pending_progress` to the timer wheel but is not in the wheel's checkpoint
+    /// yet.
     pub has_unsaved_wheel_progress: bool,
     next_master_query: Option<Moment>,
     /// Recent recalls (cancellations) of timers. They are cleared when `mode` changes, because a role change may
@@ -56,7 +57,7 @@ impl TimerDelivery {
     pub fn set_mode_and_check_ready(&mut self, turn: &Turn, mode: Option<DeliveryMode>) -> Option<DeliveryMode> {
         let end = turn.view.log_range().1;
         if mode != self.mode {
-            (self.mode, self.awaited_dispatch, self.progress_after_escape, self.unsent) = (mode, end, None, Vec::new());
+            (self.mode, self.awaited_dispatch, self.progress_after_escape, self.unsent_messages) = (mode, end, None, Vec::new());
             self.recalls = RecentRecalls::default();
         }
         let is_idle =
@@ -74,9 +75,9 @@ impl TimerDelivery {
         self.paused_until = Some(now.plus(RETRY_MILLIS));
     }
 
-    /// Pauses delivery and returns `true` while a leader that may have lost timers to corruption waits for another
-    /// member to take over. Delivering the timers that it still has would write a progress record that marks the
-    /// missing timers as delivered on every member.
+    /// Called on a leader that may have lost timers to corruption. For `SUCCESSOR_WAIT_MILLIS` from the first call, it
+    /// pauses delivery and returns `true`, so that another member can take over. If this leader delivered its remaining
+    /// timers, its progress record would mark the lost timers as delivered on every member.
     pub fn pause_for_successor(&mut self, now: Moment) -> bool {
         let must_wait = now.since(*self.successor_wait_start.get_or_insert(now)) < SUCCESSOR_WAIT_MILLIS;
         if must_wait {
@@ -87,7 +88,7 @@ impl TimerDelivery {
 
     /// Starts forwarding a batch to other masters.
     pub fn begin_escape(&mut self, messages: Vec<NewMessage>, progress: TimerProgress) {
-        (self.unsent, self.progress_after_escape) = (messages, Some(progress));
+        (self.unsent_messages, self.progress_after_escape) = (messages, Some(progress));
         self.finish_escape_if_complete();
     }
 
@@ -98,22 +99,22 @@ impl TimerDelivery {
         if self.paused_until.is_some() {
             return Vec::new();
         }
-        self.escapes_in_flight += self.unsent.len();
-        std::mem::take(&mut self.unsent)
+        self.escapes_in_flight += self.unsent_messages.len();
+        std::mem::take(&mut self.unsent_messages)
     }
 
     /// Records the result of forwarding a message. A message that was not stored is retried after a pause.
     pub fn on_escaped(&mut self, now: Moment, message: NewMessage, is_stored: bool) {
         self.escapes_in_flight -= 1;
         if !is_stored && self.progress_after_escape.is_some() {
-            self.unsent.push(message);
+            self.unsent_messages.push(message);
             self.pause(now);
         }
         self.finish_escape_if_complete();
     }
 
     fn finish_escape_if_complete(&mut self) {
-        if self.escapes_in_flight == 0 && self.unsent.is_empty() {
+        if self.escapes_in_flight == 0 && self.unsent_messages.is_empty() {
             self.pending_progress.extend(self.progress_after_escape.take().map(ExternalProgress::from));
         }
     }

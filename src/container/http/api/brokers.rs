@@ -32,6 +32,7 @@ pub(super) struct BrokerRow {
     cluster: String,
     name: String,
     id: i64,
+    /// The DLedger member id, if the broker is in a DLedger group.
     member: Option<String>,
     address: String,
     role: &'static str,
@@ -39,6 +40,7 @@ pub(super) struct BrokerRow {
     health: Health,
     problem: Option<String>,
     restarts: u64,
+    /// For a replica, its own lag. For a master, the lag of its slowest replica.
     replication_lag_bytes: Option<i64>,
     metrics: Option<BrokerMetrics>,
 }
@@ -162,8 +164,8 @@ fn state_problem(broker: &BrokerStatus, now: Duration) -> Option<(Health, String
     Some((health, description))
 }
 
-/// Returns the most severe problem that a broker's metrics show. `is_up` means that the broker works in its current
-/// role.
+/// Returns the most severe problem that a broker's metrics show. `Snapshot::is_up` means that a master accepts
+/// messages, a DLedger follower knows its leader, or a slave can serve reads.
 fn metrics_problem(snapshot: &Snapshot) -> Option<(Health, String)> {
     let (disk_state, percent) = (disk_health(snapshot), disk_used_ratio(snapshot) * 100.0);
     let (in_sync, expected) = (snapshot.replicas_in_sync, snapshot.replicas_expected);

@@ -18,11 +18,14 @@ const TOPICS_MAX: usize = 200_000;
 #[derive(Default, Serialize)]
 pub(super) struct TopicRow {
     name: String,
+    /// Whether this is a system topic or a retry topic.
     system: bool,
     message_type: Option<String>,
     /// Number of broker groups that have the topic.
     brokers: usize,
+    /// Number of write queues.
     queues: i64,
+    /// Number of messages that retention has not deleted yet.
     messages: i64,
     /// Messages stored per second.
     in_per_second: f64,

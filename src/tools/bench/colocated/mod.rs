@@ -2,13 +2,12 @@
 //! process, and all in the Java container. A round measures every deployment once, and a trial is the measurement of
 //! one deployment in one round.
 //!
-//! ```text
-//! run: for each round, both mqcontainer deployments (in reverse order every second round); then all Java rounds:
-//!        brokers: NameServer + servers on free ports in a temporary directory
-//!        trial:   increasing loads -> a light load alone -> full load -> the light load beside a saturated broker
-//!                 -> a process crash -> increasing broker counts, while they meet the rate and latency limits
-//!   samples -> results: median and range of each metric, and whether deployments differ -> markdown, chart
-//! ```
+//! 1. Each round runs both mqcontainer deployments, in alternating order. The Java rounds follow at the end.
+//! 2. `brokers.rs` starts a deployment and its NameServer on free ports, with their data in a temporary directory.
+//! 3. `trial.rs` measures increasing loads, a light load alone, full load, the light load beside a saturated broker,
+//!    and a process crash. It then tries increasing broker counts for as long as they meet the rate and latency limits.
+//! 4. `results.rs` computes the median and range of each metric from the samples, and whether the deployments differ.
+//!    `markdown.rs` and `chart.rs` render the results.
 //!
 //! Invariants:
 //! - Two results are reported as different only if their ranges over all rounds do not overlap.
@@ -183,8 +182,8 @@ fn write_output_files(env: &Env, dir: &Path, report: &Report, markdown: &str) ->
     let json = serde_json::to_string_pretty(report).unwrap_or_default() + "\n";
     for (name, content) in OUTPUT_FILES.iter().zip([markdown, &json, &chart::svg(report)]) {
         let path = dir.join(name);
-        let failed = |source| Error::Write { path: path.display().to_string(), source };
-        env.disk.replace(&path, content.as_bytes(), None).map_err(failed)?;
+        let write_error = |source| Error::Write { path: path.display().to_string(), source };
+        env.disk.replace(&path, content.as_bytes(), None).map_err(write_error)?;
         eprintln!("wrote {}", path.display());
     }
     Ok(())
@@ -192,10 +191,10 @@ fn write_output_files(env: &Env, dir: &Path, report: &Report, markdown: &str) ->
 
 /// Returns the command line with directories stripped from its arguments, because they may be private.
 fn sanitized_command(arguments: impl Iterator<Item = String>) -> String {
-    let name = |path: &str| path.rsplit('/').find(|part| !part.is_empty()).unwrap_or_default().to_owned();
+    let file_name = |path: &str| path.rsplit('/').find(|part| !part.is_empty()).unwrap_or_default().to_owned();
     let sanitize = |argument: String| match argument.split_once('=') {
-        Some((flag, value)) if flag.starts_with('-') && !flag.contains('/') => format!("{flag}={}", name(value)),
-        _ => name(&argument),
+        Some((flag, value)) if flag.starts_with('-') && !flag.contains('/') => format!("{flag}={}", file_name(value)),
+        _ => file_name(&argument),
     };
     arguments.map(sanitize).collect::<Vec<_>>().join(" ")
 }
