@@ -531,7 +531,12 @@ impl LifecycleTask {
             }
             Some(reason) => {
                 // Close the ports without waiting for the NameServers, so that clients do not wait on a failed broker.
-                tokio::join!(ports.close(), self.shared.registrar.remove(&self.config.identity), stop_replication);
+                let unregistration = self.shared.registrar.remove(&self.config.identity);
+                tokio::join!(ports.close(), unregistration, async {
+                    // A rejected duplicate master is still running. If the broker has ended, `stop` returns at once.
+                    started.handle.stop().await;
+                    stop_replication.await;
+                });
                 StopReason::Failed(reason)
             }
         }

@@ -142,6 +142,8 @@ async fn a_stale_master_that_registers_first_yields_to_the_one_with_the_longer_l
     let up_to_date_dir = live_master.stop().await;
     let stale_master = start_master_in(stale_dir, first_port, &namesrv_container.namesrv).await?;
     assert!(is_routed_to(&peer, &namesrv_container.namesrv, &first_address).await);
+    let abort_file = stale_master.dir.path().join("a/abort");
+    assert!(abort_file.exists());
     let live_master = start_master_in(up_to_date_dir, second_port, &namesrv_container.namesrv).await?;
     assert!(is_routed_to(&peer, &namesrv_container.namesrv, &second_address).await);
     assert_eq!(readyz(&live_master).await.0, 200);
@@ -150,6 +152,7 @@ async fn a_stale_master_that_registers_first_yields_to_the_one_with_the_longer_l
         status == 503 && body.contains(&format!("{second_address}, which has a longer commit log"))
     })
     .await;
+    until("the rejected master has closed its store cleanly", || async { !abort_file.exists() }).await;
     assert_eq!(peer.pull_all(&second_address, "T", 2).await?, ["before", "since"]);
     stale_master.stop().await;
     live_master.stop().await;
