@@ -35,8 +35,9 @@ use crate::broker::metadata::Catalogue;
 use crate::broker::metadata::groups::Groups;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metadata::topics::Topics;
-use crate::broker::offsets::ConsumerOffsets;
+use crate::broker::offsets::{ConsumerOffsets, TopicGroup};
 use crate::broker::pop::request_modes::RequestModes;
+use crate::broker::retry::handler::admin::possible_owners;
 use crate::broker::runtime::startup::StartError;
 use crate::broker::scheduled::delay::levels::Delays;
 
@@ -282,7 +283,8 @@ fn restore_topics(catalogue: &mut Catalogue, turn: &Turn, now: Millis) -> usize 
 fn restore_groups(catalogue: &mut Catalogue, consumption: &Consumption, turn: &Turn, now: Millis) -> usize {
     let groups_with_retry_topics = catalogue.topics.iter().filter_map(|(topic, _)| {
         let group = topic.strip_prefix(topic_name::RETRY_PREFIX).or_else(|| topic.strip_prefix(topic_name::DLQ_PREFIX));
-        group.map(Arc::from)
+        // A real group whose name matches a POP retry topic is still found through its offsets or dead letter topic.
+        group.filter(|_| !is_pop_retry_topic(&consumption.offsets, topic)).map(Arc::from)
     });
     let with_offsets = consumption.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
     let names: BTreeSet<Arc<str>> = groups_with_retry_topics.chain(with_offsets).collect();
@@ -292,9 +294,18 @@ fn restore_groups(catalogue: &mut Catalogue, consumption: &Consumption, turn: &T
     missing.iter().filter(|name| catalogue.groups.find_or_create(now, name, may_create).is_some()).count()
 }
 
+/// Returns whether `name` is the POP retry topic of a group that has offsets in it or in its original topic. The name
+/// alone is ambiguous: `%RETRY%a_b` is also the retry topic of a group named `a_b`.
+fn is_pop_retry_topic(offsets: &ConsumerOffsets, name: &str) -> bool {
+    let has_offsets =
+        |group: &str, topic: &str| offsets.contains(&TopicGroup { topic: topic.into(), group: group.into() });
+    possible_owners(name).any(|(group, topic)| has_offsets(group, topic) || has_offsets(group, name))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::broker::testing::TestBroker;
     use crate::env::SystemDisk;
 
     /// Loads `file` from a directory that holds `files`, given as (name, content). `expected` is
@@ -350,6 +361,23 @@ mod tests {
             &[("consumerOffset.json", "{}")],
             Err("consumerOffset.json cannot be read (it is empty)"),
         );
+    }
+
+    #[test]
+    fn pop_retry_topics_are_not_restored_as_groups() {
+        let mut broker = TestBroker::new();
+        let (now, core) = (broker.now.wall, &mut broker.machine.core);
+        let offsets = br#"{"offsetTable":{"a@g":{0:1},"%RETRY%g_b@g":{0:1},"c@g":{0:1},"d@g":{0:1},"a@g_c":{0:1}}}"#;
+        core.consumption.offsets = ConsumerOffsets::from_json(offsets).unwrap();
+        let names = ["g_a", "g+a", "g_b", "g_c", "g_d", "g_e"];
+        for name in names.into_iter().map(topic_name::retry_topic).chain([topic_name::dlq_topic("g_d")]) {
+            core.metadata.topics.put(now, TopicConfig { topic_name: name, ..TopicConfig::default() });
+        }
+        restore_groups(&mut core.metadata, &core.consumption, &core.turn, now);
+        assert!(core.metadata.groups.get("g").is_some());
+        // `g_c` has offsets, `g_d` has a dead letter topic, and `g` does not consume a topic `e`.
+        let restored: Vec<_> = names.into_iter().filter(|name| core.metadata.groups.get(name).is_some()).collect();
+        assert_eq!(restored, ["g_c", "g_d", "g_e"]);
     }
 
     #[test]

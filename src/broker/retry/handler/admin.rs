@@ -41,7 +41,7 @@ use crate::protocol::topic_name::{self, RETRY_PREFIX};
 const ATTRIBUTE_BYTES_MAX: usize = 8 << 10;
 
 /// Returns every pair of group and topic whose POP retry topic would have this name.
-fn possible_owners(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn possible_owners(retry_topic: &str) -> impl Iterator<Item = (&str, &str)> {
     let rest = retry_topic.strip_prefix(RETRY_PREFIX).unwrap_or_default();
     rest.match_indices(['_', '+']).map(|(at, _)| (&rest[..at], &rest[at + 1..]))
 }
