@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use crate::protocol::ids::{BrokerId, Moment};
 
 /// The maximum number of pending watches. Any further watch completes at once. The same limit applies to the slaves
-/// that `expect_watch` registers.
+/// whose progress is tracked.
 const WATCHES_MAX: usize = 64;
 /// The minimum interval between notifications of offset changes to a slave, since offsets change constantly.
 const OFFSET_NOTIFY_INTERVAL_MILLIS: i64 = 100;
@@ -93,9 +93,12 @@ impl<K, T> Default for SlaveSyncWaiters<K, T> {
 }
 
 impl<K: Copy, T> SlaveSyncWaiters<K, T> {
-    /// Records a slave's revisions and registers its watch. Returns `false` if there are too many watches, in which
-    /// case the caller responds at once.
+    /// Records a slave's revisions and registers its watch. Returns `false` if there are too many watches or slaves,
+    /// in which case the caller responds at once.
     pub fn add_watch(&mut self, now: Moment, key: K, slave: BrokerId, revisions: Revisions, deadline: Moment) -> bool {
+        if !self.make_room_for(now, slave) {
+            return false;
+        }
         let progress = self.slaves.entry(slave).or_insert(SlaveProgress {
             revisions,
             last_contact: now,
@@ -107,6 +110,19 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         }
         self.watches.push(Watch { key, slave, slave_revisions: revisions, deadline });
         true
+    }
+
+    /// Returns whether `slave` can be tracked. If the table is full, expired slaves are removed first.
+    fn make_room_for(&mut self, now: Moment, slave: BrokerId) -> bool {
+        if self.slaves.len() < WATCHES_MAX || self.slaves.contains_key(&slave) {
+            return true;
+        }
+        // A watch can outlast the expiry, and it would get no response without its slave's entry.
+        let watches = &self.watches;
+        self.slaves.retain(|id, progress| {
+            now.since(progress.last_contact) < SLAVE_EXPIRY_MILLIS || watches.iter().any(|watch| watch.slave == *id)
+        });
+        self.slaves.len() < WATCHES_MAX
     }
 
     /// Removes and returns the watches that are due because a table changed or their deadline passed.
@@ -163,7 +179,7 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
     /// Registers an mqcontainer slave that is expected to send its first watch soon, so that responses already wait for
     /// it. Until that watch arrives, the slave counts as having no metadata.
     pub fn expect_watch(&mut self, now: Moment, slave: BrokerId) {
-        if self.slaves.len() < WATCHES_MAX {
+        if self.make_room_for(now, slave) {
             self.slaves
                 .entry(slave)
                 .or_insert(SlaveProgress {
@@ -266,6 +282,21 @@ mod tests {
         assert_due_watches(&mut waiters, 108, revisions_at(2, 3), &[3]);
         waiters.add_watch(Moment(109), 4, BrokerId(1), revisions_at(2, 3), Moment(10_109));
         assert_due_watches(&mut waiters, 10_109, revisions_at(2, 3), &[4]);
+    }
+
+    #[test]
+    fn tracked_slaves_are_limited_and_expired_ones_make_room() {
+        let mut waiters: SlaveSyncWaiters<u32, ()> = SlaveSyncWaiters::default();
+        let (revisions, deadline) = (Revisions::default(), Moment(30_000));
+        for id in 1..=100 {
+            waiters.add_watch(Moment(0), 0, BrokerId(id), revisions, Moment(0));
+        }
+        assert_eq!(waiters.slaves.len(), WATCHES_MAX);
+        assert_eq!(waiters.take_due_watches(Moment(0), revisions).len(), WATCHES_MAX);
+        assert!(waiters.add_watch(Moment(0), 1, BrokerId(1), revisions, deadline));
+        assert!(!waiters.add_watch(Moment(0), 2, BrokerId(100), revisions, deadline));
+        assert!(waiters.add_watch(Moment(SLAVE_EXPIRY_MILLIS), 3, BrokerId(100), revisions, deadline));
+        assert_eq!(waiters.take_due_watches(deadline, revisions), [1, 3]);
     }
 
     #[test]
