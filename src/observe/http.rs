@@ -150,6 +150,8 @@ fn percent_decode(text: &str) -> String {
     let mut rest = text.as_bytes();
     while let Some((first, others)) = rest.split_first() {
         let code = others.get(..2).filter(|_| *first == b'%').and_then(|code| std::str::from_utf8(code).ok());
+        // `from_str_radix` would accept a leading `+`.
+        let code = code.filter(|code| code.bytes().all(|byte| byte.is_ascii_hexdigit()));
         let (byte, hex_digit_count) = match code.and_then(|code| u8::from_str_radix(code, 16).ok()) {
             Some(byte) => (byte, 2),
             None => (if *first == b'+' { b' ' } else { *first }, 0),
@@ -426,6 +428,7 @@ mod tests {
         check("broker=a%2Db+c%C3%A4", Some("a-b cä"));
         check("broker=100%&x", Some("100%"));
         check("broker=%zz%4", Some("%zz%4"));
+        check("broker=%+1", Some("% 1"));
     }
 
     #[test]
