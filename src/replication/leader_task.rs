@@ -361,8 +361,8 @@ impl LeaderTask {
             other => matches!(other, DisconnectReason::Link(LinkError::Frame(_))),
         };
         match is_unexpected {
-            true => tracing::warn!(broker = %self.broker_label, ?replica, ?remote, %reason, "slave rejected"),
-            false => tracing::info!(broker = %self.broker_label, ?replica, ?remote, %reason, "slave disconnected"),
+            true => tracing::warn!(broker = %self.broker_label, ?replica, remote = remote.map(tracing::field::display), %reason, "slave rejected"),
+            false => tracing::info!(broker = %self.broker_label, ?replica, remote = remote.map(tracing::field::display), %reason, "slave disconnected"),
         }
         if was_announced {
             // The event does not matter if the broker has stopped.
@@ -469,7 +469,7 @@ impl ActiveSession<'_> {
         } else {
             self.is_announced_to_broker = true;
             let (replica, remote, term) = self.peer;
-            tracing::info!(broker = %self.leader.broker_label, ?replica, ?remote, from = %self.traffic.next_offset(), "slave started replicating");
+            tracing::info!(broker = %self.leader.broker_label, ?replica, remote = remote.map(tracing::field::display), from = %self.traffic.next_offset(), "slave started replicating");
             let session = Session { replica, remote, since: now, start_offset: end, acknowledged: end, term };
             LinkEvent::FollowerOpened { session: self.id, info: session, traffic: Arc::clone(&self.traffic) }
         };

@@ -88,7 +88,7 @@ impl UserService {
             };
             self.set_link(Link::Down, upstream);
             if reason.is_some() && reason != last_failure {
-                tracing::warn!(broker = %self.broker_label, master, ?reason, "users are not replicated; this broker's credentials must be a super user of its master");
+                tracing::warn!(broker = %self.broker_label, master, reason = reason.as_deref().map(tracing::field::debug), "users are not replicated; this broker's credentials must be a super user of its master");
                 last_failure = reason;
             }
             tokio::time::sleep(delay).await;

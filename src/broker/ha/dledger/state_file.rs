@@ -135,7 +135,7 @@ pub fn open_state(
         suspected_loss
     };
     if hard_state.suspected_log_loss != Some(SuspectedLogLoss::Unknown) && suspected_loss.is_some() {
-        tracing::warn!(path = %path.display(), ?suspected_loss, "this member may have lost acknowledged messages; until it has caught up, its vote counts only in a \
+        tracing::warn!(path = %path.display(), suspected_loss = suspected_loss.map(tracing::field::debug), "this member may have lost acknowledged messages; until it has caught up, its vote counts only in a \
              unanimous election");
         hard_state.suspected_log_loss = suspected_loss;
     }

@@ -333,7 +333,14 @@ impl Replica {
     fn apply_assignment(&mut self, assignment: Assignment, effects: &mut Vec<Effect>) {
         if self.assignment.is_none() || assignment.epoch > self.term() {
             let (epoch, master) = (assignment.epoch, &assignment.master);
-            tracing::info!(broker = self.session.broker_name(), replica = ?self.id(), %epoch, ?master, "received a new master assignment from the Controller");
+            tracing::info!(
+                broker = self.session.broker_name(),
+                replica = self.id().map(|id| id.0),
+                %epoch,
+                master = master.as_ref().map_or("none", |(_, address)| &**address),
+                master_id = master.as_ref().map(|(id, _)| id.0),
+                "received a new master assignment from the Controller"
+            );
             let role_state = match master {
                 Some((id, _)) if Some(*id) != self.id() => {
                     RoleState::Slave(Slave { next_query_at: Some(self.now), ..Slave::default() })

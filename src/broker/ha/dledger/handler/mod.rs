@@ -98,7 +98,7 @@ impl Core {
                 }
                 Effect::Follow { term, leader } => {
                     let leader_name = leader.map(|leader| leader.to_string());
-                    tracing::info!(broker = %self.turn.identity, %term, leader = ?leader_name, "now a follower");
+                    tracing::info!(broker = %self.turn.identity, %term, leader = leader_name.as_deref(), "now a follower");
                     self.ha.links.leader_address = None;
                     actions.push(Action::FollowMember { term, leader, request_address: None });
                 }
