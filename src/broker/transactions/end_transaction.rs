@@ -140,8 +140,10 @@ impl Transactions {
         if self.parked.len() < PARKED_MAX {
             return self.parked.push(request);
         }
-        let reason =
-            "the broker is still loading its open transactions and will check back with the producer group".to_owned();
+        let reason = format!(
+            "{PARKED_MAX} transaction requests are already waiting; if this transaction is still open, the broker \
+             will check back with the producer group"
+        );
         effects
             .push(TransactionEffect::Reply { to: request.request_id, response: Error::Busy { reason }.to_response() });
     }
@@ -315,4 +317,30 @@ fn already_ended_error(outcome: TransactionOutcome) -> Error {
 
 fn invalid_request(reason: &str) -> Error {
     Error::Failed { reason: reason.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::engine::action::Action;
+    use crate::broker::testing::TestBroker;
+
+    #[test]
+    fn rejection_by_a_full_parked_list_names_the_limit() {
+        let mut broker = TestBroker::new();
+        let request = Request {
+            request_id: RequestId(0),
+            expects_response: true,
+            physical: PhysicalOffset(0),
+            end_request: None,
+            scope: RecordScope::default(),
+        };
+        let mut actions: Vec<Action> = Vec::new();
+        for _ in 0..=PARKED_MAX {
+            broker.machine.core.transactions.park(request.clone(), &mut actions);
+        }
+        let [Action::Reply { response, .. }] = &actions[..] else { panic!("{actions:?}") };
+        let remark = response.remark.as_deref().unwrap();
+        assert!(remark.contains("512 transaction requests are already waiting"), "{remark}");
+    }
 }
