@@ -289,7 +289,8 @@ families! {
         "Requests that access control refused: unauthenticated (no valid signature), unauthorized (a right is missing) \
          or not_ready (the broker has not loaded its users).";
     ACCESS_DISCONNECTED = "mqcontainer_access_disconnected_total" Counter Port ["reason"]
-        "Connections that access control closed: revoked (a right in use no longer holds) or wrong_signatures.";
+        "Connections that access control closed, by reason: revoked (the user lost a permission that the connection \
+         was using) or wrong_signatures (too many invalid signatures in a row).";
     ACL_FILES_VALID = "mqcontainer_acl_files_valid" Gauge Port []
         "0 while a broker with aclEnable keeps its previous rules because the ACL 1.0 files cannot be loaded.";
     QUOTA_MESSAGES = "mqcontainer_quota_messages_total" Counter Port ["direction", "scope", "name"]

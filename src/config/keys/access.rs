@@ -44,7 +44,8 @@ pub(super) const KEYS: &[Key] = &[
         "migrateAuthFromV1Enabled",
         Kind::Bool,
         "false",
-        "At its start, a broker creates ACL 2.0 users for the accounts of the ACL 1.0 files that have none yet.",
+        "At startup, a broker creates an ACL 2.0 user for each account in the ACL 1.0 files. Existing users are not \
+         changed.",
     ),
     Key::new("authenticationProvider", Kind::Text, "", JAVA_PROVIDER_DOC),
     Key::new("authenticationMetadataProvider", Kind::Text, "", JAVA_PROVIDER_DOC),

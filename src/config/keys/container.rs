@@ -31,7 +31,8 @@ pub(super) const CONTAINER: &[Key] = &[
         "fetchNameSrvAddrByDnsLookup",
         Kind::Bool,
         "false",
-        "Treat every address of a host name in namesrvAddr as one NameServer, as a headless service needs.",
+        "Resolve each host name in namesrvAddr and treat each of its IP addresses as a separate NameServer. Use this \
+         with a Kubernetes headless service.",
     ),
     Key::new(
         "fetchNamesrvAddrInterval",
@@ -90,17 +91,18 @@ pub(super) const CONTAINER: &[Key] = &[
         "limits.inbound_bytes",
         bytes(16 * MIB, 1 << 40),
         "512MiB",
-        "Maximum total size of in-flight requests across all brokers. A broker may use only as much as it leaves \
-         free, so a stalled broker cannot starve the others. Beyond that, large sends wait and other requests get a \
-         busy response.",
+        "Maximum total size of in-flight requests across all brokers. Each broker gets a share that shrinks as total \
+         usage grows, so a stalled broker cannot starve the others. When a broker has used up its share, large sends \
+         wait and other requests get a busy response.",
     ),
     Key::new(
         "limits.partial_bytes",
         bytes(32 * MIB, 1 << 40),
         "128MiB",
-        "Maximum total size of partially received frames across all connections. At the limit, frames larger than \
-         64 KiB wait. Above half the limit, a connection whose frame takes longer than 5 s is closed. Smaller \
-         frames may take another half of the limit, and then 8 KiB per connection.",
+        "Maximum total size of partially received large frames (64 KiB or more) across all connections. At the limit, \
+         further large frames wait. Above half the limit, a connection whose frame takes longer than 5 s is closed. \
+         Smaller frames have a separate budget of half this value. While that budget is used up, frames of 4 KiB or \
+         more count as large.",
     ),
     Key::new(
         "limits.outbound_bytes",

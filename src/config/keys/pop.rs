@@ -44,7 +44,8 @@ pub(super) const KEYS: &[Key] = &[
         "initPopOffsetByCheckMsgInMem",
         Kind::Bool,
         "true",
-        "A new group starts popping at the first message of a queue if that message is still recent.",
+        "Start a new POP consumer group at offset 0 of a queue instead of at its last message, if the message at \
+         offset 0 still exists and counts as in memory (see accessMessageInMemoryMaxRatio).",
     )
     .reloadable(),
     Key::new(

@@ -80,7 +80,7 @@ pub(super) const KEYS: &[Key] = &[
     Key::with_derived_default(
         "tlsCertWatchIntervalMs",
         millis(10, 365 * DAY_MILLIS),
-        "reload_interval of [tls] for its certificate, else 1h",
+        "reload_interval of [tls] if the Proxy uses server.certPath of [tls], else 1h",
         "How often the certificate and key files are checked for changes.",
     ),
     Key::new(
@@ -230,8 +230,9 @@ pub(super) const KEYS: &[Key] = &[
         "channelExpiredTimeout",
         millis(1, DAY_MILLIS),
         "120s",
-        "The session of a gRPC client expires after this long without a call, unless the client holds messages and \
-         is calling another Proxy.",
+        "Time without a call after which the session of a gRPC client expires; at most 20 s if the client has no open \
+         stream. A push consumer's unacknowledged messages are then released for redelivery, unless the consumer is \
+         still active on another Proxy.",
     ),
     Key::new(
         "grpcClientIdleTimeMills",

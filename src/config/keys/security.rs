@@ -1,6 +1,5 @@
 //! Keys of `[security]`: the container's credentials, and which ports require them. The client ports of brokers and of
-//! the Proxy are configured separately, with `authenticationEnabled`. To "close" a port means to make it require
-//! credentials.
+//! the Proxy are configured separately, with `authenticationEnabled`.
 //!
 //! Each entry has a name, a type, a default and a description. In `Key::with_derived_default`, the default is not a
 //! value but a text that says how the value is determined.
@@ -33,14 +32,16 @@ pub(super) const KEYS: &[Key] = &[
         "require_credentials",
         Kind::Bool,
         "false",
-        "Close all the ports below. The client ports of brokers and of the Proxy have authenticationEnabled instead.",
+        "Require credentials on the NameServer, Controller, admin, HA, Raft and HTTP ports. Keys such as \
+         ha.require_credentials override this for one kind of port. For the client ports of brokers and of the Proxy, \
+         use authenticationEnabled.",
     ),
     require_credentials_key("namesrv.require_credentials", "Require credentials on the NameServer."),
     Key::new(
         "namesrv.unsigned_addresses",
         Kind::Networks,
         "",
-        "Peers that need no credentials there, such as Java brokers.",
+        "Peers that may use the NameServer without credentials, such as Java brokers.",
     ),
     Key::new(
         "namesrv.close_routes",
@@ -53,29 +54,40 @@ pub(super) const KEYS: &[Key] = &[
         "controller.unsigned_addresses",
         Kind::Networks,
         "",
-        "Peers that need no credentials there, such as Java brokers.",
+        "Peers that may use the Controller without credentials, such as Java brokers.",
     ),
     require_credentials_key("admin.require_credentials", "Require credentials on the container's admin ports."),
-    Key::new("admin.unsigned_addresses", Kind::Networks, "", "Peers that need no credentials there."),
+    Key::new("admin.unsigned_addresses", Kind::Networks, "", "Peers that may use the admin ports without credentials."),
     require_credentials_key("ha.require_credentials", "Require credentials on the brokers' replication (HA) ports."),
-    Key::new("ha.unsigned_addresses", Kind::Networks, "", "Peers that need no credentials there, such as Java slaves."),
+    Key::new(
+        "ha.unsigned_addresses",
+        Kind::Networks,
+        "",
+        "Peers that may use the HA ports without credentials, such as Java slaves.",
+    ),
     require_credentials_key(
         "raft.require_credentials",
         "Require credentials on the Raft links of DLedger groups and Controllers.",
     ),
-    Key::new("raft.unsigned_addresses", Kind::Networks, "", "Peers that need no credentials there."),
+    Key::new("raft.unsigned_addresses", Kind::Networks, "", "Peers that may use the Raft links without credentials."),
     require_credentials_key(
         "http.require_credentials",
         "Require credentials on the HTTP endpoint, except for /livez and /readyz.",
     ),
-    Key::new("http.unsigned_addresses", Kind::Networks, "", "Peers that need no credentials there."),
+    Key::new(
+        "http.unsigned_addresses",
+        Kind::Networks,
+        "",
+        "Peers that may use the HTTP endpoint without credentials.",
+    ),
     Key::new("http.user", Kind::Text, "", "A user for HTTP only, such as Prometheus. It has no rights on other ports."),
     Key::new("http.password", Kind::Secret, "", "The password of http.user."),
     Key::new(
         "trusted_proxies",
         Kind::Networks,
         "",
-        "Load balancers and Proxies whose PROXY headers and forwarded identities count once access control is on.",
+        "Load balancers and gateways that may report a client's address, in a PROXY protocol header or a gRPC header. \
+         If the list is empty and no port has access control, any peer may send a PROXY protocol header.",
     ),
     Key::with_derived_default(
         "audit.file",

@@ -33,7 +33,7 @@ pub(super) const KEYS: &[Key] = &[
         "mappedFileSizeTimerLog",
         bytes(1024, I32_MAX),
         "100MiB",
-        "Size of one file of the timer log, 52 bytes a timer.",
+        "Size of one timer log file. Each entry for a timer message takes 52 bytes.",
     ),
     Key::new("recallMessageEnable", Kind::Bool, "false", "Let producers recall timer messages.").reloadable(),
     Key::new(
@@ -47,7 +47,8 @@ pub(super) const KEYS: &[Key] = &[
         "appendTopicForTimerDeleteKey",
         Kind::Bool,
         "false",
-        "Write the topic into the key of a recall, for a Java broker that expects it; both forms are read.",
+        "Identify a recalled message by its topic and message id instead of by its id alone. mqcontainer reads both \
+         forms, so set this only if a Java broker that expects the topic will read the commit log.",
     )
     .reloadable(),
 ];

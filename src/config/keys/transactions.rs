@@ -11,7 +11,7 @@ pub(super) const KEYS: &[Key] = &[
         "transactionTimeOut",
         millis(0, YEAR_MILLIS),
         "6000",
-        "How long a transaction is open before its producer group may be asked about it.",
+        "Minimum age of an open transaction before its first check-back.",
     )
     .reloadable(),
     Key::new(

@@ -35,7 +35,10 @@ const ROUTES: &[Route] = &[
         handler: Handler::Index,
         summary: None,
         purpose: "Lists the paths for monitoring tools, or redirects a browser to the status page.",
-        statuses: &[(200, "The `Accept` header does not list `text/html`."), (302, "It does. The target is `/ui`.")],
+        statuses: &[
+            (200, "The `Accept` header does not list `text/html`."),
+            (302, "The `Accept` header lists `text/html`. The target is `/ui`."),
+        ],
         format: "Plain text.",
     },
     Route {
@@ -63,12 +66,17 @@ const ROUTES: &[Route] = &[
              (one broker: /readyz?broker=NAME)",
         ),
         purpose: "The readiness probe. `/readyz?broker=NAME` checks only the brokers of one name, or one broker such \
-                  as `DefaultCluster_broker-a_1`, and ignores the Controller. NameServers and the Proxy do not affect \
-                  the status.",
+                  as `DefaultCluster_broker-a_1`, and ignores the Controller. Neither the Proxy nor an unreachable \
+                  NameServer affects the status.",
         statuses: &[
             (200, "Every broker is serving, every replica has caught up, and any Controller in the process is ready."),
             (404, "No broker matches the `broker` parameter."),
-            (503, "A broker or the Controller is not ready. The body gives the reason."),
+            (
+                503,
+                "A broker or the Controller is not ready, a broker's registration exceeds a size limit, or every \
+                 NameServer has rejected all requests so far, for example because of wrong credentials. The body gives \
+                 the reason.",
+            ),
         ],
         format: "Plain text, with one line for each broker, the Controller and each NameServer.",
     },
@@ -168,7 +176,7 @@ const INTRODUCTION: &str = "\
 A container serves these paths if its configuration has an `[http]` table. [Monitoring](../operations/monitoring.md)
 explains how to use them. The server accepts GET and HEAD. Other methods get status 405, and unknown paths get 404.
 
-On a [closed port](../security/ports.md#http), a request without valid credentials gets status 401. `/livez` and
+If the port [requires credentials](../security/ports.md#http), a request without valid ones gets 401. `/livez` and
 `/readyz` stay open, but `/readyz` then returns only its status and one line.
 
 This page is generated from the code by `UPDATE_DOCS=1 cargo test --test repo generated_docs`.

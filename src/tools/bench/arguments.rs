@@ -107,8 +107,8 @@ pub(super) enum Workload {
 /// Options shared by `send` and `consume`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct CommonArguments {
-    /// NameServer address; separate several with ";", and the first that responds is used. Default: the NameServer of
-    /// `mqcontainer` in this directory
+    /// NameServer addresses, separated by ";"; the first that responds is used. Default: those of the --connection file
+    /// if given, otherwise those of the container configuration (./container.toml or the built-in one)
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) namesrv: Option<String>,
     /// Topic to use; if it does not exist, it is created on every master with --queues queues
@@ -200,7 +200,7 @@ pub(super) struct SendArguments {
     /// Messages per request; more than one sends batches (request code 320)
     #[arg(long, default_value_t = 1, value_name = "MESSAGES", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(super) batch: u32,
-    /// Stop after at most this many messages, rounded up to whole requests; use with --warmup 0s
+    /// Stop after this many messages, rounded up to a multiple of --batch; use with --warmup 0s
     #[arg(long, value_name = "MESSAGES", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) messages: Option<u64>,
     /// Add the property BENCH_SENT, the time when the message was due or sent; `consume` then measures latency from it,

@@ -64,7 +64,8 @@ pub(super) struct Selection {
     /// Only the message with this id or offset id
     #[arg(long)]
     id: Option<String>,
-    /// The group whose permissions apply, which no consumer should use [default: TOOLS_CONSUMER]
+    /// Read with the permissions of this consumer group. Choose a group without consumers, because its consumers could
+    /// miss an offset reset [default: TOOLS_CONSUMER]
     #[arg(long, value_name = "GROUP")]
     as_group: Option<String>,
 }

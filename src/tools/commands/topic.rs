@@ -72,13 +72,14 @@ struct SettingOptions {
     /// The number of queues on each broker; a new topic has 8
     #[arg(long, value_name = "N", value_parser = value_parser!(i32).range(1..))]
     queues: Option<i32>,
-    /// The number of queues that producers write, if it differs; lower it first to drain queues
+    /// The number of write queues on each broker, if fewer than --queues. To remove queues without losing messages,
+    /// lower this first, and lower --queues once consumers have caught up
     #[arg(long, value_name = "N", value_parser = value_parser!(i32).range(1..))]
     write_queues: Option<i32>,
     /// Whether clients may read and write; a new topic allows both
     #[arg(long)]
     permission: Option<Permission>,
-    /// The type of the messages, which a Proxy enforces; a new topic has normal
+    /// The topic's message type, by default normal for a new topic; a Proxy rejects messages of other types
     #[arg(long = "type", value_name = "TYPE", value_parser = ["normal", "fifo", "delay", "transaction", "lite", "mixed"])]
     message_type: Option<String>,
     /// Set an attribute, or remove it with an empty value; can be repeated

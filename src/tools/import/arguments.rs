@@ -16,8 +16,8 @@ use clap::Args;
 /// contains every acknowledged message. If you name one member, you must check that it is not behind. The table that is
 /// printed first shows the values to compare.
 ///
-/// The new store gets its final name only when it is complete and on disk. An interrupted import leaves only
-/// TO.importing, which the next import asks you to delete.
+/// The store is built in a temporary directory, the --to path with the suffix .importing, and is renamed once it is
+/// complete and on disk. An interrupted import leaves only that directory, which the next import asks you to delete.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
@@ -28,8 +28,8 @@ pub struct Arguments {
     /// storePathRootDir of the new store; must be empty or not exist
     #[arg(long, value_name = "ROOT")]
     pub(super) to: PathBuf,
-    /// The broker's .conf file; its messageDelayLevel and index sizes are applied, and the printed container.toml lines
-    /// include it
+    /// The Java broker's .conf file. The new store uses its messageDelayLevel and index sizes, and the container.toml
+    /// lines that the import prints load it with the include key
     #[arg(long, value_name = "FILE")]
     pub(super) conf: Option<PathBuf>,
     /// The broker's messageDelayLevel, if it was not the default and --conf is not given; it determines when delayed

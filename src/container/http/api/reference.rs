@@ -23,7 +23,7 @@ A list takes these parameters:
 | Parameter | Meaning |
 |---|---|
 | `q` | Selects the items whose name contains this text, ignoring case. Some lists also search other fields. |
-| `sort` | `name`, or one of the list's own orders, which put the highest value first. The first of those is the default. |
+| `sort` | `name`, or one of the path's sort keys, which sort in descending order. The default is its first sort key. |
 | `system` | `true` includes system topics, retry topics and system groups. |
 | `offset` | The number of items to skip. |
 | `limit` | The maximum number of items, from 0 to 500. The default is 50. |
@@ -53,8 +53,8 @@ const OVERVIEW: &[(&str, &str)] = &[
     ("brokers", "The number of brokers."),
     ("brokers_serving", "The number of brokers that serve clients."),
     ("groups", "The number of consumer groups, without system groups."),
-    ("in_per_second", "Messages stored, including those of system topics."),
-    ("out_per_second", "Messages delivered."),
+    ("in_per_second", "Messages stored per second, including those of system topics."),
+    ("out_per_second", "Messages delivered per second."),
     ("lag_messages", "The lag of all consumer groups, without system groups."),
     ("log_bytes", "The size of all commit logs."),
     ("disk_used_ratio", "The used share of the fullest disk, from 0 to 1."),
@@ -82,8 +82,8 @@ const BROKERS: &[(&str, &str)] = &[
     ("replication_lag_bytes", "For a replica, how far it is behind. For a master, how far its slowest replica is."),
     ("metrics", "`null` unless the broker is running and responds."),
     ("metrics.writable", "Whether the broker accepts messages."),
-    ("metrics.in_per_second", "Messages stored. Replicated messages do not count."),
-    ("metrics.out_per_second", "Messages delivered."),
+    ("metrics.in_per_second", "Messages stored per second. Replicated messages do not count."),
+    ("metrics.out_per_second", "Messages delivered per second."),
     ("metrics.in_history", "Messages stored per second in the last five minutes."),
     ("metrics.topics", "The number of topics, including system topics."),
     ("metrics.log_bytes", "The size of the commit log."),
@@ -104,7 +104,7 @@ const REPLICATION: &[(&str, &str)] = &[
     ("leader_is_local", "Whether it runs in this container."),
     ("term", "The Raft term or master epoch."),
     ("replicas_in_sync", "The number of slaves or followers that are in sync, if the leader is local."),
-    ("replicas_expected", "The number that it should have, if the leader is local."),
+    ("replicas_expected", "The number of slaves or followers that the group should have, if the leader is local."),
     ("replicas", "Up to 16 replicas of a local leader, or else one local replica."),
     ("replicas[].id", "The replica's id, or the host of a Java slave."),
     ("replicas[].lag_bytes", "How far the replica is behind."),
@@ -117,8 +117,8 @@ const TOPICS: &[(&str, &str)] = &[
     ("brokers", "The number of broker names that have the topic."),
     ("queues", "The number of write queues."),
     ("messages", "The number of retained messages, without those of lite topics."),
-    ("in_per_second", "Messages stored."),
-    ("in_bytes_per_second", "Bytes stored."),
+    ("in_per_second", "Messages stored per second."),
+    ("in_bytes_per_second", "Bytes stored per second."),
 ];
 
 const GROUPS: &[(&str, &str)] = &[
@@ -130,7 +130,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("lag_ms", "The age of the oldest of them."),
     ("inflight_messages", "Messages delivered but not consumed."),
     ("behind", "Whether the lag counts as a [problem](../operations/status-page.md#problems)."),
-    ("out_per_second", "Messages delivered."),
+    ("out_per_second", "Messages delivered per second."),
     ("dead_letters", "Messages moved to the dead letter queue since the brokers started."),
     ("topic_count", "The number of topics that the group consumes."),
     ("topics", "The five of them with the highest lag."),
@@ -159,21 +159,21 @@ const CONFIG: &[(&str, &str)] = &[
 
 const ENDPOINTS: [Endpoint; 7] = [
     Endpoint { name: "overview", purpose: "The container's totals and problems.", fields: OVERVIEW },
-    Endpoint { name: "brokers", purpose: "The list of brokers. Orders: `health`, `rate`, `lag`.", fields: BROKERS },
+    Endpoint { name: "brokers", purpose: "The list of brokers. Sort keys: `health`, `rate`, `lag`.", fields: BROKERS },
     Endpoint {
         name: "replication",
         purpose: "The list of broker groups that have a member in this container or are managed by its Controller. \
-                  Order: `health`.",
+                  Sort key: `health`.",
         fields: REPLICATION,
     },
     Endpoint {
         name: "topics",
-        purpose: "The list of topics, summed over one broker of each name. Orders: `rate`, `messages`.",
+        purpose: "The list of topics, summed over one broker of each name. Sort keys: `rate`, `messages`.",
         fields: TOPICS,
     },
     Endpoint {
         name: "groups",
-        purpose: "The list of consumer groups that have consumers or offsets. Orders: `lag`, `age`, `rate`.",
+        purpose: "The list of consumer groups that have consumers or offsets. Sort keys: `lag`, `age`, `rate`.",
         fields: GROUPS,
     },
     Endpoint { name: "clients", purpose: "The list of clients that send heartbeats to a broker.", fields: CLIENTS },
