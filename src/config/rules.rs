@@ -166,8 +166,8 @@ pub fn warn_broker(values: &Values, warnings: &mut Warnings) {
 fn warn_dledger(values: &Values, warnings: &mut Warnings) {
     let ignored = [
         ("brokerRole", "ignored with enableDLegerCommitLog: the group elects its leader"),
-        ("brokerId", "ignored with enableDLegerCommitLog: the number of dLegerSelfId counts"),
-        ("haListenPort", "ignored with enableDLegerCommitLog: the port in dLegerPeers counts"),
+        ("brokerId", "ignored with enableDLegerCommitLog: the id is derived from dLegerSelfId"),
+        ("haListenPort", "ignored with enableDLegerCommitLog: replication uses the port in dLegerPeers"),
     ];
     for (key, remark) in ignored {
         if values.is_set(key) {

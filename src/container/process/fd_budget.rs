@@ -66,7 +66,7 @@ pub(crate) fn raise_limit(broker_count: usize, connections: usize) {
     raise_file_limit();
     let file_limit = limit();
     let FdBudget { connections: connections_max, store_files, .. } = allocate(file_limit, broker_count, connections);
-    let advice = "the process may open too few files for limits.connections beside those of its stores; raise its hard limit \
+    let advice = "the process may open too few files for both its stores and limits.connections; raise its hard limit \
          (ulimit -Hn, LimitNOFILE) or lower limits.connections";
     if connections_max < connections as u64 / 2 {
         tracing::warn!(files = file_limit, possible = connections_max, connections, store_files, "{advice}");

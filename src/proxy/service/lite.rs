@@ -44,7 +44,7 @@ pub(in crate::proxy) async fn sync_lite_subscription(
     require!(
         count <= quota + QUOTA_SLACK,
         LiteSubscriptionQuotaExceeded,
-        "lite subscription quota exceeded: {quota}; these are {count} lite topics, see lite.sub.client.quota of {group_name}"
+        "lite subscription quota exceeded: {quota}; the client asks for {count} lite topics, see lite.sub.client.quota of {group_name}"
     );
     let session = caller.session()?;
     let change = LiteSubscription {

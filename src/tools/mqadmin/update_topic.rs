@@ -39,7 +39,7 @@ pub(super) struct Arguments {
     /// Mark the topic as belonging to one site of a multi-site deployment
     #[arg(short, long, value_name = "BOOL", value_parser = values::boolean, action = ArgAction::Set, default_value_t)]
     unit: bool,
-    /// Mark the topic as having a subscriber in such a site
+    /// Mark the topic as having a subscriber in one site of a multi-site deployment
     #[arg(short = 's', long = "hasUnitSub", value_name = "BOOL", value_parser = values::boolean)]
     #[arg(action = ArgAction::Set, default_value_t)]
     has_unit_subscriber: bool,
