@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use toml::Spanned;
-use toml::de::{DeString, DeTable, DeValue};
+use toml::de::{DeInteger, DeString, DeTable, DeValue};
 
 use super::encoding::decode;
 use super::error::{Error, Errors, SourceLocation};
@@ -238,12 +238,12 @@ fn raw_value(value: &DeValue<'_>, source_text: &str) -> RawValue {
     let converted = match value {
         DeValue::Boolean(value) => Some(RawValue::Bool(*value)),
         DeValue::String(value) => Some(RawValue::Text(value.to_string())),
-        DeValue::Integer(value) => i64::from_str_radix(value.as_str(), value.radix()).ok().map(RawValue::Int),
+        DeValue::Integer(value) => parse_integer(value).map(RawValue::Int),
         DeValue::Array(values) => values
             .iter()
             .map(|value| match value.get_ref() {
                 DeValue::String(text) => Some(text.to_string()),
-                DeValue::Integer(number) => Some(number.as_str().to_owned()),
+                DeValue::Integer(number) => parse_integer(number).map(|number| number.to_string()),
                 _ => None,
             })
             .collect::<Option<Vec<_>>>()
@@ -251,4 +251,20 @@ fn raw_value(value: &DeValue<'_>, source_text: &str) -> RawValue {
         _ => None,
     };
     converted.unwrap_or_else(|| RawValue::Other(source_text.to_owned()))
+}
+
+fn parse_integer(integer: &DeInteger<'_>) -> Option<i64> {
+    i64::from_str_radix(integer.as_str(), integer.radix()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn integers_in_an_array_are_read_in_their_radix() {
+        let text = "[0x10, 0o10, 10]";
+        let value = raw_value(DeValue::parse(text).unwrap().get_ref(), text);
+        assert!(matches!(value, RawValue::List(items) if items == ["16", "8", "10"]));
+    }
 }
