@@ -51,8 +51,25 @@ impl RecentRecalls {
     pub fn on_append_finished(&mut self, key: &str, is_stored: bool) {
         if !is_stored {
             self.by_key.remove(key);
+            self.oldest_first.retain(|other| **other != *key);
         } else if let Some(state) = self.by_key.get_mut(key) {
             *state = RecallState::Written;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_recall_does_not_cause_the_early_eviction_of_its_retry() {
+        let mut recalls = RecentRecalls::default();
+        recalls.on_append_started("retried");
+        recalls.on_append_finished("retried", false);
+        (2..RECALLS_MAX).for_each(|number| recalls.on_append_started(&number.to_string()));
+        recalls.on_append_started("retried");
+        recalls.on_append_started("next");
+        assert_eq!(recalls.get("retried"), Some(RecallState::Unwritten));
     }
 }
