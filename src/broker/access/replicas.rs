@@ -36,10 +36,10 @@ pub(crate) struct GroupView {
 /// How the master is chosen. All lists leave out this broker.
 #[derive(Clone, Debug)]
 pub(super) enum Mode {
-    /// By the configuration. `required_slaves` is the number of slaves that must save a change. `known` lists the
+    /// By the configuration. `required_slaves` is the number of slaves that must save a change. `known_slaves` lists the
     /// slaves that have connected in the past, and `expects_slave` is whether the master's configuration implies that
     /// it has a slave.
-    Static { required_slaves: usize, known: Vec<BrokerId>, expects_slave: bool },
+    Static { required_slaves: usize, known_slaves: Vec<BrokerId>, expects_slave: bool },
     /// By a Controller. `is_fenced` means that this master must not write, because the Controller may have replaced it.
     Controller { sync_state_set: Vec<BrokerId>, is_fenced: bool },
     /// By a Raft election. Half of `voters`, rounded up, form a majority together with this broker.
@@ -123,10 +123,10 @@ impl Replicas {
     /// `started_empty` is whether the master started without its file of users.
     pub(super) fn enough_have_reported(&self, view: &GroupView, started_empty: bool) -> bool {
         match &view.mode {
-            Mode::Static { known, expects_slave: true, .. } if known.is_empty() && started_empty => {
+            Mode::Static { known_slaves, expects_slave: true, .. } if known_slaves.is_empty() && started_empty => {
                 self.0.keys().any(|id| self.has_saved(*id, 0))
             }
-            Mode::Static { known, .. } => self.count_saved(known, 0) == known.len(),
+            Mode::Static { known_slaves, .. } => self.count_saved(known_slaves, 0) == known_slaves.len(),
             // Only a member of the SyncStateSet is elected, and each member has every acknowledged change.
             Mode::Controller { .. } => true,
             Mode::Dledger { voters } => self.count_saved(voters, 0) >= voters.len().div_ceil(2),
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn required_slave_must_save_a_change_unless_it_never_requested_users_within_the_timeout() {
-        let sync_master = Mode::Static { required_slaves: 1, known: ids(&[1]), expects_slave: true };
+        let sync_master = Mode::Static { required_slaves: 1, known_slaves: ids(&[1]), expects_slave: true };
         for mode in [sync_master, Mode::Controller { sync_state_set: ids(&[1]), is_fenced: false }] {
             let view = |age: Option<Duration>| GroupView {
                 mode: mode.clone(),
@@ -187,8 +187,8 @@ mod tests {
 
     #[test]
     fn restarted_master_waits_for_all_known_slaves_or_for_any_slave_if_it_lost_its_data() {
-        let view = |known: &[i64], expects_slave| GroupView {
-            mode: Mode::Static { required_slaves: 0, known: ids(known), expects_slave },
+        let view = |known_slaves: &[i64], expects_slave| GroupView {
+            mode: Mode::Static { required_slaves: 0, known_slaves: ids(known_slaves), expects_slave },
             links: Vec::new(),
         };
         assert!(!replicas(&[(1, Some(1)), (2, None)]).enough_have_reported(&view(&[1, 2], false), false));

@@ -160,7 +160,7 @@ impl Storage {
     }
 
     /// Returns a snapshot that is on disk, retrying a failed write first.
-    pub(super) async fn saved(&self) -> Result<Arc<Snapshot>, Error> {
+    pub(super) async fn ensure_saved(&self) -> Result<Arc<Snapshot>, Error> {
         let state = self.state.lock().await;
         if state.is_saved {
             return Ok(self.snapshot());

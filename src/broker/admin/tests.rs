@@ -207,7 +207,7 @@ fn a_group_can_be_forbidden_to_read_a_topic() {
     check(&[("readable", "false")], &expected_body(false));
     check(&[], &expected_body(false));
     check(&[("readable", "true")], &expected_body(true));
-    assert!(broker.machine.core.metadata.groups.committed().to_table(None).forbidden_table.is_empty());
+    assert!(broker.machine.core.metadata.groups.committed_snapshot().to_table(None).forbidden_table.is_empty());
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub(super) struct DeferredClientRequests {
     /// Admission control limits their number and size.
     pub(super) waiting: VecDeque<(RequestId, Command)>,
     /// Whether the connection has closed. If so, none of its requests may take effect.
-    pub(super) is_closed: bool,
+    pub(super) is_connection_closed: bool,
 }
 
 /// A heartbeat request that is too large to be decoded on a thread of the async runtime.

@@ -51,7 +51,7 @@ impl Clients {
         self.producers.on_connection_closed(connection);
         self.notifier.on_changed(self.consumers.on_connection_closed(connection), now);
         if let Some(deferred) = self.deferred_requests.get_mut(&connection) {
-            deferred.is_closed = true;
+            deferred.is_connection_closed = true;
         }
     }
 }

@@ -232,7 +232,7 @@ impl Core {
             Event::Request { id, client, command } => self.handle_request(now, id, &client, command, actions),
             Event::HeartbeatDecoded(decoded) => heartbeat::on_decoded(self, *decoded, actions),
             Event::ConnectionClosed(connection) => self.on_connection_closed(connection, actions),
-            Event::CongestionCleared(connection) => self.pop.on_connection_drained(connection),
+            Event::CongestionCleared(connection) => self.pop.on_congestion_cleared(connection),
             Event::PullCompleted(pull) => self.on_pull_completed(&pull),
             Event::PopScanned(scanned) => pop::handler::on_scan_result(self, scanned, actions),
             Event::PullEmpty { pull, read } => {

@@ -75,7 +75,7 @@ impl Scan for SubscriptionRequest {
 impl Lite {
     /// Applies a request that adds or removes subscriptions and responds to it, once the journal is replayed and the
     /// start offsets are known.
-    pub(super) fn subscribe(&mut self, context: &mut LiteContext<'_>, request: SubscriptionRequest) {
+    pub(super) fn apply_subscription_request(&mut self, context: &mut LiteContext<'_>, request: SubscriptionRequest) {
         if !self.journal.is_replayed() {
             return self.deferred_subscriptions.push(request);
         }

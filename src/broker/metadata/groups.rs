@@ -148,7 +148,7 @@ impl Groups {
 
     /// Returns a snapshot of the whole table without the uncommitted changes.
     #[must_use]
-    pub fn committed(&self) -> CommittedGroups {
+    pub fn committed_snapshot(&self) -> CommittedGroups {
         let (mut configs, mut forbidden) = (self.snapshot(), self.forbidden.clone());
         for EntryChange { name, before, .. } in self.versioning.undo_log.uncommitted() {
             set_entry((&mut configs.entries, &mut forbidden), name, before.clone());
@@ -351,7 +351,7 @@ impl Table for Groups {
     }
 
     fn file_content(&self) -> Computation<Vec<u8>> {
-        let groups = self.committed();
+        let groups = self.committed_snapshot();
         Computation::new(groups.configs.entry_count(), move || {
             let SubscriptionGroupTable { data_version, forbidden_table, subscription_group_table } =
                 groups.to_table(None);

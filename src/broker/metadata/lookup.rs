@@ -50,7 +50,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// The name is neither a known group nor a `%LMQ%` group.
-    pub fn group_or_light_group(
+    pub fn group_or_lmq_group(
         &self,
         turn: &Turn,
         name: &str,
@@ -108,7 +108,7 @@ impl Catalogue {
     /// `enableLmq`, every broker treats a missing `%LMQ%` group that way, even if automatic creation is off.
     fn find_or_create_group(&mut self, turn: &Turn, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         if turn.serves_lmq_group(name) {
-            return self.group_or_light_group(turn, name).ok();
+            return self.group_or_lmq_group(turn, name).ok();
         }
         let auto_create = turn.config.topics.auto_create_group;
         match turn.is_slave() || self.uncommitted.is_full() {

@@ -1,7 +1,7 @@
 //! Tests of how deleting a topic or reducing its queues affects its timers, delayed messages and open transactions.
 //!
 //! Each message body is one letter, and `bodies` concatenates the bodies in a topic. `prepare` sends a half message,
-//! `end` ends its transaction, `resume` requests that its check-backs resume, and `ids` concatenates the ids of the
+//! `end` ends its transaction, `resume_checks` requests that its check-backs resume, and `ids` concatenates the ids of the
 //! checked transactions. Response code 0 is SUCCESS and 604 is ILLEGAL_OPERATION.
 //!
 //! A turn is one batch of requests. A message is "copied forward" when retention re-appends it because its commit log
@@ -16,7 +16,7 @@ use crate::broker::testing::messages::{
 use crate::broker::testing::{TestBroker, command, send_fields};
 use crate::broker::transactions::tests::{
     ACTING_MASTER_CONFIG, CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, collect_checks, end, end_request, ids, prepare,
-    resume,
+    resume_checks,
 };
 use crate::config::Role;
 use crate::protocol::codes::{request, response};
@@ -103,7 +103,7 @@ fn recreated_topic_gets_no_pending_messages_of_the_deleted_one() {
         let new = send_pending_messages(&mut master, "xyz");
         let mut broker = successor(master);
         advance_seconds(&mut broker, 7);
-        assert_eq!([end(&mut broker, &old, COMMIT), resume(&mut broker, old.physical)], [604, 604], "{name}");
+        assert_eq!([end(&mut broker, &old, COMMIT), resume_checks(&mut broker, old.physical)], [604, 604], "{name}");
         assert_eq!(ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), "z", "{name}");
         assert_eq!([&old, &new].map(|half| end(&mut broker, half, COMMIT)), [604, 0], "{name}");
         assert_eq!(bodies(&broker, "t"), "xyz", "{name}");

@@ -129,7 +129,7 @@ impl Topics {
 
     /// Returns a snapshot without the uncommitted changes.
     #[must_use]
-    pub fn committed(&self) -> TableSnapshot<TopicConfig> {
+    pub fn committed_snapshot(&self) -> TableSnapshot<TopicConfig> {
         let mut snapshot = self.snapshot();
         for EntryChange { name, before, .. } in self.versioning.undo_log.uncommitted() {
             match before {
@@ -377,7 +377,7 @@ impl Table for Topics {
     }
 
     fn file_content(&self) -> Computation<Vec<u8>> {
-        let topics = self.committed();
+        let topics = self.committed_snapshot();
         Computation::new(topics.entry_count(), move || {
             json::to_java(&TopicsFile { data_version: topics.version, topic_config_table: topics.to_map(None) })
         })

@@ -313,7 +313,7 @@ fn collect_outgoing(
     counts: &mut Vec<GroupCounts>,
 ) -> Option<TopicGroup> {
     let mut last = None;
-    for (pair, stats) in stats.groups(after).take(CHUNK_SIZE_MAX) {
+    for (pair, stats) in stats.pairs(after).take(CHUNK_SIZE_MAX) {
         last = Some(pair);
         if stats.has_own_series() {
             counts.push(GroupCounts {

@@ -262,17 +262,17 @@ impl ConsumerOffsets {
 
     /// Returns the groups that have offsets for a topic.
     pub fn groups_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
-        self.of_topic(topic).map(|(key, _)| &key.group)
+        self.pairs_of_topic(topic).map(|(key, _)| &key.group)
     }
 
     /// Iterates over the topic-group pairs of one topic and their committed offsets.
-    pub fn of_topic<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
-        self.committed.of_topic(topic)
+    pub fn pairs_of_topic<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
+        self.committed.pairs_of_topic(topic)
     }
 
     /// Returns the groups that have offsets for a topic or have received messages from it. A group may appear twice.
     pub fn readers_of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
-        let pulled = self.pulled.of_topic(topic).map(|(key, _)| &key.group);
+        let pulled = self.pulled.pairs_of_topic(topic).map(|(key, _)| &key.group);
         self.groups_of(topic).chain(pulled)
     }
 
@@ -340,8 +340,8 @@ impl ConsumerOffsets {
     /// Removes the offsets of a deleted topic, including those of its lite topics.
     pub fn remove_topic(&mut self, now: Millis, topic: &str) {
         self.remove_pairs(now, |table| {
-            let topic_pairs = table.of_topic(topic).map(|(key, _)| key);
-            let candidates = topic_pairs.chain(table.with_topic_prefix(lite::queue_name(topic, "")));
+            let topic_pairs = table.pairs_of_topic(topic).map(|(key, _)| key);
+            let candidates = topic_pairs.chain(table.pairs_with_topic_prefix(lite::queue_name(topic, "")));
             candidates.filter(|key| lite::topic_of(&key.topic) == topic).cloned().collect()
         });
     }
@@ -349,8 +349,8 @@ impl ConsumerOffsets {
     /// Removes the offsets of the lite topics with these queue names, and of all lite topics of these parent topics.
     pub fn remove_lite_topics(&mut self, now: Millis, queues: &[&str], parents: &[&str]) {
         self.remove_pairs(now, |table| {
-            let named_queue_pairs = queues.iter().flat_map(|queue| table.of_topic(queue)).map(|(key, _)| key);
-            let child_topic_pairs = parents.iter().flat_map(|parent| table.with_topic_prefix(lite::queue_name(parent, "")));
+            let named_queue_pairs = queues.iter().flat_map(|queue| table.pairs_of_topic(queue)).map(|(key, _)| key);
+            let child_topic_pairs = parents.iter().flat_map(|parent| table.pairs_with_topic_prefix(lite::queue_name(parent, "")));
             named_queue_pairs.chain(child_topic_pairs).filter(|key| lite::split(&key.topic).is_some()).cloned().collect()
         });
     }
@@ -426,7 +426,7 @@ impl ConsumerOffsets {
         }
         // The record may contain offsets of lite topics that a member has already deleted by the time it applies the
         // record. Those offsets would then reappear. The record therefore says how many lite topic deletions it
-        // reflects, so that the member can repeat the later ones (see `apply`). That count is stored as a consumer
+        // reflects, so that the member can repeat the later ones (see `apply_offset_record`). That count is stored as a consumer
         // offset in the queue `LITE_DELETIONS_QUEUE` of the topic `LITE_JOURNAL`.
         if table.keys().any(|key| lite::split(&key.topic).is_some()) {
             let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
@@ -467,7 +467,7 @@ impl ConsumerOffsets {
     /// of the table's and the record's, so that the deletions that the record does not reflect are applied again. A
     /// record never raises the count, because this member must apply every deletion itself: it may hold offsets of a
     /// deleted lite topic that the leader never had, and the leader's records would not remove those.
-    pub fn apply(&mut self, table: OffsetTable) {
+    pub fn apply_offset_record(&mut self, table: OffsetTable) {
         for (key, mut queues) in table {
             if *key.topic == *LITE_JOURNAL && *key.group == *LITE_JOURNAL_GROUP {
                 let local_count = self.committed(&key, LITE_DELETIONS_QUEUE).unwrap_or(DELETED_OFFSET);

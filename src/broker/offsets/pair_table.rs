@@ -62,12 +62,12 @@ impl PairTable {
     }
 
     /// Iterates over the pairs of one topic.
-    pub(super) fn of_topic<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
+    pub(super) fn pairs_of_topic<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a TopicGroup, &'a QueueOffsets)> {
         self.offsets.range(TopicGroup::key(topic, "")..).take_while(move |(pair, _)| *pair.topic == *topic)
     }
 
     /// Iterates over the pairs whose topic starts with `prefix`.
-    pub(super) fn with_topic_prefix(&self, prefix: String) -> impl Iterator<Item = &TopicGroup> {
+    pub(super) fn pairs_with_topic_prefix(&self, prefix: String) -> impl Iterator<Item = &TopicGroup> {
         let pairs = self.offsets.range(TopicGroup::key(&prefix, "")..).map(|(pair, _)| pair);
         pairs.take_while(move |pair| pair.topic.starts_with(&prefix))
     }

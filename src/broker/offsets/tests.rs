@@ -66,7 +66,7 @@ fn each_offset_change_is_logged_once_in_a_dledger_group() {
     offsets.set_change_logging(true);
     let mut follower = ConsumerOffsets::default();
     while offsets.has_unlogged() {
-        follower.apply(offsets.take_unlogged(1));
+        follower.apply_offset_record(offsets.take_unlogged(1));
     }
     assert_eq!(follower.committed, offsets.committed);
     offsets.commit(Millis(2), "t", "g", QUEUE, QueueOffset(4));
@@ -77,7 +77,7 @@ fn each_offset_change_is_logged_once_in_a_dledger_group() {
     offsets.requeue_unlogged(&failed_append);
     let written = table_from_file(table_to_file(&offsets.take_unlogged(usize::MAX)));
     assert_eq!(written, failed_append);
-    follower.apply(written);
+    follower.apply_offset_record(written);
     assert_eq!((follower.committed.len(), follower.get("t", "g", QUEUE)), (1, Some(QueueOffset(5))));
 }
 
@@ -228,7 +228,7 @@ fn an_offset_record_does_not_raise_the_count_of_applied_lite_deletions() {
     former_leader.commit(Millis(1), "%LMQ%$t$a", "g", QUEUE, QueueOffset(3));
     leader.set_change_logging(true);
     leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, QueueOffset(1));
-    former_leader.apply(leader.take_unlogged(usize::MAX));
+    former_leader.apply_offset_record(leader.take_unlogged(usize::MAX));
     assert_eq!(former_leader.applied_lite_deletion_count(), QueueOffset(0));
 }
 
@@ -244,7 +244,7 @@ fn an_older_offset_record_lowers_the_count_of_applied_lite_deletions() {
     leader.commit(Millis(2), LITE_JOURNAL, LITE_JOURNAL_GROUP, LITE_DELETIONS_QUEUE, QueueOffset(1));
     let mut member = reload(&leader);
     assert_eq!(member.applied_lite_deletion_count(), QueueOffset(1));
-    member.apply(record);
+    member.apply_offset_record(record);
     assert_eq!(member.applied_lite_deletion_count(), QueueOffset(0));
 }
 
@@ -285,9 +285,9 @@ fn cloning_a_group_logs_the_offsets_that_it_removes() {
     let (mut leader, mut follower) = (table(&[("source", 5)]), ConsumerOffsets::default());
     leader.commit(Millis(1), "t", "g", QueueId(1), QueueOffset(7));
     leader.set_change_logging(true);
-    follower.apply(leader.take_unlogged(usize::MAX));
+    follower.apply_offset_record(leader.take_unlogged(usize::MAX));
     leader.clone_group(Millis(2), "t", "source", "g");
-    follower.apply(leader.take_unlogged(usize::MAX));
+    follower.apply_offset_record(leader.take_unlogged(usize::MAX));
     assert_eq!(follower.committed, leader.committed);
 }
 

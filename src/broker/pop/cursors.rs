@@ -54,7 +54,7 @@ impl PopService {
         // serves a group that is missing from its table, so a missing entry does not mean that the group was deleted.
         let cannot_create_groups = cx.turn.is_slave() || cx.catalogue.uncommitted.is_full();
         let group_and_queue_exist = (cannot_create_groups
-            || cx.catalogue.group_or_light_group(cx.turn, &queue.topic_group.group).is_ok())
+            || cx.catalogue.group_or_lmq_group(cx.turn, &queue.topic_group.group).is_ok())
             && start < cx.turn.view.queue_range(&queue.topic_group.topic, queue.id).max;
         if is_new && group_and_queue_exist {
             self.create_cursor(queue, start, cx);
@@ -84,12 +84,12 @@ impl PopService {
         let Some(offset) = cx.offsets.committed(&queue.topic_group, queue.id) else { return self.drop_cursor(queue) };
         let cursor = self.leases.cursor_mut(queue);
         (cursor.next, cursor.committed) = (offset.max(QueueOffset(0)), Some(offset));
-        let pinned = cursor.pinned().filter(|offset| *offset >= keep_before).collect();
+        let pinned = cursor.pinned_offsets().filter(|offset| *offset >= keep_before).collect();
         self.reset_queue_state(queue, pinned);
     }
 
     fn drop_cursor(&mut self, queue: &GroupQueue) {
-        let leased = self.leases.cursor_mut(queue).leased().collect();
+        let leased = self.leases.cursor_mut(queue).leased_offsets().collect();
         self.reset_queue_state(queue, leased);
         self.leases.remove_cursor(queue);
     }
@@ -140,7 +140,7 @@ impl PopService {
     /// a new delivery.
     fn end_deliveries(&mut self, queue: &GroupQueue, from: QueueOffset, cx: &Context<'_>) {
         let mut latest_pop_time = cx.turn.time.wall;
-        for offset in self.leases.cursor_mut(queue).leased().filter(|offset| *offset >= from).collect::<Vec<_>>() {
+        for offset in self.leases.cursor_mut(queue).leased_offsets().filter(|offset| *offset >= from).collect::<Vec<_>>() {
             latest_pop_time = self
                 .leases
                 .find(queue, offset)
@@ -178,11 +178,11 @@ impl PopService {
             if cursor.next > max_offset {
                 // A cursor beyond the queue's max offset is left over from a deleted topic.
                 self.drop_cursor(&queue);
-            } else if cursor.next.0 == 0 && cursor.in_flight() == 0 {
+            } else if cursor.next.0 == 0 && cursor.in_flight_count() == 0 {
                 self.leases.remove_cursor(&queue);
             } else {
                 (cursor.next, cursor.committed) = (cursor.next.max(committed.unwrap_or_default()), committed);
-                let finished_offsets: Vec<_> = cursor.pinned().take_while(|offset| Some(*offset) < committed).collect();
+                let finished_offsets: Vec<_> = cursor.pinned_offsets().take_while(|offset| Some(*offset) < committed).collect();
                 finished_offsets.into_iter().for_each(|offset| self.release(&queue, offset));
                 // Messages of this queue may have been copied to a retry topic, and the copies may not be durable yet.
                 // The offset is therefore not committed before the next commit round.

@@ -100,7 +100,7 @@ impl PopService {
         // A duplicate batch belongs to a pop that repeats an earlier one (the same `attemptId`). It gets the same
         // messages again, even though they block the ordered queue.
         cursor.next == queue_batch.scanned.start
-            && (batch.is_duplicate || !(batch.poll.is_ordered && cursor.is_blocked()))
+            && (batch.is_repeated_attempt || !(batch.poll.is_ordered && cursor.is_blocked()))
             && queue_batch.messages.iter().all(|message| {
                 message.previous_checkpoint.is_none() || message.previous_checkpoint == current_checkpoint(message)
             })
@@ -136,7 +136,7 @@ impl PopService {
                 // copied to the internal topic `POP_KEPT` to protect it from retention.
                 let previous = previous.and_then(|_| self.leases.find(queue, lease.offset));
                 *lease = previous.map_or(*lease, |(.., lease)| lease);
-                if !batch.is_duplicate {
+                if !batch.is_repeated_attempt {
                     let counts_as_attempt = previous.is_some_and(|(_, checkpoint, _)| !checkpoint.skips_attempt_count);
                     (lease.delivered_at, lease.redeliveries) =
                         (pop_time, lease.redeliveries.saturating_add(counts_as_attempt.into()));
@@ -222,7 +222,7 @@ fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Mill
             let redeliveries = if has_counts_in_header { 0 } else { message.lease.redeliveries };
             let needs_no_rewrite = !shows_original_topic
                 && redeliveries == 0
-                && message.lease.kept_offset.is_none()
+                && message.lease.retention_copy_offset.is_none()
                 && can_client_find_offset(message, queue);
             let original_topic_and_handle = shows_original_topic.then_some((&*topic_group.topic, handle));
             if needs_no_rewrite

@@ -299,7 +299,7 @@ impl Polls {
         !self.woken.is_empty()
     }
 
-    pub fn pop_woken(&mut self) -> Option<TopicGroup> {
+    pub fn take_next_woken(&mut self) -> Option<TopicGroup> {
         let topic_group = self.woken.pop_front()?;
         self.woken_set.remove(&topic_group);
         Some(topic_group)

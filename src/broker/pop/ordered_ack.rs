@@ -18,7 +18,7 @@ use crate::protocol::ids::QueueOffset;
 impl PopService {
     /// Returns the checkpoint and the lease of the queue's head, if there is one.
     fn ordered_head(&self, queue: &GroupQueue) -> Option<(&Checkpoint, Lease)> {
-        let (_, checkpoint, lease) = self.leases.find(queue, self.leases.cursor(queue)?.pinned().next()?)?;
+        let (_, checkpoint, lease) = self.leases.find(queue, self.leases.cursor(queue)?.pinned_offsets().next()?)?;
         checkpoint.key.is_ordered.then_some((checkpoint, lease))
     }
 
@@ -57,7 +57,7 @@ impl PopService {
         };
         if let Some(previous_key) = self.leases.release(queue, offset) {
             // Queue the ack record that ends the earlier checkpoint in the revive topic.
-            self.journal.queue_ack(previous_key, offset, AckOptions::default());
+            self.journal.enqueue_ack(previous_key, offset, AckOptions::default());
         }
         self.add_checkpoint(checkpoint.with_deferred_ack());
         if self.leases.cursor(queue).is_some_and(|cursor| !cursor.is_blocked()) {

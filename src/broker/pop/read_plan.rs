@@ -51,7 +51,7 @@ const PERCENT_STEP: usize = 61;
 
 /// Returns whether a group has exceeded its limit of in-flight messages in a queue.
 pub(super) fn is_over_in_flight_limit(cursor: &Cursor, options: &config::Pop) -> bool {
-    cursor.in_flight() > if options.limits_in_flight { options.in_flight_threshold } else { IN_FLIGHT_MAX }
+    cursor.in_flight_count() > if options.limits_in_flight { options.in_flight_threshold } else { IN_FLIGHT_MAX }
 }
 
 impl PopService {
@@ -63,7 +63,7 @@ impl PopService {
     pub fn serve_polls(&mut self, cx: &mut Context<'_>) {
         self.polls.wake_overdue(cx.turn.time.steady);
         while self.may_read()
-            && let Some(topic_group) = self.polls.pop_woken()
+            && let Some(topic_group) = self.polls.take_next_woken()
         {
             // A group with a read in progress is skipped. It is woken again when the read ends.
             if self.polls.get(&topic_group).is_some_and(|poll_queue| poll_queue.read_state == ReadState::Idle) {
@@ -130,7 +130,7 @@ impl PopService {
             *may_be_duplicate = !read.backlogs.is_empty();
             if *may_be_duplicate {
                 let backlog_indexes = (0..read.backlogs.len()).collect();
-                read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_duplicate: true });
+                read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_repeated_attempt: true });
                 return true;
             }
         }
@@ -214,7 +214,7 @@ impl PopService {
     /// `end`.
     fn backlog_until(&self, topic_group: &TopicGroup, queue: &GroupQueue, end: QueueOffset) -> Option<QueueBacklog> {
         let (cursor, is_retry) = (self.leases.cursor(queue)?, queue.topic_group.topic != topic_group.topic);
-        let visible = cursor.visible().take(BATCH_MAX).filter_map(|offset| self.leases.find(queue, offset));
+        let visible = cursor.visible_offsets().take(BATCH_MAX).filter_map(|offset| self.leases.find(queue, offset));
         // A message with a deferred ack is redelivered only together with the earlier, unacknowledged message. It is
         // therefore skipped while the cursor is blocked, that is, while ordered messages are still invisible. A batch
         // that redelivers it includes no new messages.
@@ -280,7 +280,7 @@ impl PopService {
                 let order = QueueOrder::new(poll_queue.pops_served, poll, priority_percent, &cx.turn.config.pop);
                 order.arrange(&mut backlog_indexes, &read.backlogs);
                 unassigned_messages = unassigned_messages.saturating_sub(poll.messages_max);
-                read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_duplicate: false });
+                read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_repeated_attempt: false });
             }
         }
         if !timed_out.is_empty() {

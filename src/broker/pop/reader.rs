@@ -83,7 +83,7 @@ pub(super) struct PollPlan {
     /// Indexes into `ReadMessages::backlogs`.
     pub backlog_indexes: Vec<usize>,
     /// Whether the poll is a repeated pop, which gets the messages already delivered under its attempt id.
-    pub is_duplicate: bool,
+    pub is_repeated_attempt: bool,
 }
 
 #[derive(Debug)]
@@ -109,7 +109,7 @@ pub(super) struct QueueBatch {
 #[derive(Debug)]
 pub(super) struct PollBatch {
     pub poll: Arc<Poll>,
-    pub is_duplicate: bool,
+    pub is_repeated_attempt: bool,
     pub queue_batches: Vec<QueueBatch>,
     /// The number of messages left in the poll's queues.
     pub remaining_messages: usize,
@@ -182,14 +182,14 @@ impl Scan for ReadMessages {
             Reader { view, read_mode, budget, bytes_read: 0, scanned_messages: 0, messages_left: 0, response_bytes: 0 };
         let mut backlogs = self.backlogs.clone();
         let mut batches = Vec::with_capacity(self.plans.len());
-        for PollPlan { poll, backlog_indexes, is_duplicate } in &self.plans {
+        for PollPlan { poll, backlog_indexes, is_repeated_attempt } in &self.plans {
             (reader.messages_left, reader.response_bytes) = (poll.messages_max, 0);
             if !reader.can_continue() {
                 break;
             }
             let mut batch = PollBatch {
                 poll: Arc::clone(poll),
-                is_duplicate: *is_duplicate,
+                is_repeated_attempt: *is_repeated_attempt,
                 queue_batches: Vec::new(),
                 remaining_messages: 0,
             };
@@ -340,9 +340,9 @@ pub(super) fn read_in_flight_message(
         let scanned = view.scan_queue(topic, id, offset, ScanLimit { messages: 1, bytes: 1 }, read_mode)?;
         Ok(scanned.entries.into_iter().find(|entry| entry.offset == offset).and_then(|entry| entry.record))
     };
-    match (read(&queue.topic_group.topic, queue.id, lease.offset)?, lease.kept_offset) {
+    match (read(&queue.topic_group.topic, queue.id, lease.offset)?, lease.retention_copy_offset) {
         // An in-flight message is copied to the internal topic `POP_KEPT` before retention deletes it, and
-        // `kept_offset` is the copy's queue offset. Here the original is gone, and the copy is in the commit log but
+        // `retention_copy_offset` is the copy's queue offset. Here the original is gone, and the copy is in the commit log but
         // not yet in the consume queue. Fail the read instead of returning `None`, which would report the message as
         // lost.
         (None, Some(copy_offset)) if copy_offset >= view.queue_range(topic_name::POP_KEPT, QueueId(0)).max => {

@@ -117,7 +117,7 @@ impl PopService {
     pub fn check_acks_read_until(&mut self, until: Millis, progress: BrokerProgress) -> bool {
         let ReviveState { acks_complete_until, pending_advance, .. } = &mut self.revive_state;
         if pending_advance.is_none() && *acks_complete_until < until && until <= progress.timers_fired_until {
-            *pending_advance = Some((progress.timers_fired_until, self.revive_log.ends()));
+            *pending_advance = Some((progress.timers_fired_until, self.revive_log.max_offsets()));
         }
         let is_read = |(queue, end): &RevivePosition| self.revive_log.next_offset(*queue) >= *end;
         if let Some((fired_until, _)) = pending_advance.take_if(|(_, ends)| ends.iter().all(is_read)) {
@@ -274,7 +274,7 @@ impl PopService {
         };
         self.leases.update(id, |checkpoint| {
             for existing in checkpoint.leases.iter_mut().filter(|existing| existing.offset == lease.offset) {
-                (existing.kept_offset, existing.physical_offset) = (Some(appended.queue_offset), appended.physical[0]);
+                (existing.retention_copy_offset, existing.physical_offset) = (Some(appended.queue_offset), appended.physical[0]);
             }
         });
         self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);

@@ -108,7 +108,7 @@ impl ReviveLog {
     }
 
     /// Returns the max offset of each revive queue.
-    pub fn ends(&self) -> Vec<RevivePosition> {
+    pub fn max_offsets(&self) -> Vec<RevivePosition> {
         self.queues.iter().map(|(queue, progress)| (*queue, progress.end)).collect()
     }
 

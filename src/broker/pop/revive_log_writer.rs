@@ -86,7 +86,7 @@ impl Journal {
 
     /// Queues the ack record for a lease that has ended, merging it with a recent ack of the same checkpoint if
     /// possible.
-    pub fn queue_ack(&mut self, key: CheckpointKey, offset: QueueOffset, options: AckOptions) {
+    pub fn enqueue_ack(&mut self, key: CheckpointKey, offset: QueueOffset, options: AckOptions) {
         // In an ordered queue, merge only with the queue's latest ack. The acks then stay in order, so a truncated
         // commit log never has a later ack without the earlier ones.
         let is_candidate = |ack: &&mut PendingAck| match key.is_ordered {
@@ -143,7 +143,7 @@ impl PopService {
             }
             let options =
                 AckOptions { needs_timer_ack: records::has_long_invisible_time(&key), counts_in_metrics: true };
-            self.journal.queue_ack(key, offset, options);
+            self.journal.enqueue_ack(key, offset, options);
             self.revive_log.needs_commit = true;
         }
     }

@@ -240,7 +240,7 @@ impl PopState {
     }
 
     /// Resumes the polls of a congested connection that has buffer space again.
-    pub fn on_connection_drained(&mut self, connection: ConnectionId) {
+    pub fn on_congestion_cleared(&mut self, connection: ConnectionId) {
         let Some(PopService { congested_connections, polls, .. }) = self.service.as_deref_mut() else { return };
         if let Some(skipped_topic_groups) = congested_connections.remove(&connection) {
             skipped_topic_groups.iter().for_each(|topic_group| polls.wake(topic_group));

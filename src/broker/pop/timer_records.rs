@@ -110,7 +110,7 @@ impl PopService {
             if is_acked {
                 // Write the ack again. After a restart, the replay of the revive topic may start between the early ack
                 // and this checkpoint, and would then miss the ack.
-                self.journal.queue_ack(key.clone(), lease.offset, AckOptions::default());
+                self.journal.enqueue_ack(key.clone(), lease.offset, AckOptions::default());
             }
             !is_acked && !is_own_twin && !self.timer_records.is_finished(key, lease.offset)
         });
@@ -137,11 +137,11 @@ impl PopService {
             && (0..REVIVE_QUEUES_MAX).contains(&handle_key.revive_queue.0)
             && cx.turn.time.wall.since(handle_key.visible_at()) < LATE_TIMER_MILLIS
             && self.may_have_checkpoints_in_timers(cx.turn)
-            && cx.catalogue.group_or_light_group(cx.turn, &handle_key.queue.topic_group.group).is_ok()
+            && cx.catalogue.group_or_lmq_group(cx.turn, &handle_key.queue.topic_group.group).is_ok()
             && !self.timer_records.is_finished(handle_key, offset);
         if may_be_in_timer {
             self.timer_records.mark_finished(handle_key, offset);
-            self.journal.queue_ack(
+            self.journal.enqueue_ack(
                 handle_key.clone(),
                 offset,
                 AckOptions { needs_timer_ack: true, counts_in_metrics: false },

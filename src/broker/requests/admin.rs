@@ -43,7 +43,7 @@ impl Core {
     ) -> Result<Outcome, Error> {
         if CODES_AFFECTING_IN_FLIGHT_MESSAGES.contains(&command.code) {
             // Tell POP to hold the response to this request until the POP records that the request causes are durable.
-            pop::handler::admin::hold_response_when_ready(self, to)?;
+            pop::handler::admin::register_admin_request(self, to)?;
         }
         match command.code {
             request::DELETE_TOPIC_IN_BROKER => self.delete_topic(now, to, command, actions),

@@ -31,7 +31,7 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::error::Error;
-use crate::broker::ha::controller_mode::handler::slaves_required_for_metadata;
+use crate::broker::ha::controller_mode::handler::controller_mode_required_slaves;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metadata::table::Table as _;
 use crate::broker::pull::handler::not_found_response;
@@ -335,7 +335,7 @@ fn required_slaves(turn: &Turn, change: ChangeKind) -> usize {
         Role::AsyncMaster | Role::Slave | Role::Dledger => 0,
     };
     // Controller mode may have its own requirement, which takes precedence.
-    slaves_required_for_metadata(turn, matches!(change, ChangeKind::TopicOfSend(_))).unwrap_or(slaves)
+    controller_mode_required_slaves(turn, matches!(change, ChangeKind::TopicOfSend(_))).unwrap_or(slaves)
 }
 
 /// Turns a successful send into FLUSH_SLAVE_TIMEOUT: the message is stored, but too few slaves confirmed its topic.

@@ -39,7 +39,7 @@ pub struct Handle {
     control: Sender<Control>,
     rejected_requests: Arc<AtomicU64>,
     /// Set when the notification of a closed connection was dropped because `control` was full.
-    missed_closes: Arc<AtomicBool>,
+    has_missed_closes: Arc<AtomicBool>,
     mailbox_limit: usize,
     stages: Arc<StageMetrics>,
     raft_events: Sender<raft::Event>,
@@ -116,7 +116,7 @@ impl Handle {
     pub(crate) fn new(
         identity: Arc<BrokerIdentity>,
         mailbox: Sender<MailboxRequest>,
-        (control, missed_closes): (Sender<Control>, Arc<AtomicBool>),
+        (control, has_missed_closes): (Sender<Control>, Arc<AtomicBool>),
         mailbox_limit: usize,
         (stages, raft_events, replication_status): (
             Arc<StageMetrics>,
@@ -131,7 +131,7 @@ impl Handle {
             mailbox,
             control,
             rejected_requests,
-            missed_closes,
+            has_missed_closes,
             mailbox_limit,
             stages,
             raft_events,
@@ -317,7 +317,7 @@ impl Service for Handle {
     fn closed(&self, connection: &Connection) {
         if let Err(TrySendError::Full(_)) = self.control.try_send(Control::ConnectionClosed(connection.clone())) {
             // The notification is lost, so this flag makes the actor check which of its connections have closed.
-            self.missed_closes.store(true, Ordering::Release);
+            self.has_missed_closes.store(true, Ordering::Release);
         }
     }
 }

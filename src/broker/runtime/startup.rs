@@ -176,7 +176,7 @@ pub async fn start(
         config_dir: config.store.root.join("config"),
         mailbox: request_receiver,
         control: control_receiver,
-        missed_closes: Arc::new(AtomicBool::new(false)),
+        has_missed_closes: Arc::new(AtomicBool::new(false)),
         inbound,
         link_events: link_event_receiver,
         epoch_file: config.epoch_file(),
@@ -214,7 +214,7 @@ pub async fn start(
         handle: Handle::new(
             Arc::new(config.identity.clone()),
             requests,
-            (control, Arc::clone(&resources.missed_closes)),
+            (control, Arc::clone(&resources.has_missed_closes)),
             mailbox_limit(&config),
             (Arc::clone(&resources.stage_metrics), raft_events, resources.replication_status.subscribe()),
             (resources.controller_mode_status.subscribe(), users),

@@ -130,7 +130,7 @@ impl Transactions {
             // The disk is too full to store the producers' decisions.
             return self.checker.finish_round(turn);
         }
-        let is_due = |half: &&OpenHalf| round.is_rescue || half.due <= now;
+        let is_due = |half: &&OpenHalf| round.is_rescue || half.check_back_due <= now;
         let due_halves = self
             .table
             .iter_after(round.last_visited)

@@ -4,7 +4,7 @@
 //!
 //! `turn` is the context that all handlers share: time, configuration and a view of the store.
 
-use super::records::QUEUE;
+use super::records::TRANSACTION_QUEUE_ID;
 use super::{TransactionRole, Transactions};
 use crate::broker::engine::context::Turn;
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueOffset};
@@ -83,7 +83,7 @@ impl Transactions {
         checkpoints.next_due = turn.time.steady.plus(if is_master { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
         if checkpoints.pending.is_none() {
             checkpoints.is_changed = false;
-            checkpoints.max_offsets.op_offset = turn.view.queue_range(topic_name::TRANSACTION_OP_HALF, QUEUE).max;
+            checkpoints.max_offsets.op_offset = turn.view.queue_range(topic_name::TRANSACTION_OP_HALF, TRANSACTION_QUEUE_ID).max;
             let oldest_open_transaction = self.table.iter_after(None).next();
             let offsets = oldest_open_transaction.map_or(checkpoints.max_offsets, |half| CheckpointOffsets {
                 half_offset: half.offset,

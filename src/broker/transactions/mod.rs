@@ -260,10 +260,10 @@ impl Transactions {
         self.checkpoints.mark_changed();
         match (write.kind, write.closed_half) {
             (WriteKind::Commit { topic, born, .. }, _) => {
-                self.table.counts.counts_mut(&topic).record_commit(turn.time.wall.since(born))
+                self.table.metrics.counts_mut(&topic).record_commit(turn.time.wall.since(born))
             }
-            (WriteKind::Rollback { topic, .. }, _) => self.table.counts.counts_mut(&topic).rollbacks += 1,
-            (WriteKind::GiveUp(_), Some(half)) => self.table.counts.counts_mut(&half.topic).discarded += 1,
+            (WriteKind::Rollback { topic, .. }, _) => self.table.metrics.counts_mut(&topic).rollbacks += 1,
+            (WriteKind::GiveUp(_), Some(half)) => self.table.metrics.counts_mut(&half.topic).discarded += 1,
             (WriteKind::Copy { copy, fingerprint, sends_check }, closed_half) => {
                 let topic =
                     closed_half.map_or_else(|| records::property(&copy, key::REAL_TOPIC).into(), |half| half.topic);
@@ -357,12 +357,12 @@ impl Transactions {
     /// their own.
     #[must_use]
     pub fn counts(&self) -> Vec<(Option<Arc<str>>, TransactionCounts)> {
-        self.table.counts.all()
+        self.table.metrics.all()
     }
 
     /// Resets the counters of a deleted topic.
     pub fn reset_counts(&mut self, topic: &str) {
-        self.table.counts.reset(topic);
+        self.table.metrics.reset(topic);
     }
 }
 

@@ -20,7 +20,7 @@ use crate::protocol::{message_id, sys_flag, topic_name};
 use crate::store::{AppendError, Appended, NewMessage};
 
 /// The only queue of each transaction topic (half messages, op records and given-up transactions).
-pub(super) const QUEUE: QueueId = QueueId(0);
+pub(super) const TRANSACTION_QUEUE_ID: QueueId = QueueId(0);
 
 /// The properties that hold a half message's destination.
 const DESTINATION_KEYS: [&str; 2] = [key::REAL_TOPIC, key::REAL_QUEUE_ID];
@@ -182,7 +182,7 @@ impl RecordBuilder {
             properties.slice(..properties.len() - encoded_len(&added[added.len() - DESTINATION_KEYS.len()..]));
         let half = NewMessage {
             topic: Arc::clone(&self.half_topic),
-            queue: QUEUE,
+            queue: TRANSACTION_QUEUE_ID,
             properties,
             body: message.body.clone(),
             ..*message
@@ -206,7 +206,7 @@ impl RecordBuilder {
         }
         NewMessage {
             topic: Arc::clone(&self.op_topic),
-            queue: QUEUE,
+            queue: TRANSACTION_QUEUE_ID,
             flag: 0,
             sys_flag: 0,
             born: turn.time.wall,

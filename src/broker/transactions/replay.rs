@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::TransactionEffect;
 use super::reader::ReadTarget;
 use super::records;
-use super::records::{Fingerprint, QUEUE, TransactionProperties};
+use super::records::{Fingerprint, TRANSACTION_QUEUE_ID, TransactionProperties};
 use super::table::OpenHalf;
 use super::{CheckpointOffsets, TransactionRole, TransactionWrite, Transactions, WriteKind};
 use crate::broker::engine::context::Turn;
@@ -107,7 +107,7 @@ impl Transactions {
         let Some(replay) = self.replay.as_mut().filter(|replay| replay.end <= turn.view.dispatched()) else { return };
         if replay.next.is_none() {
             let [half_range, op_range] =
-                [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| turn.view.queue_range(topic, QUEUE));
+                [TRANSACTION_HALF, TRANSACTION_OP_HALF].map(|topic| turn.view.queue_range(topic, TRANSACTION_QUEUE_ID));
             let saved_checkpoint = load_checkpoint();
             // Ignore a checkpoint that lies beyond the end of either queue. It was saved before the commit log lost its
             // tail. If that tail held commits or rollbacks, half messages before the checkpoint are open again.
@@ -229,7 +229,7 @@ pub(super) fn read_chunk(
         ReplayStart::Log(position) => position,
         // If the half message's queue entry has expired or is corrupt, replay the whole commit log.
         ReplayStart::Half(offset) => {
-            view.queue_unit(TRANSACTION_HALF, QUEUE, offset, read_mode)?.map_or(PhysicalOffset(0), |unit| unit.physical)
+            view.queue_unit(TRANSACTION_HALF, TRANSACTION_QUEUE_ID, offset, read_mode)?.map_or(PhysicalOffset(0), |unit| unit.physical)
         }
     };
     let mut entries = Vec::new();

@@ -29,7 +29,7 @@ pub(super) struct OpenHalf {
     /// marks this half message as finished. No op record below this offset refers to this half message or a later one.
     pub(super) op_search_start: QueueOffset,
     /// The earliest time for a check-back. The periodic transaction check skips the half message until then.
-    pub(super) due: Moment,
+    pub(super) check_back_due: Moment,
     /// The hash that all copies of the half message share. It is always set if the half message was read from the
     /// commit log, and may otherwise be `None`.
     pub(super) fingerprint: Option<Fingerprint>,
@@ -46,14 +46,14 @@ impl OpenHalf {
         topic: Arc<str>,
         (offset, physical): (QueueOffset, PhysicalOffset),
         op_search_start: QueueOffset,
-        due: Moment,
+        check_back_due: Moment,
     ) -> OpenHalf {
         OpenHalf {
             topic,
             offset,
             physical,
             op_search_start,
-            due,
+            check_back_due,
             fingerprint: None,
             is_copy: false,
             is_inherited: false,
@@ -71,7 +71,7 @@ pub(super) struct OpenHalfTable {
     open: BTreeMap<QueueOffset, OpenHalf>,
     by_fingerprint: BTreeSet<(Fingerprint, QueueOffset)>,
     cached_bytes: usize,
-    pub(super) counts: TransactionMetrics,
+    pub(super) metrics: TransactionMetrics,
 }
 
 impl OpenHalfTable {
@@ -124,7 +124,7 @@ impl OpenHalfTable {
     pub(super) fn insert(&mut self, mut half: OpenHalf) {
         half.cached.take_if(|_| self.cached_bytes >= CACHE_BYTES_MAX);
         self.cached_bytes += half.cached_bytes();
-        self.counts.counts_mut(&half.topic).open += 1;
+        self.metrics.counts_mut(&half.topic).open += 1;
         if let Some(fingerprint) = half.fingerprint {
             self.by_fingerprint.insert((fingerprint, half.offset));
         }
@@ -134,7 +134,7 @@ impl OpenHalfTable {
     pub(super) fn remove(&mut self, offset: QueueOffset) -> Option<OpenHalf> {
         let half = self.open.remove(&offset)?;
         self.cached_bytes -= half.cached_bytes();
-        self.counts.counts_mut(&half.topic).open -= 1;
+        self.metrics.counts_mut(&half.topic).open -= 1;
         if let Some(fingerprint) = half.fingerprint {
             self.by_fingerprint.remove(&(fingerprint, offset));
         }
@@ -143,8 +143,8 @@ impl OpenHalfTable {
 
     /// Removes all open half messages but keeps the cumulative counters.
     pub(super) fn clear(&mut self) {
-        self.counts.clear_open_counts();
-        *self = OpenHalfTable { counts: std::mem::take(&mut self.counts), ..OpenHalfTable::default() };
+        self.metrics.clear_open_counts();
+        *self = OpenHalfTable { metrics: std::mem::take(&mut self.metrics), ..OpenHalfTable::default() };
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::master::CONFIRM_TIMEOUT;
-use super::role::{Session, SyncRole, stopping};
+use super::role::{Session, SyncRole, stopping_error};
 use super::slave::Link;
 use super::{SUPPORTS_SYNC_FIELD, UserService};
 use crate::auth::{EditError, User};
@@ -102,7 +102,7 @@ impl UserService {
                 self.await_replicas(session_id, saved.revision).await.map(|()| ok())
             }
             Some(Destination::Master(master)) => self.forward(&master, command).await,
-            Some(Destination::Stopped) => Err(stopping()),
+            Some(Destination::Stopped) => Err(stopping_error()),
             None => Err(Error::Busy { reason: format!("{} cannot reach a master, try again", self.broker_label) }),
         }
     }
@@ -111,7 +111,7 @@ impl UserService {
     fn destination(&self, session: &Session) -> Option<Destination> {
         match (&session.role, session.link) {
             (SyncRole::Stopped, _) => Some(Destination::Stopped),
-            (SyncRole::Master { .. }, _) => session.is_current.then_some(Destination::Local(session.id)),
+            (SyncRole::Master { .. }, _) => session.has_collected_users.then_some(Destination::Local(session.id)),
             (SyncRole::Slave { source, .. }, Link::Synced) => source.clone().map(Destination::Master),
             (SyncRole::Slave { .. }, Link::Unsupported) => Some(Destination::Local(session.id)),
             (SyncRole::Slave { .. }, Link::Down) if !self.config.uses_elections() => {

@@ -89,7 +89,7 @@ pub(super) struct Session {
     /// The role that the broker has during this session.
     pub(super) role: SyncRole,
     /// On a master, whether it has finished collecting.
-    pub(super) is_current: bool,
+    pub(super) has_collected_users: bool,
     /// On a slave, the state of its replication of users.
     pub(super) link: Link,
     /// On a master, which revision of the user table each replica has saved.
@@ -111,7 +111,7 @@ impl UserService {
     async fn retry_failed_writes(&self) {
         let mut snapshots = self.storage.subscribe();
         loop {
-            while self.storage.saved().await.is_err() {
+            while self.storage.ensure_saved().await.is_err() {
                 tokio::time::sleep(SAVE_RETRY_INTERVAL).await;
             }
             if snapshots.changed().await.is_err() {
@@ -199,13 +199,13 @@ impl UserService {
             }
         }
         self.users_complete_in_term.store(term, Ordering::Release);
-        self.session.send_modify(|session| session.is_current = true);
+        self.session.send_modify(|session| session.has_collected_users = true);
     }
 
     pub(super) async fn group_view(&self) -> Result<GroupView, Error> {
         let (sender, view) = oneshot::channel();
-        self.actor.send(Control::GroupView(sender)).await.map_err(|_| stopping())?;
-        view.await.map_err(|_| stopping())
+        self.actor.send(Control::GroupView(sender)).await.map_err(|_| stopping_error())?;
+        view.await.map_err(|_| stopping_error())
     }
 
     /// Returns whether the request must wait because it was authenticated against a user table that may be outdated.
@@ -248,7 +248,7 @@ impl UserService {
 }
 
 /// Returns the error for a request that cannot be served because the broker is stopping.
-pub(super) fn stopping() -> Error {
+pub(super) fn stopping_error() -> Error {
     Error::Busy { reason: "the broker is stopping".to_owned() }
 }
 
@@ -270,7 +270,7 @@ pub(crate) fn group_view(core: &Core) -> GroupView {
         let is_sync = turn.role == Role::SyncMaster;
         Mode::Static {
             required_slaves: if is_sync { replicas.saturating_sub(1) } else { 0 },
-            known: ha.group.slaves.ids().collect(),
+            known_slaves: ha.group.slaves.ids().collect(),
             expects_slave: options.total > 1 || is_sync && replicas > 1 || ha.group.is_pre_online(),
         }
     };

@@ -111,7 +111,7 @@ impl UserService {
     ) -> Result<Option<MasterState>, Failure> {
         let to_unavailable = |error: Error| Failure::Unavailable(error.to_string());
         let mut ledger_changes = self.storage.subscribe();
-        let saved_ledger = self.storage.saved().await.map_err(to_unavailable)?;
+        let saved_ledger = self.storage.ensure_saved().await.map_err(to_unavailable)?;
         let nonce = self.env.entropy.next_u64().cast_signed();
         let command = self.sync_request(id, nonce, &saved_ledger, master_state.as_ref());
         let has_sent_ledger = !command.body.is_empty();

@@ -52,7 +52,7 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
     let LargeHeartbeat { request_id, client, command } = decoded.request;
     let mut deferred = core.clients.deferred_requests.remove(&client.connection).unwrap_or_default();
     let response = match decoded.content {
-        Ok(heartbeat) if !deferred.is_closed => register(core, &client, &command, heartbeat),
+        Ok(heartbeat) if !deferred.is_connection_closed => register(core, &client, &command, heartbeat),
         // The connection closed during decoding, so do not register the client. Rebalancing would otherwise assign
         // queues to it until its heartbeat times out.
         Ok(_) => ok(),
@@ -60,13 +60,13 @@ pub(in crate::broker) fn on_decoded(core: &mut Core, decoded: DecodedHeartbeat, 
     };
     actions.push(Action::Reply { to: request_id, response });
     while let Some((request_id, command)) = deferred.waiting.pop_front() {
-        if command.code == request::HEART_BEAT && !deferred.is_closed {
+        if command.code == request::HEART_BEAT && !deferred.is_connection_closed {
             // Even a small heartbeat is decoded outside the actor here, because many may be waiting, and together they
             // could exceed a turn's limit on JSON parsing.
             core.clients.deferred_requests.insert(client.connection, deferred);
             return actions.push(Action::Compute(LargeHeartbeat { request_id, client, command }.decode()));
         }
-        let response = match deferred.is_closed {
+        let response = match deferred.is_connection_closed {
             true => Ok(ok()),
             false => unregister_client(&mut core.clients, &core.turn, &client, &command),
         };

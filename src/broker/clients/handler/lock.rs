@@ -45,7 +45,7 @@ pub(crate) fn lock_queues(
         actions.push(Action::Reply { to: request_id, response: ok_json(&LockResponse { locked: granted }) });
         return Ok(());
     }
-    let other_brokers = ha.other_members(turn);
+    let other_brokers = ha.other_member_addresses(turn);
     let vote_request = peer_request(request::LOCK_BATCH_MQ, &lock_request);
     match clients.lock_votes.begin(request_id, lock_request, granted, other_brokers.len(), quorum) {
         Some(outcome) => finish_vote(clients, ha, turn, request_id, outcome, actions),
@@ -114,7 +114,7 @@ fn unlock_everywhere(
 ) {
     clients.locks.unlock(&lock_request.consumer_group, &lock_request.client_id, &lock_request.mq_set);
     call_members(
-        ha.other_members(turn),
+        ha.other_member_addresses(turn),
         &peer_request(request::UNLOCK_BATCH_MQ, lock_request),
         &AfterCall::Ignore,
         actions,

@@ -69,7 +69,7 @@ impl Core {
             Effect::FinalMetadataSync => self.metadata.topics.bump_version(now),
             Effect::FlushLog => actions.push(Action::FlushLog),
             Effect::Follow => {
-                let (term, master) = (replica.term(), replica.master());
+                let (term, master) = (replica.term(), replica.master_addresses());
                 if master.address.is_none() {
                     self.ha.links.leader_address = None;
                 }
@@ -110,8 +110,8 @@ impl Core {
         let broker_state = BrokerState {
             log_ends,
             durable_offset: self.turn.durable_offset(),
-            // `last_epoch` is the epoch of the last byte in the log. `newest_epoch` may have no bytes yet.
-            last_epoch: Term(log.epoch_log.epochs().newest_before(log_ends.written).map_or(0, |epoch| epoch.number)),
+            // `last_written_epoch` is the epoch of the last byte in the log. `newest_epoch` may have no bytes yet.
+            last_written_epoch: Term(log.epoch_log.epochs().newest_before(log_ends.written).map_or(0, |epoch| epoch.number)),
             newest_epoch: self.ha.newest_epoch(),
             epochs_saved: log.epoch_log.is_saved(),
             has_disk_space: view.has_disk_space(),
@@ -265,7 +265,7 @@ impl HaState {
 /// Returns how many slaves must have a new topic or group before it is acknowledged in Controller mode, or `None` if
 /// this mode adds no requirement. `is_send` is true if the response is for a sent message rather than an admin
 /// request.
-pub(in crate::broker) fn slaves_required_for_metadata(turn: &Turn, is_send: bool) -> Option<usize> {
+pub(in crate::broker) fn controller_mode_required_slaves(turn: &Turn, is_send: bool) -> Option<usize> {
     let controller_config = turn.config.controller_mode.as_ref()?;
     (controller_config.all_ack || !is_send).then_some(ALL_IN_SYNC_STATE_SET)
 }

@@ -100,7 +100,7 @@ enum Effect {
     Save(ReplicaFile, Option<String>),
     /// Flush the commit log now.
     FlushLog,
-    /// Replicate from [`Replica::master`] from now on, or stop replicating if there is no master.
+    /// Replicate from [`Replica::master_addresses`] from now on, or stop replicating if there is no master.
     Follow,
     /// Make the slaves fetch the metadata once more, because the master is handing over.
     FinalMetadataSync,

@@ -112,7 +112,7 @@ pub(super) struct ControllerSession {
     /// The index of the Controller that was queried last. The search for the leader continues after it.
     last_queried: usize,
     /// Whether the Controllers are Java Controllers.
-    is_java: bool,
+    is_java_controller: bool,
     id: Option<BrokerId>,
     registration: RegistrationStep,
     /// When the next request other than a heartbeat may be sent. `None` while one is in flight.
@@ -155,7 +155,7 @@ impl ControllerSession {
             heartbeat_pending: vec![false; mode.controllers.len() + 1],
             leader: None,
             last_queried: 0,
-            is_java: false,
+            is_java_controller: false,
             id,
             registration,
             next_request_at: Some(now),
@@ -180,8 +180,8 @@ impl ControllerSession {
         self.controllers.get(self.leader?)
     }
 
-    pub fn is_java(&self) -> bool {
-        self.is_java
+    pub fn is_java_controller(&self) -> bool {
+        self.is_java_controller
     }
 
     pub fn last_error(&self) -> Option<&str> {
@@ -219,7 +219,7 @@ impl ControllerSession {
         let Heartbeat { report, log_end, confirm_offset, has_resigned, lacks_master } = heartbeat;
         // The Java Controller replaces only a master that it considers dead. A broker that has resigned or is stopping
         // therefore sends a heartbeat timeout of 0, which expires at once.
-        let forces_expiry = self.is_java && (has_resigned || report.stopping);
+        let forces_expiry = self.is_java_controller && (has_resigned || report.stopping);
         let mut command = request(code::BROKER_HEARTBEAT);
         BrokerHeartbeatRequest {
             cluster_name: &self.broker_identity.cluster,
@@ -249,14 +249,14 @@ impl ControllerSession {
                 ReplicaCall::Heartbeat(index, now, is_silent),
             ));
         }
-        self.election_candidate = match self.is_java {
+        self.election_candidate = match self.is_java_controller {
             // With the id -1, the Java Controller treats the election as one that it triggered itself. The epoch then
             // ends even if no other replica can be elected.
             true if has_resigned => Some(BrokerId(-1)),
             true if lacks_master && !report.learner && !report.stopping => self.id,
             _ => None,
         };
-        let is_urgent = forces_expiry || self.is_java && lacks_master;
+        let is_urgent = forces_expiry || self.is_java_controller && lacks_master;
         self.next_heartbeat_at = now.plus(if is_urgent {
             self.heartbeat_interval_millis.min(2 * RETRY_MILLIS)
         } else {
@@ -349,8 +349,8 @@ impl ControllerSession {
             return None;
         };
         let header = LeaseResponse::decode(&response.ext).ok();
-        self.is_java = header.is_none();
-        self.needs_master_query |= self.is_java && self.leader == Some(controller_index);
+        self.is_java_controller = header.is_none();
+        self.needs_master_query |= self.is_java_controller && self.leader == Some(controller_index);
         let header = header?;
         (self.leader, self.last_error) = (Some(controller_index), None);
         Some(SessionUpdate::Assigned(Assignment {

@@ -95,7 +95,7 @@ pub(in crate::broker) fn request(
         // LITE_SUBSCRIPTION_CTL.
         _ => {
             let changes = body::decode_body::<LiteSubscriptions>(command)?.subscription_set;
-            lite.subscribe(
+            lite.apply_subscription_request(
                 context,
                 SubscriptionRequest { request_id, connection, changes, start_offsets: Vec::new() },
             );
@@ -197,7 +197,7 @@ pub(in crate::broker) fn on_read_result(
         // An ack is inherited if its receipt handle was issued before a restart or failover.
         ReadOutcome::InheritedAck(ack, is_same_message) => lite.acknowledge_inherited(context, ack, is_same_message),
         ReadOutcome::Response(request_id, response) => context.effects.push(LiteEffect::Reply { to: request_id, response: *response }),
-        ReadOutcome::Subscription(request) if lite.is_serving => lite.subscribe(context, request),
+        ReadOutcome::Subscription(request) if lite.is_serving => lite.apply_subscription_request(context, request),
         ReadOutcome::Subscription(SubscriptionRequest { request_id, .. }) => {
             context.effects.push(LiteEffect::Reply { to: request_id, response: not_serving_error(context.turn).to_response() });
         }
@@ -244,7 +244,7 @@ pub(in crate::broker) fn tick(core: &mut Core, actions: &mut Vec<Action>) {
     lite.continue_replay(context);
     if lite.journal.is_replayed() {
         for request in std::mem::take(&mut lite.deferred_subscriptions) {
-            lite.subscribe(context, request);
+            lite.apply_subscription_request(context, request);
         }
         lite.start_sweep_if_due(context);
     }

@@ -21,13 +21,13 @@ fn offset_reset_applies_to_all_lite_topics() {
         let time_between_sends = broker.now.wall.0;
         send(broker, "ab");
         assert_eq!(consume(broker, "one"), "a0 a1 b0 b1");
-        assert_eq!((reset(broker, time_between_sends, &[]), pop(broker, "one", &[])), (0, "a1 b1".to_owned()));
+        assert_eq!((reset_offsets(broker, time_between_sends, &[]), pop(broker, "one", &[])), (0, "a1 b1".to_owned()));
         send(broker, "c");
-        assert_eq!(reset(broker, -1, &[]), 0, "a reset to the end, as mqadmin skipAccumulatedMessage sends, succeeds");
+        assert_eq!(reset_offsets(broker, -1, &[]), 0, "a reset to the end, as mqadmin skipAccumulatedMessage sends, succeeds");
         broker.advance_millis(5_000);
         send(broker, "a");
         assert_eq!(consume(broker, "one"), "a2");
-        assert_eq!(reset(broker, 0, &[("queueId", "0"), ("offset", "0")]), 29);
+        assert_eq!(reset_offsets(broker, 0, &[("queueId", "0"), ("offset", "0")]), 29);
     }
 }
 

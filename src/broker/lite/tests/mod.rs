@@ -193,7 +193,7 @@ fn stored_lite_topics(broker: &TestBroker) -> String {
 }
 
 /// Resets the offsets of group `g` to a timestamp (-1 skips to the end), and returns the response code.
-fn reset(broker: &mut TestBroker, time: i64, extra: &[(&str, &str)]) -> i32 {
+fn reset_offsets(broker: &mut TestBroker, time: i64, extra: &[(&str, &str)]) -> i32 {
     let time = time.to_string();
     let fields = [("topic", "t"), ("group", "g"), ("timestamp", &time), ("isForce", "true")];
     broker.call(request::INVOKE_BROKER_TO_RESET_OFFSET, &[&fields, extra].concat(), "").code
@@ -353,7 +353,7 @@ fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
     };
     lite_fixture.send_together(&(0..count).map(send_request).collect::<Vec<_>>(), true);
     lite_fixture.replies.clear();
-    assert_eq!(reset(lite_fixture, -1, &[]), 0);
+    assert_eq!(reset_offsets(lite_fixture, -1, &[]), 0);
     subscribe(lite_fixture, "one", "COMPLETE_ADD", "", "");
     let first_poll = poll(lite_fixture, "one", &[]);
     assert_eq!(

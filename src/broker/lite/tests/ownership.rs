@@ -39,7 +39,7 @@ type DeliveryEndCase = (&'static str, fn(&mut LiteFixture), &'static str);
 
 const DELIVERY_END_CASES: [DeliveryEndCase; 7] = [
     ("", |fixture| fixture.advance_millis(5_000), "one"),
-    ("", |fixture| assert_eq!(reset(fixture, 0, &[]), 0), "one"),
+    ("", |fixture| assert_eq!(reset_offsets(fixture, 0, &[]), 0), "one"),
     (EXCLUSIVE, |fixture| assert_eq!(subscribe(fixture, "two", "PARTIAL_ADD", "a", ""), 0), "two"),
     (
         r#","+lite.sub.model":"Exclusive","+lite.sub.reset.offset.exclusive":"true""#,
@@ -122,7 +122,7 @@ fn an_ack_from_before_a_restart_counts_only_for_the_same_delivery() {
     // An offset reset ends the delivery.
     let restart_and_reset = |broker: &mut LiteFixture| {
         restart_cleanly(broker);
-        reset(broker, 0, &[]);
+        reset_offsets(broker, 0, &[]);
     };
     assert_eq!(run("", restart_and_reset), redelivered);
     // After the lite topic has expired and been created again, `a0` is a different message.

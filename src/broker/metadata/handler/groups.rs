@@ -113,7 +113,7 @@ pub(crate) fn delete_group(
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG: returns all groups, or one page if the client uses pagination.
 pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Computation<Command>, Error> {
     let header = AllGroupConfigRequest::decode(&command.ext)?;
-    let groups = catalogue.groups.committed();
+    let groups = catalogue.groups.committed_snapshot();
     let (version, group_count) = (groups.configs.version, groups.configs.entry_count());
     let page =
         requested_page(command, version, group_count, header.data_version, header.group_seq, header.max_group_num);
@@ -130,7 +130,7 @@ pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Com
 pub(crate) fn group_config(catalogue: &mut Catalogue, turn: &Turn, command: &Command) -> Result<Command, Error> {
     let group = GroupRequest::decode(&command.ext)?.group;
     if GroupLookup::decode(&command.ext)?.existing_only {
-        return Ok(ok_json(&*catalogue.group_or_light_group(turn, group)?.1));
+        return Ok(ok_json(&*catalogue.group_or_lmq_group(turn, group)?.1));
     }
     Ok(ok_json(&*catalogue.get_or_create_group(turn, group)?.1))
 }
@@ -220,7 +220,7 @@ pub(crate) fn correction_offsets(consumption: &Consumption, turn: &Turn, command
     let header = CorrectionOffsetRequest::decode(&command.ext)?;
     let excluded_groups: Vec<&str> = header.filter_groups.unwrap_or_default().split(',').collect();
     let mut smallest_offsets: BTreeMap<i32, i64> = BTreeMap::new();
-    let topic_offsets = || consumption.offsets.of_topic(header.topic);
+    let topic_offsets = || consumption.offsets.pairs_of_topic(header.topic);
     for (key, queues) in topic_offsets() {
         if excluded_groups.contains(&&*key.group) {
             continue;

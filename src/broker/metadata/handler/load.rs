@@ -289,7 +289,7 @@ fn restore_groups(catalogue: &mut Catalogue, consumption: &Consumption, turn: &T
     let with_offsets = consumption.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
     let names: BTreeSet<Arc<str>> = groups_with_retry_topics.chain(with_offsets).collect();
     let missing =
-        names.iter().filter(|name| catalogue.group_or_light_group(turn, name).is_err()).cloned().collect::<Vec<_>>();
+        names.iter().filter(|name| catalogue.group_or_lmq_group(turn, name).is_err()).cloned().collect::<Vec<_>>();
     let may_create = true;
     missing.iter().filter(|name| catalogue.groups.find_or_create(now, name, may_create).is_some()).count()
 }

@@ -2,7 +2,7 @@
 //! delayed messages and open transactions (`store/consume_queue/tombstones.rs`).
 //!
 //! A DLedger leader appends the tombstone together with the change of the topic table
-//! (`broker/ha/dledger/handler/metadata.rs`). Any other master uses `append` in this file. The response to the delete
+//! (`broker/ha/dledger/handler/metadata.rs`). Any other master uses `append_action` in this file. The response to the delete
 //! request waits until the tombstone is on disk and replicated (`broker/pop/admin_responses.rs`).
 //!
 //! `Catalogue` holds the topic and group tables, and a `GatedResponse` is held back until its change is durable. `Turn`
@@ -36,7 +36,7 @@ pub(crate) fn message(turn: &Turn, topic: &str) -> Option<NewMessage> {
 
 /// Registers a pending tombstone and returns the action that appends it. `request_id` is the delete request, if any, to
 /// respond to after the append.
-pub(crate) fn append(
+pub(crate) fn append_action(
     catalogue: &mut Catalogue,
     turn: &Turn,
     request_id: Option<RequestId>,

@@ -79,7 +79,7 @@ impl Core {
         remove_topics(self, now, requested_topics, actions);
         remove_retry_topics(self, now, retry_topics, actions);
         if needs_tombstone
-            && let Some(append) = tombstone::append(&mut self.metadata, &self.turn, Some(request_id), name)
+            && let Some(append) = tombstone::append_action(&mut self.metadata, &self.turn, Some(request_id), name)
         {
             actions.push(append);
             return Ok(Outcome::Deferred);
@@ -118,7 +118,7 @@ pub(super) fn remove_retry_topics(core: &mut Core, now: Millis, topics: Vec<Arc<
         |topic: &&Arc<str>| core.ha.dledger_member().is_none() && core.metadata.topics.get(topic).is_some();
     let topics_needing_tombstone: Vec<_> = topics.iter().filter(needs_tombstone).cloned().collect();
     remove_topics(core, now, topics, actions);
-    actions.extend(topics_needing_tombstone.iter().filter_map(|topic| tombstone::append(&mut core.metadata, &core.turn, None, topic)));
+    actions.extend(topics_needing_tombstone.iter().filter_map(|topic| tombstone::append_action(&mut core.metadata, &core.turn, None, topic)));
 }
 
 /// Deletes topics with their queues and offsets.
@@ -218,7 +218,7 @@ fn check_topic_capacity<'t>(
 /// GET_ALL_TOPIC_CONFIG: returns all topics, or one page if the client uses pagination.
 pub(crate) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Computation<Command>, Error> {
     let header = AllTopicConfigRequest::decode(&command.ext)?;
-    let topics = catalogue.topics.committed();
+    let topics = catalogue.topics.committed_snapshot();
     let topic_count = topics.entry_count();
     let page = requested_page(
         command,

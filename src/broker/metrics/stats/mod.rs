@@ -128,8 +128,8 @@ pub struct Stats {
     topics: HashMap<Arc<str>, Box<TopicStats>>,
     /// The keys of `topics` in order, so that sampling can pause and resume.
     topic_names: BTreeSet<Arc<str>>,
-    groups: BTreeMap<TopicGroup, GroupStats>,
-    /// The keys of `groups` as (group, topic), so that deleting a group visits only its own pairs.
+    pairs: BTreeMap<TopicGroup, GroupStats>,
+    /// The keys of `pairs` as (group, topic), so that deleting a group visits only its own pairs.
     pairs_by_group: BTreeSet<(Arc<str>, Arc<str>)>,
     /// The pass that samples the windowed counters of all keys, if one is in progress. It may take several turns.
     sampling: Option<SamplingRound>,
@@ -295,7 +295,7 @@ impl Stats {
 
     fn add_group_totals(&mut self, topic: &Arc<str>, group: &Arc<str>, delta: &GroupTotals) -> &mut GroupStats {
         let key = TopicGroup { topic: series_name(topic), group: series_name(group) };
-        let counts = self.groups.entry(key).or_insert_with_key(|pair| {
+        let counts = self.pairs.entry(key).or_insert_with_key(|pair| {
             self.pairs_by_group.insert(group_topic_key(pair));
             new_pair_stats(&mut self.pair_slots_used)
         });
@@ -317,16 +317,16 @@ impl Stats {
 
     /// Like `preregister_topic`, for a topic and a group that consumes it.
     pub fn preregister_pair(&mut self, pair: &TopicGroup, is_likely_used: impl FnOnce() -> bool) {
-        if self.pair_slots_used < PAIR_SERIES_MAX && !self.groups.contains_key(pair) && is_likely_used() {
+        if self.pair_slots_used < PAIR_SERIES_MAX && !self.pairs.contains_key(pair) && is_likely_used() {
             self.pairs_by_group.insert(group_topic_key(pair));
-            self.groups.insert(pair.clone(), new_pair_stats(&mut self.pair_slots_used));
+            self.pairs.insert(pair.clone(), new_pair_stats(&mut self.pair_slots_used));
         }
     }
 
     /// Returns the number of topics and topic-group pairs without their own series.
     #[must_use]
     pub fn aggregated_key_count(&self) -> usize {
-        self.topics.len() + self.groups.len() - self.topic_slots.len() - self.pair_slots_used
+        self.topics.len() + self.pairs.len() - self.topic_slots.len() - self.pair_slots_used
     }
 
     /// Returns the combined counts of the topics without their own series, indexed by [`MessageKind`].
@@ -359,8 +359,8 @@ impl Stats {
     }
 
     /// Iterates over the counts of the topic-group pairs that sort after `after`.
-    pub fn groups(&self, after: Option<&TopicGroup>) -> impl Iterator<Item = (&TopicGroup, &GroupStats)> {
-        self.groups.range((after.map_or(Unbounded, Excluded), Unbounded))
+    pub fn pairs(&self, after: Option<&TopicGroup>) -> impl Iterator<Item = (&TopicGroup, &GroupStats)> {
+        self.pairs.range((after.map_or(Unbounded, Excluded), Unbounded))
     }
 
     /// Finds a counter by its Java name and key. Returns `None` if the name is unsupported or nothing was counted for
@@ -370,7 +370,7 @@ impl Stats {
         let topic = || self.topics.get(key).map(|stats| &**stats);
         let group = || {
             let (topic, group) = key.split_once('@')?;
-            self.groups.get(&TopicGroup { topic: topic.into(), group: group.into() })
+            self.pairs.get(&TopicGroup { topic: topic.into(), group: group.into() })
         };
         let found = match counter_name {
             name::TOPIC_PUT_NUMS => topic().map(|stats| &stats.put_nums),
@@ -393,7 +393,7 @@ impl Stats {
     pub fn remove_topic(&mut self, topic: &str) {
         self.remove_topic_key(topic);
         let first = TopicGroup { topic: topic.into(), group: "".into() };
-        let pairs = self.groups.range(first..).map(|(pair, _)| pair).take_while(|pair| &*pair.topic == topic);
+        let pairs = self.pairs.range(first..).map(|(pair, _)| pair).take_while(|pair| &*pair.topic == topic);
         for pair in pairs.cloned().collect::<Vec<_>>() {
             self.remove_pair_key(&pair);
         }
@@ -418,7 +418,7 @@ impl Stats {
     /// Removes a pair's counts, and frees its series slot for a new key.
     fn remove_pair_key(&mut self, pair: &TopicGroup) {
         self.pairs_by_group.remove(&group_topic_key(pair));
-        self.pair_slots_used -= usize::from(self.groups.remove(pair).is_some_and(|stats| stats.has_own_series));
+        self.pair_slots_used -= usize::from(self.pairs.remove(pair).is_some_and(|stats| stats.has_own_series));
     }
 
     /// Returns the totals at the last two midnights.
@@ -688,9 +688,9 @@ mod tests {
             stats.preregister_pair(&pair("u", group), || true);
         }
         stats.remove_group("g");
-        assert_eq!((stats.groups.len(), stats.pair_slots_used), (4, 4));
+        assert_eq!((stats.pairs.len(), stats.pair_slots_used), (4, 4));
         stats.remove_topic("u");
-        assert_eq!(stats.groups.keys().cloned().collect::<Vec<_>>(), [pair("t", "f"), pair("t", "g2")]);
-        assert_eq!(stats.pairs_by_group, stats.groups.keys().map(group_topic_key).collect::<BTreeSet<_>>());
+        assert_eq!(stats.pairs.keys().cloned().collect::<Vec<_>>(), [pair("t", "f"), pair("t", "g2")]);
+        assert_eq!(stats.pairs_by_group, stats.pairs.keys().map(group_topic_key).collect::<BTreeSet<_>>());
     }
 }

@@ -62,7 +62,7 @@ impl Stats {
         }
         let unsampled_range = (round.last_pair.clone().map_or(Unbounded, Excluded), Unbounded);
         let (mut pair_count, mut deleted_pairs) = (0, Vec::new());
-        for (pair, stats) in self.groups.range_mut::<TopicGroup, _>(unsampled_range).take(SLICE_KEYS_MAX) {
+        for (pair, stats) in self.pairs.range_mut::<TopicGroup, _>(unsampled_range).take(SLICE_KEYS_MAX) {
             if round.sample_or_reset_idle(now, &mut stats.counters_mut()) && !exists(&pair.topic, Some(pair)) {
                 deleted_pairs.push(pair.clone());
             }

@@ -27,7 +27,7 @@ const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 /// # Errors
 /// [`Error::Busy`] if messages may be in flight but this master cannot cancel their delivery now. That is the case
 /// while the master is pre-online, or while Controller mode forbids it to write (it is fenced).
-pub fn hold_response_when_ready(core: &mut Core, request_id: RequestId) -> Result<(), Error> {
+pub fn register_admin_request(core: &mut Core, request_id: RequestId) -> Result<(), Error> {
     if !core.ha.performs_master_duties(&core.turn) {
         if !core.turn.is_slave()
             && ReviveLog::new(&core.turn).has_unfinished_records(&core.turn.view, &core.consumption.offsets)
@@ -50,7 +50,7 @@ pub fn hold_response_when_ready(core: &mut Core, request_id: RequestId) -> Resul
     Ok(())
 }
 
-/// Holds the response to a request that `hold_response_when_ready` registered, instead of letting the broker send it
+/// Holds the response to a request that `register_admin_request` registered, instead of letting the broker send it
 /// now. Returns the response if it should be sent at once, because it is an error or the request was not registered.
 pub fn hold_response(core: &mut Core, request_id: RequestId, response: Command) -> Option<Command> {
     let expected = core.pop.admin_responses.take_expected(request_id).filter(|_| response.code == response::SUCCESS);

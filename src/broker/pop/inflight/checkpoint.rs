@@ -34,7 +34,7 @@ pub struct Lease {
     pub delivered_at: Millis,
     /// The number of times that the message was redelivered from its own queue, rather than through the retry topic.
     pub redeliveries: i32,
-    /// A lower bound of the commit log offset of the message, or of its copy if `kept_offset` is set. A checkpoint's
+    /// A lower bound of the commit log offset of the message, or of its copy if `retention_copy_offset` is set. A checkpoint's
     /// record in the revive topic stores only the lowest offset of its messages, so every lease that is restored from
     /// the record gets that offset.
     pub physical_offset: PhysicalOffset,
@@ -44,7 +44,7 @@ pub struct Lease {
     pub revive_position: Option<RevivePosition>,
     /// The offset of the message's copy in the internal topic `POP_KEPT`. The copy is made when retention is about to
     /// delete the original's commit log file.
-    pub kept_offset: Option<QueueOffset>,
+    pub retention_copy_offset: Option<QueueOffset>,
 }
 
 /// The fields by which receipt handles and revive records identify a checkpoint.

@@ -101,7 +101,7 @@ pub fn write(leases: &LeaseTable, now: Millis) -> Vec<u8> {
     for (queue, cursor) in leases.cursors() {
         // `pinned` lists the in-flight messages beyond which the consumer offset must not be committed. Every ordered
         // in-flight message is among them.
-        let pinned = cursor.pinned().filter_map(|offset| leases.find(queue, offset));
+        let pinned = cursor.pinned_offsets().filter_map(|offset| leases.find(queue, offset));
         let mut ordered = pinned.filter(|(_, checkpoint, _)| checkpoint.key.is_ordered).peekable();
         let Some(&(_, Checkpoint { key, attempt_id, .. }, first)) = ordered.peek() else { continue };
         let mut info = OrderInfo {

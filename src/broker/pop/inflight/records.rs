@@ -70,7 +70,7 @@ impl RecordBuilder<'_> {
         // copies it to the internal topic `POP_KEPT`. `kept_offsets` are the queue offsets of those copies.
         let extras = CheckpointExtras {
             attempt: checkpoint.attempt_id.as_deref().map(Cow::Borrowed),
-            kept_offsets: values_unless_all_default(leases, None, |lease| lease.kept_offset.map(|copy| copy.0)),
+            kept_offsets: values_unless_all_default(leases, None, |lease| lease.retention_copy_offset.map(|copy| copy.0)),
             deferred: checkpoint.is_ack_deferred,
             next: next.0,
             physical: checkpoint.min_physical_offset().0,
@@ -285,7 +285,7 @@ fn parse_checkpoint(key: CheckpointKey, body: ReviveBody<'_>, record: &RecordVie
         redeliveries: extras.redeliveries.get(index).copied().unwrap_or(0),
         physical_offset: PhysicalOffset(extras.physical),
         revive_position: Some((record.queue_id, record.queue_offset)),
-        kept_offset: extras.kept_offsets.get(index).copied().flatten().map(QueueOffset),
+        retention_copy_offset: extras.kept_offsets.get(index).copied().flatten().map(QueueOffset),
     });
     let mut leases: smallvec::SmallVec<[Lease; 1]> = leases.collect();
     leases.sort_by_key(|lease| lease.offset);

@@ -34,22 +34,22 @@ pub struct Cursor {
 impl Cursor {
     /// Returns the number of in-flight messages.
     #[must_use]
-    pub fn in_flight(&self) -> usize {
+    pub fn in_flight_count(&self) -> usize {
         self.leases.len()
     }
 
     /// Returns the offsets of the in-flight messages.
-    pub fn leased(&self) -> impl Iterator<Item = QueueOffset> {
+    pub fn leased_offsets(&self) -> impl Iterator<Item = QueueOffset> {
         self.leases.keys().copied()
     }
 
     /// Returns the offsets of the in-flight messages that the next pop redelivers.
-    pub fn visible(&self) -> impl Iterator<Item = QueueOffset> {
+    pub fn visible_offsets(&self) -> impl Iterator<Item = QueueOffset> {
         self.visible.iter().copied()
     }
 
     /// Returns the offsets of the in-flight messages that hold back the committed offset.
-    pub fn pinned(&self) -> impl Iterator<Item = QueueOffset> {
+    pub fn pinned_offsets(&self) -> impl Iterator<Item = QueueOffset> {
         self.pinned.iter().copied()
     }
 
@@ -135,8 +135,8 @@ impl LeaseTable {
         let current_cursors =
             cursors.filter(|(queue, cursor)| committed.and_then(|all| all.get(&queue.id)) == cursor.committed.as_ref());
         let in_flight = |cursor: &Cursor| InFlight {
-            oldest: cursor.leased().next().unwrap_or(cursor.next),
-            messages: cursor.in_flight() as i64,
+            oldest: cursor.leased_offsets().next().unwrap_or(cursor.next),
+            messages: cursor.in_flight_count() as i64,
             next: cursor.next,
         };
         current_cursors.map(|(queue, cursor)| (queue.id, in_flight(cursor))).collect()

@@ -4,7 +4,7 @@
 //! `a`. A reset to time -1 skips to the end. The flag of `restart_keeping_offsets_if` says whether the saved consumer
 //! offsets survive.
 //!
-//! `broker(config_lines, bodies)` creates a broker and sends the bodies to queue 0 of topic `t`. `reset` resets the
+//! `broker(config_lines, bodies)` creates a broker and sends the bodies to queue 0 of topic `t`. `reset_consumer_offset` resets the
 //! offset of group `g` in that queue.
 
 use super::*;
@@ -137,8 +137,8 @@ fn repeated_backward_reset_keeps_older_messages_in_flight() {
         // The pop advances the group to offset 3, so the resets to 2 go backward, although the committed offset has not
         // moved yet.
         let popped = pop(test_broker, &[]);
-        reset(test_broker, "2");
-        reset(test_broker, "2");
+        reset_consumer_offset(test_broker, "2");
+        reset_consumer_offset(test_broker, "2");
         if restarts {
             restart_keeping_offsets_if(test_broker, true);
         }
@@ -152,7 +152,7 @@ fn repeated_backward_reset_keeps_older_messages_in_flight() {
 fn a_forward_reset_discards_retries_and_older_messages_in_flight() {
     let broker = &mut broker_with_pending_work("");
     ["skipped", "next"].iter().for_each(|body| drop(broker.produce("t", 0, body, "")));
-    reset(broker, "3");
+    reset_consumer_offset(broker, "3");
     assert_eq!(drain(broker), "hidden' next");
 }
 
@@ -164,7 +164,7 @@ fn backward_reset_keeps_due_and_delayed_pull_retries() {
     send_back(test_broker, "g", ("t", 0), "delayed");
     test_broker.produce("t", 0, "replayed", "");
     assert_eq!(pull(test_broker, "g", "t"), "due delayed replayed");
-    reset(test_broker, "2");
+    reset_consumer_offset(test_broker, "2");
     test_broker.advance_millis(RETRY_DELAY_MILLIS);
     assert_eq!(pull(test_broker, "g", "%RETRY%g"), "due delayed");
 }
@@ -276,7 +276,7 @@ fn a_handle_from_before_a_deletion_or_a_reset_has_no_effect() {
         },
         |test_broker| delete_group(test_broker, "g", true),
         |test_broker| delete_group(test_broker, "g", false),
-        |test_broker| reset(test_broker, "0"),
+        |test_broker| reset_consumer_offset(test_broker, "0"),
     ];
     for (index, operation) in operations.into_iter().enumerate() {
         for order in ["false", "true"] {
@@ -312,7 +312,7 @@ fn reset_response_waits_until_its_records_are_flushed() {
 fn a_reset_in_the_first_turn_after_a_restart_applies_to_the_checkpoints_in_the_log() {
     let broker = &mut broker_with_pending_work("");
     restart_paused_keeping_offsets_if(broker, true);
-    reset(broker, "0");
+    reset_consumer_offset(broker, "0");
     assert_eq!(drain(broker), "hidden' retried retried'' waits waits''");
 }
 

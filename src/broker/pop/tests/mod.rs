@@ -148,7 +148,7 @@ fn checkpoint_and_ack_counts(broker: &mut TestBroker) -> (u64, u64) {
 }
 
 /// Resets the consumer offset of group `g` in queue 0.
-fn reset(broker: &mut TestBroker, offset: &str) {
+fn reset_consumer_offset(broker: &mut TestBroker, offset: &str) {
     let fields = [("group", "g"), ("timestamp", "0"), ("isForce", "true"), ("queueId", "0"), ("offset", offset)];
     assert_eq!(call(broker, request::INVOKE_BROKER_TO_RESET_OFFSET, &fields).code, 0);
 }

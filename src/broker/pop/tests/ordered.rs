@@ -47,7 +47,7 @@ fn offset_reset_unblocks_the_queue_and_late_acks_do_not_move_the_offset() {
         let popped = pop(test_broker, ORDERED_TWO);
         let waiting_poll = poll(test_broker, ORDERED_TWO);
         test_broker.advance_millis(1);
-        reset(test_broker, reset_offset);
+        reset_consumer_offset(test_broker, reset_offset);
         assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some(expected));
         popped.iter().for_each(|popped| ack(test_broker, popped));
         assert_eq!(consumer_offset(test_broker), reset_offset.parse().ok());

@@ -92,7 +92,7 @@ fn with_sync_flush_a_pop_response_waits_until_its_checkpoint_is_flushed() {
 fn replayed_checkpoints_do_not_undo_an_offset_reset_or_a_topic_deletion() {
     let test_broker = &mut broker("", &["a", "b"]);
     pop(test_broker, &[]).iter().for_each(|popped| ack(test_broker, popped));
-    reset(test_broker, "1");
+    reset_consumer_offset(test_broker, "1");
     restart_keeping_offsets_if(test_broker, true);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "b");
     assert_eq!(call(test_broker, request::DELETE_TOPIC_IN_BROKER, &[]).code, 0);

@@ -124,7 +124,7 @@ fn a_handle_from_before_a_restart_does_not_undo_a_reset() {
     test_broker.advance_millis(1);
     restart_keeping_offsets_if(test_broker, true);
     // Reset the consumer offset to 1, which skips the popped message.
-    reset(test_broker, "1");
+    reset_consumer_offset(test_broker, "1");
     assert_eq!(change_invisible_time(test_broker, &popped[0], 0, &[]), 208);
     wait(test_broker, 5_000);
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, &[])), "");

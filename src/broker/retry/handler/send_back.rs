@@ -76,14 +76,14 @@ impl SendBack {
             return true;
         }
         let (Ok(record), Some(leases)) = (RecordView::parse(record, BodyCrc::Trust), leases) else { return false };
-        // Match the lease by the copy's queue offset in `POP_KEPT` (`kept_offset`). The lease's commit log offset
+        // Match the lease by the copy's queue offset in `POP_KEPT` (`retention_copy_offset`). The lease's commit log offset
         // cannot be used, because a restart restores only a lower bound for it.
         record.topic == topic_name::POP_KEPT
             && leases.checkpoints().values().any(|checkpoint| {
                 let topic_group = &checkpoint.key.queue.topic_group;
                 topic_group.group == self.group
                     && self.scope.contains_topic(&topic_group.topic)
-                    && checkpoint.leases.iter().any(|lease| lease.kept_offset == Some(record.queue_offset))
+                    && checkpoint.leases.iter().any(|lease| lease.retention_copy_offset == Some(record.queue_offset))
             })
     }
 

@@ -47,8 +47,8 @@ impl Actor {
 
     /// Checks all connections if a close notification was dropped because the control queue was full.
     pub(super) fn sweep_closed_connections(&mut self) {
-        let missed_closes = &self.host.resources.missed_closes;
-        if !missed_closes.load(Ordering::Relaxed) || !missed_closes.swap(false, Ordering::Acquire) {
+        let has_missed_closes = &self.host.resources.has_missed_closes;
+        if !has_missed_closes.load(Ordering::Relaxed) || !has_missed_closes.swap(false, Ordering::Acquire) {
             return;
         }
         let closed = self.host.connections.iter().filter(|(_, connection)| connection.is_closed());

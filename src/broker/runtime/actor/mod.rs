@@ -123,7 +123,7 @@ pub(crate) struct ActorResources {
     pub(crate) mailbox: Receiver<MailboxRequest>,
     pub(crate) control: Receiver<Control>,
     /// Set when a connection's close notification was dropped because `control` was full.
-    pub(crate) missed_closes: Arc<AtomicBool>,
+    pub(crate) has_missed_closes: Arc<AtomicBool>,
     /// Results from readers, I/O jobs and other tasks.
     pub(super) inbound: Receiver<Inbound>,
     /// Events from the replication links.

@@ -136,7 +136,7 @@ impl TimerDelivery {
     }
 
     /// Returns whether a slave should query its master's progress now, and schedules the next query.
-    pub fn poll_master_query(&mut self, turn: &Turn, is_following: bool) -> bool {
+    pub fn take_due_master_query(&mut self, turn: &Turn, is_following: bool) -> bool {
         let now = turn.time.steady;
         let should_query = is_following && turn.view.has_timers();
         let is_query_due = should_query && self.next_master_query.is_none_or(|at| at <= now);

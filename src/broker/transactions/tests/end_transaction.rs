@@ -4,7 +4,7 @@
 //! check-backs. To *resume* it is to restart its check-backs with RESUME_CHECK_HALF_MESSAGE. A *decision* is a commit
 //! or rollback. `bodies` concatenates the message bodies of a topic.
 
-use super::{CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end, end_request, prepare, resume};
+use super::{CHECK_INTERVAL_MILLIS, COMMIT, HalfReceipt, ROLLBACK, collect_checks, end, end_request, prepare, resume_checks};
 use crate::broker::engine::event::Event;
 use crate::broker::engine::request::RequestId;
 use crate::broker::testing::messages::{bodies, broker_with_topic, expire_first_file};
@@ -32,7 +32,7 @@ const STATES: [(&str, StateSetup); 5] = [
     ("given up", give_up),
     ("resumed", |broker, half| {
         let half = give_up(broker, half);
-        assert_eq!(resume(broker, half.physical), 0);
+        assert_eq!(resume_checks(broker, half.physical), 0);
         half
     }),
 ];
@@ -63,7 +63,7 @@ fn a_decision_is_final_in_every_state() {
                 let codes = [
                     end(&mut broker, half, decision),
                     end(&mut broker, half, opposite),
-                    resume(&mut broker, half.physical),
+                    resume_checks(&mut broker, half.physical),
                 ];
                 assert_eq!(codes, [0, ILLEGAL_OPERATION, ILLEGAL_OPERATION], "{decision} when {state}");
             }
@@ -122,7 +122,7 @@ fn rollback_is_final_for_a_half_message_copied_before_its_file_expired() {
     let copy = collect_checks(&mut broker, 10_000).remove(0);
     assert_eq!(end(&mut broker, &copy, ROLLBACK), 0);
     let mut broker = broker.crash_and_reopen();
-    assert_eq!([end(&mut broker, &copy, COMMIT), resume(&mut broker, copy.physical)], [ILLEGAL_OPERATION; 2]);
+    assert_eq!([end(&mut broker, &copy, COMMIT), resume_checks(&mut broker, copy.physical)], [ILLEGAL_OPERATION; 2]);
 }
 
 #[test]

@@ -84,7 +84,7 @@ pub(crate) fn end(broker: &mut TestBroker, half: &HalfReceipt, decision: &str) -
 }
 
 /// Asks the broker to resume the checks of the half message at commit log offset `at`, and returns the response code.
-pub(crate) fn resume(broker: &mut TestBroker, at: PhysicalOffset) -> i32 {
+pub(crate) fn resume_checks(broker: &mut TestBroker, at: PhysicalOffset) -> i32 {
     let id = message_id::encode(broker.machine.core.turn.store_host(), at);
     broker.call(request::RESUME_CHECK_HALF_MESSAGE, &[("msgId", &id)], "").code
 }
@@ -177,7 +177,7 @@ fn mismatched_end_request_changes_nothing() {
         wrong_fields.map(|fields| response_code(&mut broker, end_request(&a, COMMIT, fields))),
         [1, 1, 1, 1, 1, 29]
     );
-    assert_eq!(resume(&mut broker, PhysicalOffset(0)), 1);
+    assert_eq!(resume_checks(&mut broker, PhysicalOffset(0)), 1);
     assert_eq!(
         (ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)), bodies(&broker, "t")),
         ("a".to_owned(), String::new())
@@ -230,12 +230,12 @@ fn transaction_past_the_check_limit_can_be_resumed_or_committed_late() {
     assert_eq!([(); 4].map(|()| ids(&collect_checks(&mut broker, CHECK_INTERVAL_MILLIS))), ["ab", "ab", "", ""]);
     assert_eq!(bodies(&broker, GIVEN_UP_TOPIC), "ab");
     assert!(broker.machine.core.metadata.topics.get(GIVEN_UP_TOPIC).is_some());
-    assert_eq!([(); 2].map(|()| resume(&mut broker, a.physical)), [0, 0]);
+    assert_eq!([(); 2].map(|()| resume_checks(&mut broker, a.physical)), [0, 0]);
     assert_eq!([(); 2].map(|()| end(&mut broker, &b, COMMIT)), [0, 0]);
     let resumed_checks = collect_checks(&mut broker, CHECK_INTERVAL_MILLIS);
     assert_eq!((ids(&resumed_checks), end(&mut broker, &resumed_checks[0], COMMIT)), ("a".to_owned(), 0));
     restart(&mut broker, Vec::new(), 0);
-    assert_eq!((resume(&mut broker, a.physical), end(&mut broker, &b, COMMIT)), (604, 0));
+    assert_eq!((resume_checks(&mut broker, a.physical), end(&mut broker, &b, COMMIT)), (604, 0));
     assert_eq!((collect_checks(&mut broker, CHECK_INTERVAL_MILLIS).len(), bodies(&broker, "t")), (0, "ba".to_owned()));
 }
 

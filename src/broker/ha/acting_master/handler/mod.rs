@@ -407,7 +407,7 @@ pub(in crate::broker) fn follow_master(info: &ExchangeHaInfo<'_>, actions: &mut 
 
 impl HaState {
     /// Returns the addresses of the other members, as reported by the NameServers.
-    pub(crate) fn other_members(&self, turn: &Turn) -> Vec<String> {
+    pub(crate) fn other_member_addresses(&self, turn: &Turn) -> Vec<String> {
         let others = self.group.members.iter().flat_map(|Members(members)| members);
         others.filter(|(id, _)| **id != turn.identity.id).map(|(_, address)| address.clone()).collect()
     }

@@ -39,7 +39,7 @@ pub(super) struct BrokerState<'a> {
     /// The offset up to which the log is as durable as `flushDiskType` requires.
     pub durable_offset: PhysicalOffset,
     /// The epoch of the last byte in the log.
-    pub last_epoch: Term,
+    pub last_written_epoch: Term,
     /// The newest epoch in the epoch file.
     pub newest_epoch: Term,
     pub epochs_saved: bool,
@@ -143,7 +143,7 @@ impl Replica {
             // Under a Java Controller, a master whose disk is stalled begins the handover itself, provided that the
             // SyncStateSet has a slave. An mqcontainer Controller instead requests the handover, because it knows
             // whether another replica is healthier.
-            if is_disk_stalled && self.session.is_java() && !master.sync_state.agreed_slaves().is_empty() {
+            if is_disk_stalled && self.session.is_java_controller() && !master.sync_state.agreed_slaves().is_empty() {
                 master.begin_handover(now);
             }
             master.tick(now, broker_state, &self.session, effects);
@@ -189,7 +189,7 @@ impl Replica {
         };
         Heartbeat {
             report,
-            log_end: LogEnd { epoch: broker_state.last_epoch, end: broker_state.log_ends.written },
+            log_end: LogEnd { epoch: broker_state.last_written_epoch, end: broker_state.log_ends.written },
             confirm_offset: self.confirm_offset.min(broker_state.log_ends.written),
             has_resigned: self.is_assigned_master() && !is_master,
             lacks_master: self.assignment.is_some() && self.assigned_master().is_none(),
@@ -238,7 +238,7 @@ impl Replica {
         // After a restart there is no assignment yet, so also consider `last_unusable_epoch`, which covers the epochs
         // in the log. Once a Java Controller has sent an assignment, use only the assignment's epoch, because that
         // Controller's epoch numbers can differ from those in the log.
-        let has_java_assignment = self.session.is_java() && self.assignment.is_some();
+        let has_java_assignment = self.session.is_java_controller() && self.assignment.is_some();
         let newest = if has_java_assignment { self.term() } else { self.term().max(self.last_unusable_epoch) };
         let is_promise_requested = peer.promise;
         let gives_promise = is_promise_requested && peer.master_epoch >= newest.0 && self.as_master().is_none();
@@ -303,7 +303,7 @@ impl Replica {
         let term = self.term();
         match (call, &mut self.role_state, response) {
             (ReplicaCall::AlterSyncStateSet(_), RoleState::Master(master), response) => {
-                master.on_alter_set_response(self.now, response, self.session.is_java());
+                master.on_alter_set_response(self.now, response, self.session.is_java_controller());
             }
             (ReplicaCall::Promise(_, slave, sent_at), RoleState::Master(master), response) => {
                 master.on_promise_response(slave, sent_at, response.as_ref());
@@ -367,7 +367,7 @@ impl Replica {
     fn accepts_election(&self, assignment: &Assignment) -> bool {
         // The Java Controller does not track incarnations. The first assignment that it reports may predate this run,
         // so only a later election counts.
-        let is_this_incarnation = match self.session.is_java() {
+        let is_this_incarnation = match self.session.is_java_controller() {
             true => self.assignment.is_some(),
             false => {
                 assignment.master_incarnation == Some(self.incarnation) && assignment.epoch > self.last_unusable_epoch

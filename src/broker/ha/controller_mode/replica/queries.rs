@@ -74,7 +74,7 @@ impl Replica {
     }
 
     /// Returns the addresses of this slave's master. They are empty until the master has reported its HA address.
-    pub(crate) fn master(&self) -> Upstream {
+    pub(crate) fn master_addresses(&self) -> Upstream {
         let RoleState::Slave(Slave { ha_source: Some((ha_address, _)), .. }) = &self.role_state else {
             return Upstream::default();
         };

@@ -110,7 +110,7 @@ pub(super) fn apply_if_offsets_record(
         return true;
     }
     match json::from_java::<BTreeMap<String, BTreeMap<String, i64>>>(record.body) {
-        Ok(table) => consumption.offsets.apply(table_from_file(table)),
+        Ok(table) => consumption.offsets.apply_offset_record(table_from_file(table)),
         Err(error) => {
             tracing::error!(broker = %turn.identity, %start, %error, "cannot parse a consumer offset record in the commit log; skipping it");
         }

@@ -114,7 +114,7 @@ pub(crate) fn maintain_timers(
         .controller_replica()
         .map_or(ha.dledger_member().is_none(), |replica| replica.replication_state().master_is_java);
     let should_poll_master = turn.is_slave() && needs_checkpoint && ha.links.leader_address.is_some();
-    if schedule.timers.poll_master_query(turn, should_poll_master) {
+    if schedule.timers.take_due_master_query(turn, should_poll_master) {
         let command = Command { code: request::GET_TIMER_CHECK_POINT, ..Command::default() };
         actions.push(Action::CallUpstream { command, then: AfterCall::TimerProgress });
     }
