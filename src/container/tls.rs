@@ -82,7 +82,7 @@ impl ContainerTls {
             let earliest = expiry_times.entry(path.display().to_string()).or_insert(time);
             *earliest = time.min(*earliest);
         }
-        let has_reload_failed = all_files.iter().any(|files| files.is_stale());
+        let has_reload_failed = all_files.iter().any(|files| files.has_reload_failed());
         let mut outcomes = self.handshakes.outcomes();
         for ((_, count), (_, link_count)) in outcomes.iter_mut().zip(self.link_server.handshakes().outcomes()) {
             *count += link_count;

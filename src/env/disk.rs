@@ -98,8 +98,8 @@ pub trait Disk: Send + Sync {
     /// Replaces a file atomically: writes and fsyncs a temporary file, renames it over the target and fsyncs the
     /// directory.
     ///
-    /// If `keep_previous` is given, the old content is kept in that file (Java's `.bak`).
-    fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()>;
+    /// If `backup_path` is given, the old content is kept in that file (Java's `.bak`).
+    fn replace(&self, path: &Path, content: &[u8], backup_path: Option<&Path>) -> io::Result<()>;
 
     /// Replaces a file that holds secrets, like [`Disk::replace`]. The file and its temporary file have mode 0600 from
     /// their creation. The default fails, so that an implementation that forgets to override it cannot write a secret

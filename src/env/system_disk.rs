@@ -76,13 +76,13 @@ impl Disk for SystemDisk {
     }
 
     #[expect(clippy::disallowed_methods, reason = "env wraps the operating system")]
-    fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
+    fn replace(&self, path: &Path, content: &[u8], backup_path: Option<&Path>) -> io::Result<()> {
         let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
         let temporary = with_suffix(path, ".new");
         let mut file = fs::File::create(&temporary)?;
         file.write_all(content)?;
         file.sync_all()?;
-        if let Some(backup_path) = keep_previous
+        if let Some(backup_path) = backup_path
             && path.exists()
         {
             // Back up the old file with a hard link instead of a rename, so that a file exists at `path` at all times.

@@ -477,6 +477,6 @@ impl ActiveSession<'_> {
     }
 
     fn publish_next_offset(&self) {
-        self.traffic.next_offset.store(self.sender.next().unwrap_or_default().0, Ordering::Relaxed);
+        self.traffic.next_offset.store(self.sender.next_frame_offset().unwrap_or_default().0, Ordering::Relaxed);
     }
 }

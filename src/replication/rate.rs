@@ -20,7 +20,7 @@ impl Rate {
     }
 
     /// Returns the bytes transferred so far in the current second.
-    pub fn current(&mut self, now: Moment) -> u64 {
+    pub fn current_second_bytes(&mut self, now: Moment) -> u64 {
         self.roll_window(now);
         self.current_second_bytes
     }

@@ -211,7 +211,7 @@ pub struct Sender {
     dialect: Dialect,
     term: Option<Term>,
     /// Offset at which the next frame starts; `None` before the follower's first report.
-    next: Option<PhysicalOffset>,
+    next_frame_offset: Option<PhysicalOffset>,
     acknowledged: PhysicalOffset,
     last_sent: Moment,
     last_received: Moment,
@@ -228,7 +228,7 @@ impl Sender {
             options,
             dialect,
             term,
-            next: None,
+            next_frame_offset: None,
             acknowledged: PhysicalOffset(0),
             last_sent: now,
             last_received: now,
@@ -239,8 +239,8 @@ impl Sender {
 
     /// Returns the offset at which the next frame starts.
     #[must_use]
-    pub fn next(&self) -> Option<PhysicalOffset> {
-        self.next
+    pub fn next_frame_offset(&self) -> Option<PhysicalOffset> {
+        self.next_frame_offset
     }
 
     /// Returns the time at which the link is closed if the follower sends nothing.
@@ -262,14 +262,14 @@ impl Sender {
         self.check_term(log)?;
         self.last_received = now;
         let end = report.end;
-        if let Some(sent) = self.next {
+        if let Some(sent) = self.next_frame_offset {
             if end < self.acknowledged || end > sent {
                 return Err(LinkCloseReason::InvalidReport { reported: end, acknowledged: self.acknowledged, sent });
             }
             self.acknowledged = end;
             return Ok(end);
         }
-        self.next = Some(self.start_offset(end, log)?);
+        self.next_frame_offset = Some(self.start_offset(end, log)?);
         self.acknowledged = end;
         Ok(end)
     }
@@ -318,7 +318,7 @@ impl Sender {
             return Err(LinkCloseReason::IdleTimeout { millis: idle_millis });
         }
         let deadline = self.idle_deadline();
-        let Some(next) = self.next else { return Ok(Step::Wait { until: deadline }) };
+        let Some(next) = self.next_frame_offset else { return Ok(Step::Wait { until: deadline }) };
         if next < log.min_offset {
             return Err(match self.term {
                 Some(_) => LinkCloseReason::LogGap { end: next, first: log.min_offset },
@@ -352,7 +352,7 @@ impl Sender {
 
     /// Returns the confirm offset, limited to the bytes sent, if it has advanced since the last update to the follower.
     fn pending_confirm_offset(&self, log: &LogState) -> Option<PhysicalOffset> {
-        let end = log.controller_mode?.confirmed.min(self.next?);
+        let end = log.controller_mode?.confirmed.min(self.next_frame_offset?);
         (log.term == self.term && end > self.last_confirm_update.0).then_some(end)
     }
 
@@ -369,14 +369,14 @@ impl Sender {
     /// Returns the number of bytes that may still be sent in the current second.
     fn remaining_rate_budget(&mut self, now: Moment) -> usize {
         let Some(limit) = self.options.bytes_per_second_max else { return usize::MAX };
-        usize::try_from(limit.saturating_sub(self.rate.current(now))).unwrap_or(usize::MAX)
+        usize::try_from(limit.saturating_sub(self.rate.current_second_bytes(now))).unwrap_or(usize::MAX)
     }
 
     /// Records that a frame with `bytes` bytes is being sent. A heartbeat has 0 bytes.
     pub fn on_sent(&mut self, now: Moment, bytes: usize) {
         self.last_sent = now;
         self.rate.add(now, bytes);
-        if let Some(next) = &mut self.next {
+        if let Some(next) = &mut self.next_frame_offset {
             *next = *next + i64::try_from(bytes).unwrap_or(0);
         }
     }
@@ -423,7 +423,7 @@ mod tests {
     fn check_start_offset(dialect: Dialect, end: i64, expected: Result<i64, LinkCloseReason>) {
         let mut sender = Sender::new(OPTIONS, dialect, None, Moment(0));
         let result = sender.on_report(Moment(0), report(end), &log(1_000, 2_300));
-        let actual = result.map(|_| sender.next().map_or(-1, |next| next.0));
+        let actual = result.map(|_| sender.next_frame_offset().map_or(-1, |next| next.0));
         assert_eq!(actual, expected, "{dialect:?} {end}");
     }
 

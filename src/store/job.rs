@@ -93,7 +93,7 @@ pub(super) enum Work {
     /// Run one batch of timer wheel work.
     TimerStep(Box<TimerStep>),
     /// Flush and close the store. This is the last job.
-    Stop(Stop),
+    Stop(StopWork),
 }
 
 /// The work of writing in-memory queue entries and index keys to their files, optionally followed by a checkpoint.
@@ -117,7 +117,7 @@ pub(super) struct CheckpointWork {
 }
 
 /// The work of shutting the store down.
-pub(super) struct Stop {
+pub(super) struct StopWork {
     /// The start and end of the part of the commit log that still needs an fsync.
     pub(super) sync_range: (PhysicalOffset, PhysicalOffset),
     pub(super) tails: WriteTails,
@@ -448,7 +448,7 @@ pub(super) fn delete_topics(
     disk.sync_dir(dir).map_err(Error::io("sync", dir))
 }
 
-impl Stop {
+impl StopWork {
     fn run(self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
         sync_log(shared, self.sync_range.0, self.sync_range.1)?;
         if let Some(wheel) = self.wheel {

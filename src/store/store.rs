@@ -17,7 +17,7 @@ use super::commit_log::prefault::Prefault;
 use super::dispatch::dispatcher::Arrival;
 use super::dispatch::reput::{Reput, ReputError, ReputOutput};
 use super::error::{AppendError, Error};
-use super::job::{Job, JobDone, Stop, Work, WorkResult, WriteTails};
+use super::job::{Job, JobDone, StopWork, Work, WorkResult, WriteTails};
 use super::message::{Append, Appended, Entry};
 use super::read::view::View;
 use super::recovery::RecoveredStore;
@@ -244,7 +244,7 @@ impl Store {
         }
         if has_written {
             self.update_newest_time(now);
-            self.check_limits();
+            self.check_disk_limits();
         }
         outcome.results
     }
@@ -471,7 +471,7 @@ impl Store {
                 }
             }
             WorkResult::DeleteSegments { deleted, result } => {
-                (self.maintenance.is_job_running, self.maintenance.is_deleting) = (false, false);
+                (self.maintenance.is_job_running, self.maintenance.is_deleting_segments) = (false, false);
                 self.forget_deleted_files();
                 events.push(Event::SegmentsDeleted { segments: deleted, log_start: self.shared.log.start() });
                 if let Err(error) = result {
@@ -606,7 +606,7 @@ impl Store {
         };
         let sync_range = if is_healthy { (self.flush.flushed(), self.flush.written()) } else { Default::default() };
         let wheel = self.take_wheel_step(now, None).filter(|_| is_healthy);
-        let stop = Stop { sync_range, tails, wheel, is_clean, lock: self.lock.take() };
+        let stop = StopWork { sync_range, tails, wheel, is_clean, lock: self.lock.take() };
         self.job(Work::Stop(stop))
     }
 

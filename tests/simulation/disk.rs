@@ -536,7 +536,7 @@ impl Disk for SimDisk {
         self.content(path).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
+    fn replace(&self, path: &Path, content: &[u8], backup_path: Option<&Path>) -> io::Result<()> {
         let mut state = self.lock_state();
         state.count_change()?;
         state.check_inodes(1)?;
@@ -544,7 +544,7 @@ impl Disk for SimDisk {
         let inode = state.create_unnamed();
         state.write(inode, 0, content)?;
         state.sync(inode)?;
-        if let (Some(previous), Some(inode)) = (keep_previous, state.names.get(path).copied()) {
+        if let (Some(previous), Some(inode)) = (backup_path, state.names.get(path).copied()) {
             state.names.insert(previous.to_owned(), inode);
             state.durable_names.insert(previous.to_owned(), inode);
         }

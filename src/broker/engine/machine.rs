@@ -259,7 +259,7 @@ impl Machine {
             Input::Job(done) => {
                 if done.is_disk_check() {
                     // Tell retention which part of the log POP still needs.
-                    self.store.pin_from(pop::handler::retention_pin(&self.core));
+                    self.store.pin_pending_work_from(pop::handler::retention_pin(&self.core));
                 }
                 for event in self.store.complete(done, now.wall) {
                     self.on_store_event(now, event, actions);

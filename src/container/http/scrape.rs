@@ -196,8 +196,8 @@ impl Scraper {
             (&series::PARTIAL_FRAME_BYTES, transport.partial_bytes() as u64),
             (&series::OUTBOUND_BYTES, transport.outbound_bytes() as u64),
             (&series::POOL_THREADS, self.config.container.limits.io_threads as u64),
-            (&series::POOL_RUNNING, pool.running() as u64),
-            (&series::POOL_WAITING, pool.waiting() as u64),
+            (&series::POOL_RUNNING, pool.running_jobs() as u64),
+            (&series::POOL_WAITING, pool.waiting_jobs() as u64),
         ] {
             self.metrics.gauge(family, &[]).set(to_sample(value));
         }

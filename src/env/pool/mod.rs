@@ -187,7 +187,7 @@ impl IoPool {
 
     /// Returns the number of threads that are running a job.
     #[must_use]
-    pub fn running(&self) -> usize {
+    pub fn running_jobs(&self) -> usize {
         self.queue.running_count.load(Ordering::Relaxed)
     }
 
@@ -199,8 +199,8 @@ impl IoPool {
 
     /// Returns the number of jobs that wait for a thread.
     #[must_use]
-    pub fn waiting(&self) -> usize {
-        self.queue.scheduler().waiting()
+    pub fn waiting_jobs(&self) -> usize {
+        self.queue.scheduler().waiting_jobs()
     }
 }
 
@@ -240,7 +240,7 @@ impl PoolShare {
         let queue = &self.registration.queue;
         {
             let mut scheduler = queue.scheduler();
-            if scheduler.waiting() >= queue.limit {
+            if scheduler.waiting_jobs() >= queue.limit {
                 let full = PoolFull { in_flight: self.in_flight(), limit: self.limit };
                 return Err(RejectedJob { full, job: work.job });
             }

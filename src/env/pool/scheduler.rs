@@ -82,7 +82,7 @@ impl<T> FairScheduler<T> {
         self.remove_if_done(id);
     }
 
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn waiting_jobs(&self) -> usize {
         self.waiting
     }
 
@@ -237,7 +237,7 @@ mod tests {
         let other = scheduler.add_share(1);
         (0..3).for_each(|_| scheduler.finish_job(busy, 1));
         let started = std::iter::from_fn(|| scheduler.pop()).count();
-        assert_eq!((started, scheduler.waiting()), (2, 5));
+        assert_eq!((started, scheduler.waiting_jobs()), (2, 5));
         scheduler.push(other, 100);
         assert_eq!(scheduler.pop(), Some((other, 100)));
         scheduler.close_share(other);

@@ -9,7 +9,7 @@ use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 use tokio_rustls::TlsConnector;
 
-use super::files::{Contents, locked};
+use super::files::{TlsFileContents, locked};
 use super::verifier::Verifier;
 use super::{TlsClientOptions, TlsError, TlsFiles, pem};
 use crate::env::{Disk, Stream, SystemDisk};
@@ -39,7 +39,7 @@ impl TlsClient {
         let config = Arc::new(Mutex::new(None));
         let rebuild_config = {
             let (options, config) = (options.clone(), Arc::clone(&config));
-            move |contents: &Contents| build_config(&options, contents).map(|built| *locked(&config) = Some(built))
+            move |contents: &TlsFileContents| build_config(&options, contents).map(|built| *locked(&config) = Some(built))
         };
         let files = TlsFiles::load((options.identity.as_ref(), options.trusted.as_ref()), disk, Box::new(rebuild_config))?;
         Ok(TlsClient { config, files })
@@ -68,7 +68,7 @@ impl fmt::Debug for TlsClient {
 }
 
 /// Builds the rustls configuration from the `contents` of the certificate, key and trust files.
-fn build_config(options: &TlsClientOptions, contents: &Contents) -> Result<Arc<ClientConfig>, TlsError> {
+fn build_config(options: &TlsClientOptions, contents: &TlsFileContents) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = options.algorithms.provider()?;
     let key =
         options.identity.as_ref().map(|identity| pem::certified_key(identity, contents, &provider)).transpose()?;

@@ -16,12 +16,12 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// The contents of all files, read at about the same time.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Contents(BTreeMap<PathBuf, Vec<u8>>);
+pub(super) struct TlsFileContents(BTreeMap<PathBuf, Vec<u8>>);
 
-impl Contents {
-    fn read(paths: &[PathBuf], disk: &dyn Disk) -> Result<Contents, TlsError> {
+impl TlsFileContents {
+    fn read(paths: &[PathBuf], disk: &dyn Disk) -> Result<TlsFileContents, TlsError> {
         let read = |path: &PathBuf| Ok((path.clone(), disk.read(path).map_err(|error| TlsError::file(path, error))?));
-        paths.iter().map(read).collect::<Result<_, _>>().map(Contents)
+        paths.iter().map(read).collect::<Result<_, _>>().map(TlsFileContents)
     }
 
     pub(super) fn get(&self, path: &Path) -> &[u8] {
@@ -41,7 +41,7 @@ impl Contents {
 }
 
 /// Builds a TLS configuration from the files and puts it into use. On an error, the current one stays in use.
-type ApplyContents = Box<dyn Fn(&Contents) -> Result<(), TlsError> + Send + Sync>;
+type ApplyContents = Box<dyn Fn(&TlsFileContents) -> Result<(), TlsError> + Send + Sync>;
 
 /// The certificate, key and trust files of one server or client.
 pub struct TlsFiles {
@@ -49,13 +49,13 @@ pub struct TlsFiles {
     apply: ApplyContents,
     change_detector: Mutex<ChangeDetector>,
     expiry_times: Mutex<Vec<(PathBuf, i64)>>,
-    is_stale: AtomicBool,
+    has_reload_failed: AtomicBool,
 }
 
 /// Decides when changed files are loaded.
 struct ChangeDetector {
     /// The result of the last read of the files.
-    previous: Result<Contents, TlsError>,
+    previous: Result<TlsFileContents, TlsError>,
     /// Whether loading `previous` has been attempted.
     is_load_attempted: bool,
 }
@@ -64,7 +64,7 @@ impl ChangeDetector {
     /// Records the latest read, `current`, and returns whether it should be loaded now. A change is loaded once it has
     /// settled, which means that two consecutive reads are equal. The reason is that a certificate chain that is still
     /// being written can be valid but lack its intermediate certificates.
-    fn observe(&mut self, current: &Result<Contents, TlsError>) -> bool {
+    fn observe(&mut self, current: &Result<TlsFileContents, TlsError>) -> bool {
         if self.previous != *current {
             *self = ChangeDetector { previous: current.clone(), is_load_attempted: false };
             return false;
@@ -83,14 +83,14 @@ impl TlsFiles {
     ) -> Result<Arc<TlsFiles>, TlsError> {
         let identity_paths = identity.into_iter().flat_map(|identity| [&identity.certificate, &identity.key]);
         let paths: Vec<PathBuf> = identity_paths.chain(trusted).cloned().collect();
-        let contents = Contents::read(&paths, disk)?;
+        let contents = TlsFileContents::read(&paths, disk)?;
         apply(&contents)?;
         Ok(Arc::new(TlsFiles {
             paths,
             apply,
             expiry_times: Mutex::new(contents.expiry_times()),
             change_detector: Mutex::new(ChangeDetector { previous: Ok(contents), is_load_attempted: true }),
-            is_stale: AtomicBool::new(false),
+            has_reload_failed: AtomicBool::new(false),
         }))
     }
 
@@ -102,8 +102,8 @@ impl TlsFiles {
 
     /// Returns whether the files have changed but cannot be used, so that their earlier contents are still in use.
     #[must_use]
-    pub fn is_stale(&self) -> bool {
-        self.is_stale.load(Ordering::Relaxed)
+    pub fn has_reload_failed(&self) -> bool {
+        self.has_reload_failed.load(Ordering::Relaxed)
     }
 
     /// Checks the files for changes at every `interval`, until the tasks of `env` are cancelled.
@@ -133,12 +133,12 @@ impl TlsFiles {
     /// Reads the files, and loads them if an earlier check saw a change and nothing has changed since. Returns whether
     /// this check saw a new change, which is not loaded yet.
     fn reload(&self, disk: &dyn Disk) -> bool {
-        let current = Contents::read(&self.paths, disk);
+        let current = TlsFileContents::read(&self.paths, disk);
         if !locked(&self.change_detector).observe(&current) {
             return !locked(&self.change_detector).is_load_attempted;
         }
         let loaded = current.and_then(|contents| (self.apply)(&contents).map(|()| contents));
-        self.is_stale.store(loaded.is_err(), Ordering::Relaxed);
+        self.has_reload_failed.store(loaded.is_err(), Ordering::Relaxed);
         match loaded {
             Ok(contents) => {
                 *locked(&self.expiry_times) = contents.expiry_times();
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_change_is_loaded_once_and_only_after_it_has_settled() {
-        let contents = |text: &str| Ok(Contents([("chain".into(), text.into())].into()));
+        let contents = |text: &str| Ok(TlsFileContents([("chain".into(), text.into())].into()));
         let mut change_detector = ChangeDetector { previous: contents("old"), is_load_attempted: true };
         // The file is rewritten in two steps: first the leaf certificate, then its issuer.
         let reads = ["old", "leaf", "leaf and issuer", "leaf and issuer", "leaf and issuer"];

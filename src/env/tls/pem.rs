@@ -12,7 +12,7 @@ use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::public_key::PublicKey;
 
-use super::files::Contents;
+use super::files::TlsFileContents;
 use super::{KeyPassword, TlsError, TlsIdentity};
 
 /// The smallest RSA key that rustls signs or verifies with.
@@ -45,7 +45,7 @@ pub(super) fn certificates(path: &Path, content: &[u8]) -> Result<Vec<Certificat
 /// `contents` holds their bytes by path.
 pub(super) fn certified_key(
     identity: &TlsIdentity,
-    contents: &Contents,
+    contents: &TlsFileContents,
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, TlsError> {
     let chain = certificates(&identity.certificate, contents.get(&identity.certificate))?;

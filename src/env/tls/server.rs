@@ -10,7 +10,7 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::LazyConfigAcceptor;
 
-use super::files::{Contents, locked};
+use super::files::{TlsFileContents, locked};
 use super::verifier::Verifier;
 use super::{ClientAuth, Handshakes, TLS_FIRST_BYTE, TlsError, TlsFiles, TlsMode, TlsServerOptions, pem};
 use crate::env::{Disk, Stream};
@@ -42,7 +42,7 @@ impl TlsServer {
         // `trusted` is the file with the issuers of client certificates.
         let rebuild_config = {
             let (options, config) = (Arc::clone(&shared_options), Arc::clone(&config));
-            move |contents: &Contents| {
+            move |contents: &TlsFileContents| {
                 if options.identity.is_some() || options.trusted.is_some() || options.algorithms != Default::default() {
                     let built = build_config(&options, contents)?;
                     *locked(&config) = Some(built);
@@ -106,7 +106,7 @@ impl TlsServer {
         let mut config = locked(&self.config);
         match &*config {
             Some(config) => Ok(Arc::clone(config)),
-            None => Ok(Arc::clone(config.insert(build_config(&self.options, &Contents::default())?))),
+            None => Ok(Arc::clone(config.insert(build_config(&self.options, &TlsFileContents::default())?))),
         }
     }
 }
@@ -118,7 +118,7 @@ impl fmt::Debug for TlsServer {
 }
 
 /// Builds the rustls configuration from the `contents` of the certificate, key and trust files.
-fn build_config(options: &TlsServerOptions, contents: &Contents) -> Result<Arc<ServerConfig>, TlsError> {
+fn build_config(options: &TlsServerOptions, contents: &TlsFileContents) -> Result<Arc<ServerConfig>, TlsError> {
     let provider = options.algorithms.provider()?;
     let key = match &options.identity {
         Some(identity) => pem::certified_key(identity, contents, &provider)?,

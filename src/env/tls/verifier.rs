@@ -17,7 +17,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA, OID_X509_EXT_NAME_CONSTRAINTS};
 use x509_parser::prelude::{X509Certificate, X509Version};
 
-use super::files::Contents;
+use super::files::TlsFileContents;
 use super::{TlsError, pem};
 
 /// The certificates of a trust file, the PEM file that lists the trusted issuers.
@@ -29,7 +29,7 @@ struct TrustStore {
 }
 
 impl TrustStore {
-    fn load(path: &Path, file_contents: &Contents, provider: &Arc<CryptoProvider>) -> Result<TrustStore, TlsError> {
+    fn load(path: &Path, file_contents: &TlsFileContents, provider: &Arc<CryptoProvider>) -> Result<TrustStore, TlsError> {
         let certificates = pem::certificates(path, file_contents.get(path))?;
         let mut roots = RootCertStore::empty();
         for certificate in &certificates {
@@ -95,7 +95,7 @@ pub(super) struct Verifier {
 impl Verifier {
     pub(super) fn load(
         trust_file: Option<&Path>,
-        file_contents: &Contents,
+        file_contents: &TlsFileContents,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Verifier, TlsError> {
         Ok(Verifier {

@@ -45,13 +45,13 @@ pub(crate) struct Chunk {
     pub(crate) assignments: VecDeque<QueueAssignment>,
     /// The *digests* of records, which are their precomputed tag hash codes and index key hashes, in log order.
     /// Dispatch does not need to parse the records listed here.
-    pub(crate) digested: VecDeque<DigestedRecord>,
+    pub(crate) digested_records: VecDeque<DigestedRecord>,
 }
 
 impl Chunk {
     /// Creates a chunk without assignments or digests, so dispatch parses each record and looks up its queue.
     pub(crate) fn new(start: PhysicalOffset, bytes: Bytes) -> Chunk {
-        Chunk { start, bytes, assignments: VecDeque::new(), digested: VecDeque::new() }
+        Chunk { start, bytes, assignments: VecDeque::new(), digested_records: VecDeque::new() }
     }
 }
 
@@ -104,7 +104,7 @@ struct PendingWrite {
     first_result_index: usize,
     /// The assigned queue offsets, which are released if the write fails.
     assignments: Vec<QueueAssignment>,
-    digested: Vec<DigestedRecord>,
+    digested_records: Vec<DigestedRecord>,
     /// Whether a record of the entry that was encoded last has a zero sector (see `AppendOutcome::zero_sector_end`).
     has_zero_sector: bool,
 }
@@ -245,7 +245,7 @@ impl Writer {
         PendingWrite {
             first_result_index: 0,
             assignments: Vec::with_capacity(records),
-            digested: Vec::with_capacity(records),
+            digested_records: Vec::with_capacity(records),
             has_zero_sector: false,
         }
     }
@@ -309,12 +309,12 @@ impl Writer {
             if message.has_queue_offset() {
                 let name = || Arc::clone(&message.topic);
                 let queue = self.shared.queues.get_or_create(&message.topic, message.queue, name);
-                offset = queue.assign();
+                offset = queue.assign_offset();
                 pending.assignments.push(QueueAssignment { position, queue, offset });
                 if assigns_lmq_offsets {
                     for (name, _) in lmq::names_and_offsets(&message.topic, &message.properties) {
                         let queue = lmq::get_or_create(&self.shared, name);
-                        pending.assignments.push(QueueAssignment { position, offset: queue.assign(), queue });
+                        pending.assignments.push(QueueAssignment { position, offset: queue.assign_offset(), queue });
                     }
                 }
             }
@@ -325,7 +325,7 @@ impl Writer {
             if message.has_queue_offset()
                 && let Some(digest) = DispatchDigest::new(&message.topic, &message.properties)
             {
-                pending.digested.push(self.digest_last_record(position, now, digest));
+                pending.digested_records.push(self.digest_last_record(position, now, digest));
             }
             positions.push(position);
         }
@@ -342,13 +342,13 @@ impl Writer {
     ) -> Appended {
         let queue = self.shared.queues.get_or_create(topic, template.queue_id, || Arc::clone(topic));
         let records = messages.records(template);
-        let (first, queues) = (queue.assign_many(records.len()), std::iter::repeat_n(queue, records.len()));
+        let (first, queues) = (queue.assign_offsets(records.len()), std::iter::repeat_n(queue, records.len()));
         let mut positions = SmallVec::with_capacity(records.len());
         for (index, ((record, message), queue)) in (0..).zip(records.zip(queues)) {
             let (position, offset) = (self.position(), first + index);
             self.encode_record((&record, message.crc), offset, store_time, pending);
             pending.assignments.push(QueueAssignment { position, queue, offset });
-            pending.digested.push(self.digest_last_record(position, store_time, message.digest.clone()));
+            pending.digested_records.push(self.digest_last_record(position, store_time, message.digest.clone()));
             positions.push(position);
         }
         Appended { queue_offset: first, physical: positions, end: self.position(), store_time }
@@ -396,11 +396,11 @@ impl Writer {
             Ok(()) => {
                 self.shared.log.tail_cache.set(start, &bytes);
                 let assignments = std::mem::take(&mut pending.assignments).into();
-                let digested = std::mem::take(&mut pending.digested).into();
-                outcome.chunks.push(Chunk { start, bytes, assignments, digested });
+                let digested_records = std::mem::take(&mut pending.digested_records).into();
+                outcome.chunks.push(Chunk { start, bytes, assignments, digested_records });
             }
             Err(error) => {
-                pending.assignments.drain(..).rev().for_each(|assignment| assignment.queue.unassign(assignment.offset));
+                pending.assignments.drain(..).rev().for_each(|assignment| assignment.queue.unassign_offset(assignment.offset));
                 let unwritten =
                     outcome.results[pending.first_result_index..].iter_mut().filter(|result| result.is_ok());
                 // `Stopping` is a placeholder, which `append` replaces with the real error.

@@ -254,12 +254,12 @@ impl Queue {
     }
 
     /// Assigns the offset for the next message appended to the log.
-    pub(crate) fn assign(&self) -> QueueOffset {
-        self.assign_many(1)
+    pub(crate) fn assign_offset(&self) -> QueueOffset {
+        self.assign_offsets(1)
     }
 
     /// Assigns `count` consecutive offsets and returns the first.
-    pub(crate) fn assign_many(&self, count: usize) -> QueueOffset {
+    pub(crate) fn assign_offsets(&self, count: usize) -> QueueOffset {
         let mut state = self.lock();
         let first = state.next_offset;
         state.next_offset += i64::try_from(count).unwrap_or(0);
@@ -288,7 +288,7 @@ impl Queue {
     }
 
     /// Releases the most recently assigned offset because its message was not written.
-    pub(crate) fn unassign(&self, offset: QueueOffset) {
+    pub(crate) fn unassign_offset(&self, offset: QueueOffset) {
         let mut state = self.lock();
         assert_eq!(state.next_offset, offset.0 + 1, "offsets are released newest first");
         state.next_offset = offset.0;

@@ -39,7 +39,7 @@ pub(super) fn deleted_topic<'r>(tombstone: &RecordView<'r>) -> Option<&'r str> {
 
 /// Removes the queues of a tombstone's topic, if it has any. Returns the topic and the number of entries that its
 /// queues held in memory. The caller must schedule the deletion of the files.
-pub(crate) fn apply(
+pub(crate) fn remove_topic_queues(
     shared: &Shared,
     tombstone: &RecordView<'_>,
     offset_source: OffsetSource,

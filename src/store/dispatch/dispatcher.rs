@@ -126,7 +126,7 @@ pub(crate) fn remove_deleted_queues(
     offset_source: OffsetSource,
 ) -> Vec<(String, usize)> {
     if record.topic == topic_name::TOPIC_TOMBSTONES {
-        return tombstones::apply(shared, record, offset_source).into_iter().collect();
+        return tombstones::remove_topic_queues(shared, record, offset_source).into_iter().collect();
     }
     if !is_metadata_change(shared, record) {
         return lite_deletions::apply(shared, record, offset_source);

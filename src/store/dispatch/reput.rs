@@ -281,9 +281,9 @@ impl Reput {
     /// or is not confirmed, if its queue was deleted since the append, or if any deleted topic still has undispatched
     /// records.
     fn take_digested(&mut self, confirmed: PhysicalOffset) -> Option<(QueueAssignment, DigestedRecord)> {
-        let (position, Chunk { assignments, digested, .. }) = (self.dispatched, self.chunks.front_mut()?);
-        while digested.pop_front_if(|record| record.position < position).is_some() {}
-        let record = digested
+        let (position, Chunk { assignments, digested_records, .. }) = (self.dispatched, self.chunks.front_mut()?);
+        while digested_records.pop_front_if(|record| record.position < position).is_some() {}
+        let record = digested_records
             .pop_front_if(|record| record.position == position && position + i64::from(record.size) <= confirmed)?;
         while assignments.pop_front_if(|assignment| assignment.position < position).is_some() {}
         let is_usable = |assignment: &mut QueueAssignment| {

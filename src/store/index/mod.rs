@@ -187,7 +187,7 @@ impl Index {
     }
 
     /// Returns the total length of the index files, including the parts that are not written yet.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(super) fn total_file_bytes(&self) -> u64 {
         self.lock().files.len() as u64 * self.file_bytes()
     }
 

@@ -387,7 +387,7 @@ impl View {
             queues_disk_used_ratio: disks.queues.unwrap_or(disks.log).used_ratio(),
             earliest_store_time: self.earliest_store_time(ReadMode::CacheOnly).ok().flatten(),
             newest_store_time: Millis(self.shared.newest_time.load(Ordering::Relaxed)),
-            index_bytes: self.shared.index.bytes(),
+            index_bytes: self.shared.index.total_file_bytes(),
         }
     }
 }

@@ -229,7 +229,7 @@ impl Recovery<'_> {
                 }
                 None => tracing::error!("consume queues are incomplete; rebuilding them from the commit log"),
             }
-            plan = plan::rebuild(self.disk_state);
+            plan = plan::full_replay_plan(self.disk_state);
             is_rebuilding = true;
             // If the rebuild is interrupted, the next recovery must not trust the queues.
             self.lower_checkpoint(plan.start)?;

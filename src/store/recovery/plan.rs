@@ -104,7 +104,7 @@ pub(super) fn file_search(disk_state: &DiskState, plan: &Plan) -> FileSearch {
 }
 
 /// Returns a plan that replays the whole log.
-pub(super) fn rebuild(disk_state: &DiskState) -> Plan {
+pub(super) fn full_replay_plan(disk_state: &DiskState) -> Plan {
     Plan { start: PhysicalOffset(disk_state.log_start), expected_offset_sum: None, is_log_empty: false }
 }
 

@@ -68,7 +68,7 @@ pub(crate) struct Maintenance {
     pub(crate) is_checking_disk: bool,
     /// Whether log files are chosen for deletion but still exist. No disk usage check runs meanwhile, because it would
     /// count their space as used and delete more.
-    pub(crate) is_deleting: bool,
+    pub(crate) is_deleting_segments: bool,
     /// Number of consume queue entries buffered in memory.
     pub(crate) tail_units: usize,
     last_tail_write: Moment,
@@ -149,7 +149,7 @@ impl Maintenance {
         let mut maintenance = Maintenance {
             is_job_running: false,
             is_checking_disk: false,
-            is_deleting: false,
+            is_deleting_segments: false,
             tail_units,
             last_tail_write: now,
             last_index_write: now,
@@ -241,7 +241,7 @@ impl Store {
 
     /// Sets the oldest record that the broker still needs. Retention keeps it until it is copied forward
     /// ([`crate::store::View::expiring_before`]).
-    pub fn pin_from(&mut self, position: Option<PhysicalOffset>) {
+    pub fn pin_pending_work_from(&mut self, position: Option<PhysicalOffset>) {
         self.maintenance.pinned_from = position.into_iter().chain(self.timer_retention_pin()).min();
     }
 
@@ -252,7 +252,7 @@ impl Store {
         !self.stopping && self.disk_check_deadline().is_some_and(|deadline| now >= deadline)
     }
 
-    /// Sets the oldest half and delayed messages that retention must keep, like [`Store::pin_from`] but by queue
+    /// Sets the oldest half and delayed messages that retention must keep, like [`Store::pin_pending_work_from`] but by queue
     /// offset.
     pub fn set_backlog(&mut self, backlog: Backlog) {
         self.maintenance.backlog = backlog;
@@ -435,7 +435,7 @@ impl Store {
     }
 
     pub(crate) fn disk_check_deadline(&self) -> Option<Moment> {
-        if self.maintenance.is_checking_disk || self.maintenance.is_deleting {
+        if self.maintenance.is_checking_disk || self.maintenance.is_deleting_segments {
             return None;
         }
         if self.written() >= self.admission.byte_limits.disk_check_offset {
@@ -601,7 +601,7 @@ impl Store {
         // Move the log start first, so that readers stop using the files before they are deleted.
         self.shared.log.set_start(log_start);
         self.shared.files.close(|id| matches!(id, FileId::Segment(base) if base < log_start.0));
-        (self.maintenance.segments_to_delete, self.maintenance.is_deleting) = (segments, true);
+        (self.maintenance.segments_to_delete, self.maintenance.is_deleting_segments) = (segments, true);
     }
 
     /// Handles the end of a job that deletes the queues of topics. The job's `checkpoint` is the one on disk, even if

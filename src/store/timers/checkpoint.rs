@@ -127,9 +127,9 @@ pub(super) struct TimerCheckpointFile {
     /// Position of the oldest timer log unit whose timer is still pending.
     pub(super) oldest_pending: TimerLogOffset,
     /// `mappedFileSizeTimerLog` and `timerPrecisionMs` of the timer log; zeros if the timer log must be rebuilt.
-    pub(super) format: [i64; 2],
+    pub(super) timer_log_format: [i64; 2],
     /// The timers whose delivery is not recorded in the commit log.
-    pub(super) external: TimerProgress,
+    pub(super) external_progress: TimerProgress,
     /// The checksum of the snapshot of the wheel's slots (`config/timerslots`) that belongs to this timer log.
     pub(super) snapshot_checksum: u32,
     /// The time ranges that the progress alone does not describe correctly, such as those with skipped timers.
@@ -144,7 +144,7 @@ impl TimerCheckpointFile {
         let bytes = if disk.exists(&path) { disk.read(&path).map_err(Error::io("read", &path))? } else { Vec::new() };
         Ok(TimerCheckpointFile::decode(&bytes).unwrap_or_else(|| {
             let java = TimerCheckpoint::decode(&bytes).unwrap_or_default().0;
-            TimerCheckpointFile { java, external: java_progress(&java), ..TimerCheckpointFile::default() }
+            TimerCheckpointFile { java, external_progress: java_progress(&java), ..TimerCheckpointFile::default() }
                 .without_timer_log(shared)
         }))
     }
@@ -152,9 +152,9 @@ impl TimerCheckpointFile {
     fn decode(bytes: &[u8]) -> Option<TimerCheckpointFile> {
         let (java, mut extension) = TimerCheckpoint::decode(bytes)?;
         let mut next_i64 = || extension.try_get_i64().ok();
-        let (commit_log_end, oldest_pending, format, len) =
+        let (commit_log_end, oldest_pending, timer_log_format, len) =
             (PhysicalOffset(next_i64()?), TimerLogOffset(next_i64()?), [next_i64()?, next_i64()?], next_i64()?);
-        let (external, mut rest) = extension.split_at_checked(usize::try_from(len).ok()?)?;
+        let (external_progress, mut rest) = extension.split_at_checked(usize::try_from(len).ok()?)?;
         let is_valid = crc32fast::hash(&bytes[..bytes.len() - rest.len()]) == rest.try_get_u32().ok()?;
         let snapshot_checksum = rest.try_get_u32().unwrap_or_default();
         let exceptions = ProgressExceptions::decode(rest).unwrap_or_default();
@@ -162,18 +162,18 @@ impl TimerCheckpointFile {
             java,
             commit_log_end,
             oldest_pending,
-            format,
-            external: TimerProgress::decode(external)?,
+            timer_log_format,
+            external_progress: TimerProgress::decode(external_progress)?,
             snapshot_checksum,
             exceptions,
         })
     }
 
     pub(super) fn save(&self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
-        let (mut bytes, external) = (self.java.encode(), self.external.encode());
+        let (mut bytes, external_progress) = (self.java.encode(), self.external_progress.encode());
         let fields =
-            [self.commit_log_end.0, self.oldest_pending.0, self.format[0], self.format[1], external.len() as i64];
-        bytes.extend(fields.into_iter().flat_map(i64::to_be_bytes).chain(external));
+            [self.commit_log_end.0, self.oldest_pending.0, self.timer_log_format[0], self.timer_log_format[1], external_progress.len() as i64];
+        bytes.extend(fields.into_iter().flat_map(i64::to_be_bytes).chain(external_progress));
         bytes.put_u32(crc32fast::hash(&bytes));
         bytes.put_u32(self.snapshot_checksum);
         bytes.extend(self.exceptions.encode());
@@ -185,12 +185,12 @@ impl TimerCheckpointFile {
     /// Returns the checkpoint to use when the timer log has to be rebuilt.
     pub(super) fn without_timer_log(mut self, shared: &Shared) -> TimerCheckpointFile {
         let end = shared.queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default();
-        self.external.cap_offsets_at(end);
+        self.external_progress.cap_offsets_at(end);
         self.exceptions.escaped.cap_offsets_at(end);
         let java = TimerCheckpoint { log_flushed: 0, queue_offset: 0, master_queue_offset: 0, ..self.java };
         TimerCheckpointFile {
             java,
-            external: self.external,
+            external_progress: self.external_progress,
             exceptions: self.exceptions,
             ..TimerCheckpointFile::default()
         }
@@ -206,7 +206,7 @@ impl TimerCheckpointFile {
         if self.exceptions.has_gaps() {
             java.version.state_version = -1;
         }
-        [java.encode(), min_offset.0.to_be_bytes().into(), self.external.encode()].concat()
+        [java.encode(), min_offset.0.to_be_bytes().into(), self.external_progress.encode()].concat()
     }
 }
 
@@ -220,7 +220,7 @@ pub(in crate::store) fn invalidate_timer_log_if_stale(
     let checkpoint = TimerCheckpointFile::load(shared, disk)?;
     // Importing a Java broker's store copies its timer checkpoint but not its timer log. Reset such a checkpoint, so
     // that a Java broker that later opens this store does not rely on positions in the missing timer log.
-    let is_imported = checkpoint.external != TimerProgress::default()
+    let is_imported = checkpoint.external_progress != TimerProgress::default()
         && !disk.exists(&shared.options.store.root.join(timer_log::DIR_NAME));
     if checkpoint.commit_log_end > end || is_imported {
         checkpoint.without_timer_log(shared).save(shared, disk)

@@ -80,7 +80,7 @@ impl WheelMetrics {
     }
 
     /// Returns the number of waiting timers per topic hash.
-    pub(super) fn waiting(&self) -> Vec<(i32, i64)> {
+    pub(super) fn waiting_by_topic_hash(&self) -> Vec<(i32, i64)> {
         self.topics
             .iter()
             .map(|(topic_hash, counts)| (*topic_hash, counts.waiting))

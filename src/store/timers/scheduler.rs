@@ -55,7 +55,7 @@ struct WheelStatus {
     /// Whether the wheel knows of deliveries that no progress record covers yet.
     has_unlogged_progress: bool,
     /// Commit log position of the oldest pending timer.
-    oldest_record: Option<PhysicalOffset>,
+    oldest_pending_record_offset: Option<PhysicalOffset>,
     pin: TimerRetentionPin,
 }
 
@@ -96,7 +96,7 @@ impl TimerStep {
             empty_slot => empty_slot.insert(Box::new(Wheel::open(self.view.clone(), disk, self.options.clone(), self.is_corrupt)?)),
         };
         if let Some(external_progress) = self.external_progress.take() {
-            wheel.apply_external(external_progress);
+            wheel.apply_external_progress(external_progress);
         }
         let has_more_work = wheel.advance(self.now.wall)?;
         // As a slave, this broker may have skipped timers that only a master can deliver. `DeliveryMode::Append` means
@@ -127,7 +127,7 @@ impl TimerStep {
             next_maintenance: if has_more_work { Some(self.now.steady) } else { wheel.next_maintenance(self.now) },
             next_due: wheel.next_due().map(|due| due.max(earliest_due)),
             has_unlogged_progress: wheel.has_unlogged_progress(),
-            oldest_record: wheel.oldest_record(),
+            oldest_pending_record_offset: wheel.oldest_pending_record_offset(),
             pin: wheel.pin,
         };
         Ok((status, due_batch))
@@ -187,7 +187,7 @@ impl Store {
         };
         // Timers in a log file that retention wants to delete must be copied to the end of the log.
         let has_timers_in_expiring_file =
-            status.oldest_record.zip(self.shared.expiring_before()).is_some_and(|(oldest, before)| oldest < before);
+            status.oldest_pending_record_offset.zip(self.shared.expiring_before()).is_some_and(|(oldest, before)| oldest < before);
         let has_to_append = delivery == Some(DeliveryMode::Append) && (has_timers_in_expiring_file || status.has_unlogged_progress);
         let deadlines = [
             status.next_maintenance,

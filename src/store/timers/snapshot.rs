@@ -26,17 +26,17 @@ pub(super) struct Snapshot {
     /// The range of timer log units that the slots cover.
     pub(super) units: Range<TimerLogOffset>,
     /// The commit log position and store time of the newest timer message that `units` covers.
-    pub(super) newest: (PhysicalOffset, Millis),
+    pub(super) newest_message: (PhysicalOffset, Millis),
     /// Number of waiting timers per topic hash.
-    pub(super) waiting: Vec<(i32, i64)>,
+    pub(super) waiting_counts: Vec<(i32, i64)>,
 }
 
 impl Snapshot {
     /// Writes the snapshot and returns its checksum.
     pub(super) fn save(&self, slots: &Slots, shared: &Shared, disk: &dyn Disk) -> io::Result<u32> {
-        let Snapshot { units, newest, waiting } = self;
-        let mut header = vec![units.start.0, units.end.0, newest.0.0, newest.1.0, waiting.len() as i64];
-        header.extend(waiting.iter().flat_map(|(topic_hash, count)| [i64::from(*topic_hash), *count]));
+        let Snapshot { units, newest_message, waiting_counts } = self;
+        let mut header = vec![units.start.0, units.end.0, newest_message.0.0, newest_message.1.0, waiting_counts.len() as i64];
+        header.extend(waiting_counts.iter().flat_map(|(topic_hash, count)| [i64::from(*topic_hash), *count]));
         // Every field has 8 bytes, and a slot has 6 fields.
         let (path, len) = (path(shared), 8 * (header.len() + 6 * slots.len()));
         let mut fields = header.into_iter().chain(slots.iter().flat_map(|(time, slot)| {
@@ -67,11 +67,11 @@ impl Snapshot {
         let bytes = disk.read(&path(shared)).ok().filter(|bytes| crc32fast::hash(bytes) == checksum)?;
         let mut rest = &bytes[..];
         let mut next_i64 = || rest.try_get_i64().ok();
-        let (units, newest) = (
+        let (units, newest_message) = (
             TimerLogOffset(next_i64()?)..TimerLogOffset(next_i64()?),
             (PhysicalOffset(next_i64()?), Millis(next_i64()?)),
         );
-        let waiting =
+        let waiting_counts =
             (0..next_i64()?).map(|_| Some((next_i64()?.try_into().ok()?, next_i64()?))).collect::<Option<_>>()?;
         let mut slots = Slots::new();
         while let Some(time) = next_i64() {
@@ -82,7 +82,7 @@ impl Snapshot {
                 Slot { first, last, unit_count, tick_end_offsets: [next_i64()?, next_i64()?].map(QueueOffset) },
             );
         }
-        Some((Snapshot { units, newest, waiting }, slots))
+        Some((Snapshot { units, newest_message, waiting_counts }, slots))
     }
 }
 

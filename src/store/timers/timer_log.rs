@@ -89,7 +89,7 @@ impl TimerLog {
         self.saved.start
     }
 
-    pub(super) fn has_capacity(&self) -> bool {
+    pub(super) fn has_buffer_capacity(&self) -> bool {
         self.unsaved.len() < UNSAVED_BYTES_MAX
     }
 

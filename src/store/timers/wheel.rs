@@ -121,11 +121,11 @@ impl Wheel {
     pub(super) fn open(view: View, disk: &dyn Disk, options: Timers, is_corrupt: bool) -> Result<Wheel, Error> {
         let (shared, format) = (&*view.shared, [options.log_file_bytes, options.precision_millis]);
         let mut checkpoint = TimerCheckpointFile::load(shared, disk)?;
-        if is_corrupt || checkpoint.format != format {
+        if is_corrupt || checkpoint.timer_log_format != format {
             checkpoint = checkpoint.without_timer_log(shared);
             checkpoint.save(shared, disk)?;
             slots::delete(disk, &shared.options.store.root)?;
-            checkpoint.format = format;
+            checkpoint.timer_log_format = format;
         }
         let mut wheel = Wheel {
             timer_log: TimerLog::open(
@@ -143,7 +143,7 @@ impl Wheel {
             logged_progress: TimerProgress::default(),
             next_progress_offset: QueueOffset(0),
             open_batch: None,
-            done: checkpoint.external.clone(),
+            done: checkpoint.external_progress.clone(),
             escaped: EscapedProgress::local(checkpoint.exceptions.escaped.clone()),
             has_lost_timers: false,
             oldest_pending: checkpoint.oldest_pending,
@@ -169,8 +169,8 @@ impl Wheel {
             && snapshot.units.start >= self.timer_log.start()
         {
             (self.oldest_pending, self.loaded_until) = (snapshot.units.start, snapshot.units.end);
-            (self.slots, self.newest_indexed) = (slots, snapshot.newest);
-            self.metrics.restore(&snapshot.waiting);
+            (self.slots, self.newest_indexed) = (slots, snapshot.newest_message);
+            self.metrics.restore(&snapshot.waiting_counts);
         }
     }
 
@@ -261,7 +261,7 @@ impl Wheel {
 
     /// Adds external progress to the timers that are done. `version` is the data version of the Java checkpoint that
     /// the progress comes from, or `None` if this broker delivered the timers itself as acting master.
-    pub(super) fn apply_external(
+    pub(super) fn apply_external_progress(
         &mut self,
         ExternalProgress { mut progress, escaped, version, last_read }: ExternalProgress,
     ) {
@@ -279,7 +279,7 @@ impl Wheel {
         local_version.counter =
             local_version.counter.saturating_add(if version.is_some() { 0 } else { ACTING_MASTER_VERSION_LEAD });
         self.done.merge(&progress);
-        self.checkpoint.external.merge(&progress);
+        self.checkpoint.external_progress.merge(&progress);
         self.is_dirty = true;
         // If this slave delivered the timers itself, only the checkpoint records that. Clear `saved_at` to save it now.
         self.saved_at = self.saved_at.filter(|_| version.is_some());
@@ -294,22 +294,22 @@ impl Wheel {
     /// them. Returns `true` if the wheel must be reopened, because their units were already removed.
     pub(super) fn reclaim_timers_left_to_master(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
         if self.checkpoint.exceptions.left_to_master.is_empty()
-            || self.logged_progress.includes(&self.checkpoint.external)
+            || self.logged_progress.includes(&self.checkpoint.external_progress)
         {
             self.checkpoint.exceptions.left_to_master = Millis(0)..Millis(0);
             return Ok(false);
         }
         let mut checkpoint = self.checkpoint.clone().without_timer_log(&self.view.shared);
         let left_to_master = std::mem::take(&mut checkpoint.exceptions.left_to_master);
-        checkpoint.exceptions.escaped.merge(&checkpoint.external);
-        checkpoint.external.clear_from(Tick::new(left_to_master.start, false));
+        checkpoint.exceptions.escaped.merge(&checkpoint.external_progress);
+        checkpoint.external_progress.clear_from(Tick::new(left_to_master.start, false));
         checkpoint.save(&self.view.shared, disk)?;
         Ok(true)
     }
 
     /// Returns whether the wheel knows of progress that the last progress record lacks.
     pub(super) fn has_unlogged_progress(&self) -> bool {
-        self.open_batch.is_some() || !self.logged_progress.includes(&self.checkpoint.external)
+        self.open_batch.is_some() || !self.logged_progress.includes(&self.checkpoint.external_progress)
     }
 
     /// After a start, loads up to `STEP_UNITS` units from the timer log into the slots.
@@ -337,7 +337,7 @@ impl Wheel {
         let assigned_end = self.view.next_queue_offset(WHEEL_TIMER, QueueId(0)).max(visible_end);
         let (target_offset, sampled_at) = self.index_target.map_or((assigned_end, now), |(offset, time)| (offset.min(assigned_end), time));
         for _ in 0..SCANS_PER_STEP {
-            if self.first_unindexed_offset >= target_offset.min(visible_end) || !self.timer_log.has_capacity() {
+            if self.first_unindexed_offset >= target_offset.min(visible_end) || !self.timer_log.has_buffer_capacity() {
                 break;
             }
             let scan = self.scan_topic(WHEEL_TIMER, self.first_unindexed_offset)?;
@@ -482,7 +482,7 @@ impl Wheel {
     }
 
     /// Returns the commit log position of the oldest pending timer.
-    pub(super) fn oldest_record(&self) -> Option<PhysicalOffset> {
+    pub(super) fn oldest_pending_record_offset(&self) -> Option<PhysicalOffset> {
         self.oldest_unit.map(|unit| unit.physical)
     }
 
@@ -493,7 +493,7 @@ impl Wheel {
     }
 
     fn next_save(&self) -> Option<Moment> {
-        let Some(saved_at) = self.saved_at.filter(|_| self.timer_log.has_capacity()) else { return Some(Moment(0)) };
+        let Some(saved_at) = self.saved_at.filter(|_| self.timer_log.has_buffer_capacity()) else { return Some(Moment(0)) };
         let is_idle = self.slots.is_empty() && self.metrics.enqueue_rate + self.metrics.dequeue_rate == 0;
         match self.is_dirty {
             true => Some(saved_at.plus(millis(self.options.flush_interval))),
@@ -523,7 +523,7 @@ impl Wheel {
         if flushed < required_end {
             sync_log(&self.view.shared, flushed, required_end)?;
         }
-        self.pin = match self.oldest_record() {
+        self.pin = match self.oldest_pending_record_offset() {
             Some(from) => TimerRetentionPin { from, max_offset_when_idle: None },
             None => TimerRetentionPin {
                 from: self.newest_indexed.0,
@@ -559,8 +559,8 @@ impl Wheel {
         self.changes_since_snapshot = 0;
         let snapshot = Snapshot {
             units: self.oldest_pending..self.loaded_until,
-            newest: self.newest_indexed,
-            waiting: self.metrics.waiting(),
+            newest_message: self.newest_indexed,
+            waiting_counts: self.metrics.waiting_by_topic_hash(),
         };
         match snapshot.save(&self.slots, &self.view.shared, disk) {
             Ok(checksum) => self.checkpoint.snapshot_checksum = checksum,

@@ -99,14 +99,14 @@ impl Disk for FaultyDisk {
         SystemDisk.read(path)
     }
 
-    fn replace(&self, path: &Path, content: &[u8], keep_previous: Option<&Path>) -> io::Result<()> {
+    fn replace(&self, path: &Path, content: &[u8], backup_path: Option<&Path>) -> io::Result<()> {
         if path.starts_with(&self.dir) && self.faults.replaces_fail.load(Ordering::SeqCst) {
             return Err(io::Error::other("injected by the test"));
         }
         if path.starts_with(&self.dir) && self.faults.replaces_are_slow.load(Ordering::SeqCst) {
             std::thread::sleep(std::time::Duration::from_millis(300));
         }
-        SystemDisk.replace(path, content, keep_previous)
+        SystemDisk.replace(path, content, backup_path)
     }
 
     fn replace_private(&self, path: &Path, content: &[u8]) -> io::Result<()> {

@@ -180,7 +180,7 @@ impl Group {
         // store directory after the broker has restarted.
         let pool = &self.env.pool;
         until("the killed broker's I/O jobs have ended", || {
-            std::future::ready(pool.waiting() == 0 && pool.running() == 0)
+            std::future::ready(pool.waiting_jobs() == 0 && pool.running_jobs() == 0)
         })
         .await;
     }

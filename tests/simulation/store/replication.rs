@@ -361,7 +361,7 @@ fn truncation_below_the_checkpoint_survives_a_crash() {
 #[test]
 fn follower_honors_retention_pins_until_the_disk_is_nearly_full() {
     let (mut leader, mut follower) = (filled_leader(1), follower(37, FlushDiskType::Async));
-    follower.store().pin_from(Some(PhysicalOffset(0)));
+    follower.store().pin_pending_work_from(Some(PhysicalOffset(0)));
     for (used_ratio, keeps_first_file) in [(0.5, true), (0.88, true), (0.96, true), (0.995, false)] {
         for _ in 0..20 {
             catch_up(&leader, &mut follower, 32 << 10);
