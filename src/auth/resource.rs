@@ -260,8 +260,8 @@ impl<'a> Right<'a> {
     /// messages into every light message queue.
     pub fn publish_to_light_queues(topic: &str, list: &'a str) -> impl Iterator<Item = Right<'a>> + use<'a> {
         // For some topics, such as retry topics, the broker ignores the list, so no rights are needed.
-        let may_dispatch = lmq::is_dispatched_from(topic);
-        lmq::elements(list).filter(move |name| may_dispatch && lmq::is_light_queue(name)).map(Right::publish)
+        let may_dispatch = lmq::topic_feeds_light_queues(topic);
+        lmq::split_list(list).filter(move |name| may_dispatch && lmq::is_light_queue(name)).map(Right::publish)
     }
 
     /// Returns the right to query a topic's route through a Proxy's remoting port.

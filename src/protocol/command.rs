@@ -334,7 +334,7 @@ pub(super) struct Field<'e> {
 impl Field<'_> {
     /// Returns whether the field has this name. It is inlined so that the hash bit of a literal is a constant.
     #[inline(always)]
-    pub(super) fn is(&self, name: &str) -> bool {
+    pub(super) fn has_name(&self, name: &str) -> bool {
         self.name_bit == name_bit(name.as_bytes()) && self.name == name
     }
 }

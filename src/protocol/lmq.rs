@@ -41,7 +41,7 @@ pub fn is_light_group(name: &str) -> bool {
 /// because the original message was already added. Delayed and half messages are added only when they reach their real
 /// topic.
 #[must_use]
-pub fn is_dispatched_from(topic: &str) -> bool {
+pub fn topic_feeds_light_queues(topic: &str) -> bool {
     !(topic_name::is_retry(topic)
         || topic_name::is_dlq(topic)
         || topic_name::is_lmq(topic)
@@ -54,7 +54,7 @@ pub fn is_dispatched_from(topic: &str) -> bool {
 pub fn accepts_from(name: &str, topic: &str) -> bool {
     match lite::split(name) {
         Some((parent, _)) => parent == topic,
-        None => is_light_queue(name) && is_dispatched_from(topic),
+        None => is_light_queue(name) && topic_feeds_light_queues(topic),
     }
 }
 
@@ -69,22 +69,22 @@ pub fn dispatch_list(properties: &[u8]) -> Option<&str> {
 
 /// Splits the value of `INNER_MULTI_DISPATCH` or `INNER_MULTI_QUEUE_OFFSET` into its elements. As in Java, trailing
 /// separators are ignored.
-pub fn elements(list: &str) -> impl Iterator<Item = &str> + Clone {
+pub fn split_list(list: &str) -> impl Iterator<Item = &str> + Clone {
     list.trim_end_matches(SEPARATOR).split(SEPARATOR)
 }
 
 /// Returns the most bytes that the offsets for a dispatch list can add to a message's properties.
 #[must_use]
 pub fn offsets_bytes_max(list: &str) -> usize {
-    key::INNER_MULTI_QUEUE_OFFSET.len() + 1 + elements(list).count() * OFFSET_BYTES_MAX
+    key::INNER_MULTI_QUEUE_OFFSET.len() + 1 + split_list(list).count() * OFFSET_BYTES_MAX
 }
 
 /// Pairs each name of a stored message's dispatch list with the message's offset in that queue. As in Java, the result
 /// is empty if the number of offsets differs from the number of names.
 pub fn stored_offsets<'p>(list: &'p str, properties: &'p [u8]) -> impl Iterator<Item = (&'p str, QueueOffset)> {
-    let offsets = properties::get_stored(properties, key::INNER_MULTI_QUEUE_OFFSET).map(elements);
-    let offsets = offsets.filter(|offsets| offsets.clone().count() == elements(list).count());
-    elements(list).zip(offsets.into_iter().flatten()).filter_map(|(name, offset)| {
+    let offsets = properties::get_stored(properties, key::INNER_MULTI_QUEUE_OFFSET).map(split_list);
+    let offsets = offsets.filter(|offsets| offsets.clone().count() == split_list(list).count());
+    split_list(list).zip(offsets.into_iter().flatten()).filter_map(|(name, offset)| {
         let offset = offset.parse().ok().filter(|offset| (0..QUEUE_OFFSET_MAX).contains(offset))?;
         Some((name, QueueOffset(offset)))
     })

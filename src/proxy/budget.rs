@@ -50,7 +50,7 @@ impl Budget {
         })
     }
 
-    pub(super) fn held(&self) -> usize {
+    pub(super) fn held_bytes(&self) -> usize {
         self.held_bytes.load(Relaxed)
     }
 }
@@ -78,7 +78,7 @@ impl Account {
         }
     }
 
-    pub(super) fn held(&self) -> usize {
+    pub(super) fn held_bytes(&self) -> usize {
         self.held_bytes.load(Relaxed)
     }
 }
@@ -87,7 +87,7 @@ impl Charge {
     /// Adds `bytes` to the charge. Fails if the account would exceed its part of the budget.
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
         let Account { budget, held_bytes, .. } = &*self.account;
-        let (account_total, budget_total) = (held_bytes.load(Relaxed) + bytes, budget.held());
+        let (account_total, budget_total) = (held_bytes.load(Relaxed) + bytes, budget.held_bytes());
         // A message larger than the limit is accepted when nothing else is held. Otherwise it could never be delivered,
         // and would block the messages behind it in its queue forever.
         if budget_total > 0 && account_total > GUARANTEED_BYTES.max(budget.limit.saturating_sub(budget_total)) {
@@ -160,7 +160,7 @@ mod tests {
         // Each connection gets half of what is left, and at least its one guaranteed buffer.
         assert_eq!(buffers_by_account.each_ref().map(Vec::len), [8, 4, 2, 1, 1, 1]);
         drop(buffers_by_account);
-        assert_eq!(budget.held(), 0);
+        assert_eq!(budget.held_bytes(), 0);
     }
 
     #[test]

@@ -66,7 +66,7 @@ impl ProxyMetrics {
             recorder.gauge(family, &[]).set(to_sample(value as u64));
         }
         for (kind, budget) in [("request", &shared.request_budget), ("response", &shared.response_budget)] {
-            recorder.gauge(&series::PROXY_BYTES, &[kind.into()]).set(to_sample(budget.held() as u64));
+            recorder.gauge(&series::PROXY_BYTES, &[kind.into()]).set(to_sample(budget.held_bytes() as u64));
         }
     }
 }

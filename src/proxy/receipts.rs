@@ -191,7 +191,7 @@ impl<'a> Delivery<'a> {
         ExactHandle { exact_handle: change.is_by_proxy }.encode(&mut request.ext);
         let changed = ChangeInvisibleResponse::decode(&self.request_broker(shared, request).await?.ext)
             .map_err(Error::malformed_response)?;
-        Ok(Receipt { handle: handle.changed(&changed), is_auto_renewed: false, ..self.receipt })
+        Ok(Receipt { handle: handle.after_visibility_change(&changed), is_auto_renewed: false, ..self.receipt })
     }
 
     /// Checks that the commit log offset in a client's receipt handle points to a message of the delivery's topic. A

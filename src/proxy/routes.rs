@@ -158,7 +158,7 @@ impl Routes {
     }
 
     /// Sends a request to every NameServer and waits for all of them. If any of them fails, returns the first error.
-    pub(super) async fn request_all(&self, command: &Command) -> Result<(), Error> {
+    pub(super) async fn request_all_namesrvs(&self, command: &Command) -> Result<(), Error> {
         let servers = self.servers();
         let calls = servers.iter().map(|server| self.client.call(server, command.clone(), RESPONSE_TIMEOUT));
         join_all(calls).await.into_iter().try_for_each(|response| ensure_success(response?).map(drop))
@@ -246,19 +246,19 @@ impl Route {
     }
 
     /// Returns the brokers that have readable queues.
-    pub(super) fn readable(&self) -> impl Iterator<Item = &BrokerQueues> {
+    pub(super) fn readable_brokers(&self) -> impl Iterator<Item = &BrokerQueues> {
         self.brokers.iter().filter(|queues| queues.read_queues > 0)
     }
 
     /// Returns the master of the named broker if it has readable queues, otherwise that of the next readable broker in
     /// round-robin order.
     pub(super) fn readable_master(&self, name: &str) -> Option<&Master> {
-        let next = || self.readable().nth(self.round_robin.fetch_add(1, Relaxed).checked_rem(self.readable().count())?);
-        self.readable().find(|queues| &*queues.master.name == name).or_else(next).map(|queues| &queues.master)
+        let next = || self.readable_brokers().nth(self.round_robin.fetch_add(1, Relaxed).checked_rem(self.readable_brokers().count())?);
+        self.readable_brokers().find(|queues| &*queues.master.name == name).or_else(next).map(|queues| &queues.master)
     }
 
     /// Returns the brokers that have writable queues.
-    pub(super) fn writable(&self) -> impl Iterator<Item = &BrokerQueues> + Clone {
+    pub(super) fn writable_brokers(&self) -> impl Iterator<Item = &BrokerQueues> + Clone {
         self.brokers.iter().filter(|queues| queues.write_queues > 0)
     }
 

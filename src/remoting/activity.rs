@@ -14,5 +14,5 @@ pub(super) struct Activity {
     /// Whether the socket's send buffer is full.
     pub(super) is_write_blocked: AtomicBool,
     /// Whether writes are blocked and no bytes were transferred between the last two sweeps. The sweep sets this flag.
-    pub(super) stalled: AtomicBool,
+    pub(super) is_stalled: AtomicBool,
 }

@@ -21,7 +21,7 @@ pub(super) fn charged_bytes(command: &Command) -> usize {
 }
 
 /// Returns the response, or an error response if the upper bound on its length exceeds the maximum frame length.
-pub(super) fn or_too_long_error(response: Command) -> Command {
+pub(super) fn replace_with_error_if_too_long(response: Command) -> Command {
     let length = frame_length_max(&response);
     if length <= frame::MAX_FRAME {
         return response;

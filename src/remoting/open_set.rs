@@ -148,7 +148,7 @@ impl OpenConnections {
                 has_requests_in_flight: entry.connection.has_requests_in_flight(),
             };
             let (history, reason) = evaluate(entry.history, sample, rules);
-            activity.stalled.store(sample.is_write_blocked && history.idle_sweeps > 0, Ordering::Relaxed);
+            activity.is_stalled.store(sample.is_write_blocked && history.idle_sweeps > 0, Ordering::Relaxed);
             entry.history = history;
             closing.extend(reason.map(|reason| (entry.connection.clone(), reason)));
         }

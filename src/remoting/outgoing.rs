@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use super::command_size::{BASE_CHARGED_BYTES, charged_bytes, or_too_long_error};
+use super::command_size::{BASE_CHARGED_BYTES, charged_bytes, replace_with_error_if_too_long};
 use crate::protocol::codes::{response, version};
 use crate::protocol::command::{Command, FLAG_RESPONSE, Serialization};
 
@@ -61,9 +61,9 @@ impl Outgoing {
     }
 
     /// Replaces a response that exceeds the maximum frame length with an error response.
-    pub(super) fn or_too_long_error(self) -> Outgoing {
+    pub(super) fn replace_with_error_if_too_long(self) -> Outgoing {
         match self {
-            Outgoing::Built(response) => Outgoing::Built(or_too_long_error(response)),
+            Outgoing::Built(response) => Outgoing::Built(replace_with_error_if_too_long(response)),
             lazy => lazy,
         }
     }
@@ -71,7 +71,7 @@ impl Outgoing {
     pub(super) fn build(self) -> Command {
         match self {
             Outgoing::Built(command) => command,
-            Outgoing::Lazy(echo, response) => or_too_long_error(echo.apply_to(response.build())),
+            Outgoing::Lazy(echo, response) => replace_with_error_if_too_long(echo.apply_to(response.build())),
         }
     }
 }

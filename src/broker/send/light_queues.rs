@@ -19,8 +19,8 @@ const BROKER_PROPERTIES_BYTES: usize = 1_024;
 /// A name is invalid, the limit on LMQs is reached, or the properties have no space for the message's offset in each
 /// LMQ, which the store adds.
 pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) -> Result<(), Error> {
-    // `is_dispatched_from` is false for topics whose messages are never added to LMQs, such as retry topics.
-    if !turn.config.store.multi_dispatch || !lmq::is_dispatched_from(topic) {
+    // `topic_feeds_light_queues` is false for topics whose messages are never added to LMQs, such as retry topics.
+    if !turn.config.store.multi_dispatch || !lmq::topic_feeds_light_queues(topic) {
         return Ok(());
     }
     let Some(list) = properties::get(properties, key::INNER_MULTI_DISPATCH) else { return Ok(()) };
@@ -29,7 +29,7 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
     if !list.contains(crate::protocol::topic_name::LMQ_PREFIX) {
         return Ok(());
     }
-    for name in lmq::elements(list) {
+    for name in lmq::split_list(list) {
         if !lmq::accepts_from(name, topic) {
             let (key, limit) = (key::INNER_MULTI_DISPATCH, lmq::NAME_BYTES_MAX);
             let reason = format!(
@@ -39,9 +39,9 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
             return Err(Error::MessageIllegal { reason });
         }
     }
-    check_capacity(turn, lmq::elements(list))?;
+    check_capacity(turn, lmq::split_list(list))?;
     // `is_light_queue` is false for the LMQs that store lite topics.
-    let has_light_queue = lmq::elements(list).any(lmq::is_light_queue);
+    let has_light_queue = lmq::split_list(list).any(lmq::is_light_queue);
     let size = properties.len() + lmq::offsets_bytes_max(list) + BROKER_PROPERTIES_BYTES;
     if has_light_queue && size > properties::LENGTH_MAX {
         let limit = properties::LENGTH_MAX;

@@ -191,7 +191,7 @@ macro_rules! header {
             pub fn decode(ext: &$($lifetime)? $crate::protocol::command::ExtFields) -> Result<Self, $crate::protocol::headers::HeaderError> {
                 $(let mut $field: Option<&str> = None;)*
                 for received_field in ext.fields() {
-                    $(if received_field.is($wire) $(|| received_field.is($other))? {
+                    $(if received_field.has_name($wire) $(|| received_field.has_name($other))? {
                         $field = Some(received_field.value);
                         continue;
                     })*

@@ -112,7 +112,7 @@ header! {
 
 header! {
     /// Response to a change of the invisible time, with the fields from which the client builds the new receipt handle,
-    /// see [`Handle::changed`](crate::protocol::pop::Handle::changed).
+    /// see [`Handle::after_visibility_change`](crate::protocol::pop::Handle::after_visibility_change).
     ChangeInvisibleResponse = "ChangeInvisibleTimeResponseHeader" {
         /// The start of the new invisible time.
         pop_time: Millis => "popTime" or Millis(0),

@@ -169,9 +169,16 @@ impl<'a> Handle<'a> {
 
     /// Returns the handle that replaces this one after its invisible time was changed.
     #[must_use]
-    pub fn changed(self, response: &ChangeInvisibleResponse) -> Handle<'a> {
+    pub fn after_visibility_change(self, response: &ChangeInvisibleResponse) -> Handle<'a> {
         let ChangeInvisibleResponse { pop_time, invisible_time, revive_qid } = *response;
         Handle { start: self.offset, pop_time, invisible_time, revive_queue: revive_qid, ..self }
+    }
+
+    /// Former name of [`Self::after_visibility_change`].
+    #[deprecated(note = "renamed to `after_visibility_change`")]
+    #[must_use]
+    pub fn changed(self, response: &ChangeInvisibleResponse) -> Handle<'a> {
+        self.after_visibility_change(response)
     }
 }
 

@@ -62,7 +62,7 @@ pub(super) async fn queue_of<'r>(
     route: &'r Route,
     key: &str,
 ) -> Result<Option<(&'r Master, QueueId)>, Error> {
-    if route.writable().next().is_none() {
+    if route.writable_brokers().next().is_none() {
         return Ok(None);
     }
     let mut layout = cached_layout(shared, topic, route, CACHE_MAX_AGE, &[]).await?;
@@ -70,7 +70,7 @@ pub(super) async fn queue_of<'r>(
         layout = cached_layout(shared, topic, route, Duration::ZERO, &[]).await?;
     }
     let Some((broker, queue)) = layout.queue_of(key) else { return Ok(None) };
-    if let Some(broker_queues) = route.writable().find(|broker_queues| &*broker_queues.master.name == broker) {
+    if let Some(broker_queues) = route.writable_brokers().find(|broker_queues| &*broker_queues.master.name == broker) {
         return Ok(Some((&broker_queues.master, queue)));
     }
     // Refresh the cached route, so that the client's retry finds the broker if it has returned.
@@ -157,7 +157,7 @@ async fn newly_absent_brokers_without_topic(shared: &Shared, topic: &str, route:
 }
 
 fn writable_brokers(route: &Route) -> impl Iterator<Item = (&str, u16)> {
-    route.writable().map(|broker_queues| (&*broker_queues.master.name, broker_queues.write_queues))
+    route.writable_brokers().map(|broker_queues| (&*broker_queues.master.name, broker_queues.write_queues))
 }
 
 /// Returns the topic's layout, and updates it first if it is at least `max_age` old. The update removes
@@ -251,7 +251,7 @@ async fn store_layout(shared: Arc<Shared>, topic: String, layout: QueueLayout, h
     let request = command(request::PUT_KV_CONFIG, |ext| header.encode(ext));
     let outcome = tokio::select! {
         () = shared.env.tasks.cancelled() => return,
-        outcome = shared.routes.request_all(&request) => outcome,
+        outcome = shared.routes.request_all_namesrvs(&request) => outcome,
     };
     if let (Err(error), true) = (outcome, has_changed) {
         tracing::warn!(

@@ -17,7 +17,7 @@ const SHORT_EXPRESSION_BYTES: usize = 1024;
 
 /// Yields to other tasks if the expression is long. Call it after [`to_subscription`], because one connection may send
 /// many long expressions at once, and parsing them would delay other tasks.
-pub(super) async fn yield_if_long(filter: Option<&FilterExpression>) {
+pub(super) async fn yield_after_long_expression(filter: Option<&FilterExpression>) {
     if filter.is_some_and(|filter| filter.expression.len() > SHORT_EXPRESSION_BYTES) {
         let_others_run().await;
     }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::rights::{join_group, subscribe};
+use super::rights::{group_consume_right, topic_consume_right};
 use super::{required_group, required_topic};
 use crate::protocol::body::lite::{LiteAction, LiteSubscription, LiteSubscriptions, OffsetKind, OffsetOption};
 use crate::protocol::codes::request;
@@ -65,7 +65,7 @@ pub(super) async fn unsubscribe(caller: &Caller, session: &Arc<Session>) {
     let ClientProfile { group: Some(group), is_lite: true, mut topics } = session.profile() else { return };
     let Some(parent) = topics.pop() else { return };
     let client = session.broker_client_id();
-    let requester = caller.requester.with_rights([join_group(&group), subscribe(&parent.topic)]);
+    let requester = caller.requester.with_rights([group_consume_right(&group), topic_consume_right(&parent.topic)]);
     let change = LiteSubscription {
         action: LiteAction::CompleteRemove,
         client_id: client.to_owned(),
@@ -101,7 +101,7 @@ async fn send_to_brokers(
     let command =
         command_with_body(request::LITE_SUBSCRIPTION_CTL, &LiteSubscriptions { subscription_set: vec![change] });
     let mut outcome = Ok(());
-    for broker_queues in route.readable() {
+    for broker_queues in route.readable_brokers() {
         outcome = outcome.and(
             session.call(shared, requester, &broker_queues.master, command.clone(), RESPONSE_TIMEOUT).await.map(drop),
         );

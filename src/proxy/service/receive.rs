@@ -121,7 +121,7 @@ impl<'a> ReceivePoll<'a> {
         let resource = queue.and_then(|queue| queue.topic.clone());
         let (topic, group_name) = (required_topic(&resource)?, required_group(&request.group)?);
         let subscription = filter::to_subscription(topic, request.filter_expression.as_ref(), shared.wall_now())?;
-        filter::yield_if_long(request.filter_expression.as_ref()).await;
+        filter::yield_after_long_expression(request.filter_expression.as_ref()).await;
         let check_invisible_time =
             || checked_invisible_millis(shared, request.invisible_duration, shared.options.invisible_min);
         let requested_invisible_millis = (!request.auto_renew).then(check_invisible_time).transpose()?;
@@ -143,7 +143,7 @@ impl<'a> ReceivePoll<'a> {
         }
         enforce_lease_limits(caller, &session, is_lite).await?;
         require!(
-            caller.peer.response_account.held() < UNREAD_BYTES_MAX,
+            caller.peer.response_account.held_bytes() < UNREAD_BYTES_MAX,
             TooManyRequests,
             "flow limit; the client has not yet read the messages that were sent to it, the limit is \
              {UNREAD_BYTES_MAX} bytes"
@@ -153,15 +153,15 @@ impl<'a> ReceivePoll<'a> {
         if is_lite && !request.auto_renew {
             // A simple consumer of lite topics always names the first broker. Its lite topics may be on any broker, so
             // the polls rotate over all brokers.
-            let broker_count = route.readable().count();
+            let broker_count = route.readable_brokers().count();
             master = route
-                .readable()
+                .readable_brokers()
                 .nth(session.next_round_robin() % broker_count)
                 .map_or(master, |broker_queues| &broker_queues.master);
             poll_time /= broker_count as u32;
         }
         let others =
-            route.readable().map(|broker_queues| &broker_queues.master).filter(|other| other.name != master.name);
+            route.readable_brokers().map(|broker_queues| &broker_queues.master).filter(|other| other.name != master.name);
         let others = if is_lite || request.auto_renew { Vec::new() } else { others.cloned().collect() };
         // A push consumer specifies no invisible time, and gets the `consumeTimeoutMinute` of its group.
         let invisible_time = requested_invisible_millis.unwrap_or(group.consume_timeout_millis());

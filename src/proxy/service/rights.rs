@@ -42,18 +42,18 @@ rules! {
     ChangeInvisibleDurationRequest: |request| consume_rights(&request.topic, &request.group);
     ForwardMessageToDeadLetterQueueRequest: |request| consume_rights(&request.topic, &request.group);
     SyncLiteSubscriptionRequest: |request| consume_rights(&request.topic, &request.group);
-    HeartbeatRequest: |request| is_consumer(request.client_type()).then(|| join_group(name_or_empty(&request.group)));
-    NotifyClientTerminationRequest: |request| non_empty(name_or_empty(&request.group)).map(join_group);
+    HeartbeatRequest: |request| is_consumer(request.client_type()).then(|| group_consume_right(name_or_empty(&request.group)));
+    NotifyClientTerminationRequest: |request| non_empty(name_or_empty(&request.group)).map(group_consume_right);
     TelemetryCommand: |command| telemetry_rights(command);
 }
 
 /// Returns the right to consume a topic.
-pub(in crate::proxy) fn subscribe(topic: &str) -> Right<'_> {
+pub(in crate::proxy) fn topic_consume_right(topic: &str) -> Right<'_> {
     Right::new(Resource::topic(topic), Action::Sub)
 }
 
 /// Returns the right to consume as a member of a group.
-pub(in crate::proxy) fn join_group(group: &str) -> Right<'_> {
+pub(in crate::proxy) fn group_consume_right(group: &str) -> Right<'_> {
     Right::new(Resource::group(group), Action::Sub)
 }
 
@@ -92,7 +92,7 @@ fn publish_or_subscribe_right(topic: &Option<api::Resource>) -> Right<'_> {
 }
 
 fn consume_rights<'a>(topic: &'a Option<api::Resource>, group: &'a Option<api::Resource>) -> [Right<'a>; 2] {
-    [join_group(name_or_empty(group)), subscribe(name_or_empty(topic))]
+    [group_consume_right(name_or_empty(group)), topic_consume_right(name_or_empty(topic))]
 }
 
 fn is_consumer(kind: ClientType) -> bool {
@@ -108,8 +108,8 @@ fn telemetry_rights(command: &api::TelemetryCommand) -> Vec<Right<'_>> {
             publishing.topics.iter().map(|topic| Right::publish(&topic.name)).collect()
         }
         Some(PubSub::Subscription(subscription)) => {
-            let topics = subscription.subscriptions.iter().map(|entry| subscribe(name_or_empty(&entry.topic)));
-            topics.chain([join_group(name_or_empty(&subscription.group))]).collect()
+            let topics = subscription.subscriptions.iter().map(|entry| topic_consume_right(name_or_empty(&entry.topic)));
+            topics.chain([group_consume_right(name_or_empty(&subscription.group))]).collect()
         }
         None => Vec::new(),
     };

@@ -52,12 +52,12 @@ pub(in crate::proxy) async fn assignment(
     let (shared, topic, group) = (caller.shared(), required_topic(&request.topic)?, required_group(&request.group)?);
     let endpoints = endpoints(caller, request.endpoints.as_ref())?;
     let route = shared.routes.topic(topic).await?;
-    if route.readable().next().is_none() {
+    if route.readable_brokers().next().is_none() {
         return Err(no_queue_error(shared, topic, "readable"));
     }
     let group = metadata::group(shared, &caller.requester, group, Some(&route), CACHE_MAX_AGE).await?;
     let assigns_per_queue = group.0.consume_message_orderly && group.lite_parent().is_none();
-    let assignments = route.readable().flat_map(|broker_queues| {
+    let assignments = route.readable_brokers().flat_map(|broker_queues| {
         let ids = 0..if assigns_per_queue { broker_queues.read_queues } else { 1 };
         ids.map(|id| Assignment {
             message_queue: Some(to_message_queue(

@@ -83,7 +83,7 @@ async fn complete_consumer_settings(
         topics.extend(
             filter::to_subscription(required_topic(&entry.topic)?, entry.expression.as_ref(), shared.wall_now()).ok(),
         );
-        filter::yield_if_long(entry.expression.as_ref()).await;
+        filter::yield_after_long_expression(entry.expression.as_ref()).await;
     }
     let route = match topics.first() {
         Some(first) => shared.routes.topic(&first.topic).await.ok(),

@@ -129,12 +129,12 @@ impl Leases {
         if self.0.is_empty() {
             self.0.shrink_to_fit();
         }
-        self.begin_changes(&|lease| lease.is_renewable_at(now, max_age) && lease.expires_at <= now + lease_time / 2)
+        self.begin_visibility_changes(&|lease| lease.is_renewable_at(now, max_age) && lease.expires_at <= now + lease_time / 2)
     }
 
     /// Marks the leases selected by `is_chosen` as having a change of invisible time in progress, and returns copies of
     /// them. They are grouped by broker, so that a hung broker does not delay the others.
-    pub(super) fn begin_changes(&mut self, is_chosen: &dyn Fn(&Lease) -> bool) -> Vec<Vec<Lease>> {
+    pub(super) fn begin_visibility_changes(&mut self, is_chosen: &dyn Fn(&Lease) -> bool) -> Vec<Vec<Lease>> {
         let mut by_broker: HashMap<&str, Vec<Lease>> = HashMap::new();
         for ((broker, _), lease) in self.0.iter_mut().filter(|(_, lease)| is_chosen(lease)) {
             lease.is_changing = true;
@@ -151,7 +151,7 @@ impl Leases {
 
     /// Completes a visibility change and stores `receipt`. `expires_at` is the new expiry, or `None` if the change
     /// failed.
-    pub(super) fn finish_change(&mut self, lease: &Lease, receipt: &Receipt<'_>, expires_at: Option<Duration>) {
+    pub(super) fn finish_visibility_change(&mut self, lease: &Lease, receipt: &Receipt<'_>, expires_at: Option<Duration>) {
         if let Some(current) =
             self.0.get_mut(&lease_key(receipt)).filter(|current| current.started_at == lease.started_at)
         {
@@ -202,7 +202,7 @@ mod tests {
         assert!(begin_due_at_second(&mut leases, 29).is_empty());
         let first = begin_due_at_second(&mut leases, 30);
         assert_eq!((first.len(), begin_due_at_second(&mut leases, 31).len()), (1, 0));
-        leases.finish_change(
+        leases.finish_visibility_change(
             &first[0],
             &delivery("0 30000 60000 0 0 native 0 0 7").receipt,
             Some(Duration::from_secs(90)),
@@ -210,7 +210,7 @@ mod tests {
         assert!(begin_due_at_second(&mut leases, 59).is_empty());
         let failed = begin_due_at_second(&mut leases, 60).remove(0);
         assert_eq!(failed.receipt, "0 30000 60000 0 0 native 0 0 7");
-        leases.finish_change(&failed, &failed.delivery().unwrap().receipt, None);
+        leases.finish_visibility_change(&failed, &failed.delivery().unwrap().receipt, None);
         assert_eq!((begin_due_at_second(&mut leases, 70).len(), leases.len()), (0, 1));
         assert_eq!((begin_due_at_second(&mut leases, 90).len(), leases.len()), (0, 0));
     }
@@ -238,7 +238,7 @@ mod tests {
         leases.add(&delivery, peer(1), Duration::ZERO);
         let renewing = begin_due_at_second(&mut leases, 30);
         leases.remove(&delivery);
-        leases.finish_change(&renewing[0], &delivery.receipt, Some(Duration::from_secs(90)));
+        leases.finish_visibility_change(&renewing[0], &delivery.receipt, Some(Duration::from_secs(90)));
         assert_eq!(leases.len(), 0);
     }
 }

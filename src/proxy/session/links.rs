@@ -22,7 +22,7 @@ use crate::proxy::access::{RequestName, Requester};
 use crate::proxy::api::{MessageType, TelemetryCommand};
 use crate::proxy::brokers::{SHORT_TIMEOUT, command_with_body, ensure_success};
 use crate::proxy::routes::{CACHE_MAX_AGE, Master};
-use crate::proxy::service::rights::{RequiredRights, join_group, subscribe};
+use crate::proxy::service::rights::{RequiredRights, group_consume_right, topic_consume_right};
 use crate::proxy::{Error, Shared, metadata};
 use crate::remoting::Connection;
 
@@ -191,10 +191,10 @@ impl Session {
         shared.access.fetch_account_if_needed(&self.owner, master).await;
         let is_consumer = profile.group.is_some();
         profile.topics.retain(|SubscriptionData { topic, .. }| {
-            let right = if is_consumer { subscribe(topic) } else { Right::publish(topic) };
+            let right = if is_consumer { topic_consume_right(topic) } else { Right::publish(topic) };
             shared.access.allows(&self.requester_for(right), master)
         });
-        let requester = self.requester_for(profile.group.as_deref().map(join_group));
+        let requester = self.requester_for(profile.group.as_deref().map(group_consume_right));
         if !shared.access.allows(&requester, master) {
             return false;
         }

@@ -126,7 +126,7 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
             return;
         }
         state.next_lease_check = now + LEASE_CHECK_TIME;
-        state.leases.begin_changes(&|lease| lease.is_renewable_at(now, options.renew_max))
+        state.leases.begin_visibility_changes(&|lease| lease.is_renewable_at(now, options.renew_max))
     };
     let renewals = leases_by_broker.into_iter().map(|leases| {
         let task = change_leases(
@@ -151,7 +151,7 @@ pub(in crate::proxy) async fn renew_before_shutdown(shared: &Arc<Shared>) {
         // With `Duration::MAX`, a cached group configuration of any age is accepted.
         let Ok(group) = metadata::group(shared, &Requester::Proxy, &group, None, Duration::MAX).await else { continue };
         let change = VisibilityChange::renewal(group.consume_timeout_millis().max(millis(shared.options.lease_time)));
-        start_changes(shared, &session, session.state().leases.begin_changes(&Lease::is_renewable), change);
+        start_changes(shared, &session, session.state().leases.begin_visibility_changes(&Lease::is_renewable), change);
     }
 }
 
@@ -166,7 +166,7 @@ pub(in crate::proxy) fn end_session(shared: &Arc<Shared>, session: &Arc<Session>
     // Notify the client's telemetry streams (`outboxes`), and drop its broker connections (`links`).
     state.outboxes.drain(..).filter_map(|outbox| outbox.upgrade()).for_each(|outbox| outbox.notify.notify_one());
     state.links.clear();
-    start_changes(shared, session, state.leases.begin_changes(&|_| true), change);
+    start_changes(shared, session, state.leases.begin_visibility_changes(&|_| true), change);
 }
 
 fn start_changes(shared: &Arc<Shared>, session: &Arc<Session>, leases_by_broker: Vec<Vec<Lease>>, change: VisibilityChange) {
@@ -195,13 +195,13 @@ async fn change_lease(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, 
     let (true, Ok(delivery)) = (is_held(), lease.delivery()) else { return };
     let expires_at = shared.monotonic_now() + Duration::from_millis(change.invisible_millis.unsigned_abs());
     match delivery.change_visibility(&shared, change).await {
-        Ok(receipt) => session.state().leases.finish_change(&lease, &receipt, Some(expires_at)),
+        Ok(receipt) => session.state().leases.finish_visibility_change(&lease, &receipt, Some(expires_at)),
         Err(Error::Refused(Code::InvalidReceiptHandle | Code::Unauthorized, _)) if is_held() => {
             session.remove_lease(&delivery)
         }
         Err(error) => {
             tracing::debug!(client = %session.id, %error, "cannot change the invisible time of a message");
-            session.state().leases.finish_change(&lease, &delivery.receipt, None);
+            session.state().leases.finish_visibility_change(&lease, &delivery.receipt, None);
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::proxy::api::{self, Code, TelemetryCommand, telemetry_command::Command
 use crate::proxy::brokers::command_with_body;
 use crate::proxy::grpc::frames::encode_frame;
 use crate::proxy::routes::Master;
-use crate::proxy::service::rights::subscribe;
+use crate::proxy::service::rights::topic_consume_right;
 use crate::proxy::{Error, TransactionId, message};
 use crate::remoting::{Connection, ReplySlot, Request, Service};
 
@@ -98,7 +98,7 @@ impl TelemetryRelay {
         }
         let right = match command {
             ClientCommand::RecoverOrphanedTransactionCommand(check) => Some(Right::publish(topic(&check.message))),
-            ClientCommand::VerifyMessageCommand(verify) => Some(subscribe(topic(&verify.message))),
+            ClientCommand::VerifyMessageCommand(verify) => Some(topic_consume_right(topic(&verify.message))),
             _ => None,
         };
         self.access.allows(&session.requester_for(right), &self.master)

@@ -294,7 +294,7 @@ impl Connection {
                 if !is_throttled && self.is_slow_peer(&outbox) {
                     outbox.closing.get_or_insert(CloseReason::SlowPeer);
                 }
-                self.enqueue(&mut outbox, response.or_too_long_error(), is_throttled);
+                self.enqueue(&mut outbox, response.replace_with_error_if_too_long(), is_throttled);
                 if writer == Writer::Task {
                     wake_to_write(outbox);
                 }
@@ -337,7 +337,7 @@ impl Connection {
     fn is_slow_peer(&self, outbox: &Outbox) -> bool {
         let transport = &self.shared.transport;
         let limits = transport.limits();
-        let is_stalled = self.shared.activity.stalled.load(Ordering::Relaxed);
+        let is_stalled = self.shared.activity.is_stalled.load(Ordering::Relaxed);
         outbox.unthrottled_bytes > limits.outbox_bytes
             || (is_stalled && outbox.bytes > limits.outbox_pause_bytes && transport.outbound_budget.is_exhausted())
     }

@@ -36,7 +36,7 @@ fn dispatch_list<'p>(topic: &str, properties: &'p [u8]) -> Option<&'p str> {
     let list = lmq::dispatch_list(properties)?;
     let is_dispatched = match lite::split(list) {
         Some((parent, _)) => parent == topic,
-        None => lmq::is_dispatched_from(topic),
+        None => lmq::topic_feeds_light_queues(topic),
     };
     is_dispatched.then_some(list)
 }
@@ -49,7 +49,7 @@ fn assigns_offsets(shared: &Shared, list: &str) -> bool {
 /// Returns whether a new message in `topic` would create an LMQ.
 pub(crate) fn needs_new_lmq(shared: &Shared, topic: &str, properties: &[u8]) -> bool {
     let list = dispatch_list(topic, properties).filter(|list| assigns_offsets(shared, list));
-    list.is_some_and(|list| lmq::elements(list).any(|name| shared.queues.get(name, LMQ_QUEUE_ID).is_none()))
+    list.is_some_and(|list| lmq::split_list(list).any(|name| shared.queues.get(name, LMQ_QUEUE_ID).is_none()))
 }
 
 /// Returns the name of each LMQ that a message lists, with the queue offset that the message was assigned in that LMQ.
@@ -104,7 +104,7 @@ fn properties_with_offsets<'a>(
         let assigned = assigned_counts.get(name).copied().unwrap_or(0);
         lmq::accepts_from(name, &message.topic).then(|| (next + assigned).to_string())
     };
-    let Some(offsets) = lmq::elements(list).map(offset_in).collect::<Option<Vec<_>>>() else { return text };
+    let Some(offsets) = lmq::split_list(list).map(offset_in).collect::<Option<Vec<_>>>() else { return text };
     let length_without_offsets = text.len();
     properties::append(&mut text, key::INNER_MULTI_QUEUE_OFFSET, &offsets.join(","));
     // If the offsets make the properties too long, omit them, so that the message still reaches its topic. That would
@@ -114,7 +114,7 @@ fn properties_with_offsets<'a>(
         text.truncate(length_without_offsets);
         return text;
     }
-    for name in lmq::elements(list).collect::<BTreeSet<_>>() {
+    for name in lmq::split_list(list).collect::<BTreeSet<_>>() {
         *assigned_counts.entry(name).or_default() += 1;
     }
     text
