@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-use super::client::{command, malformed};
-use super::error::none_if;
+use super::client::{command, malformed_response_error};
+use super::error::none_if_rejected_with;
 use super::{AdminClient, Error, Partial};
 use crate::protocol::body::connection::{Connection, ConsumerConnection, ProducerTable};
 use crate::protocol::body::route::ClusterInfo;
@@ -261,7 +261,7 @@ impl AdminClient {
     pub async fn broker_config(&self, broker: &Broker) -> Result<BTreeMap<String, String>, Error> {
         let body = self.call(broker, command(request::GET_BROKER_CONFIG, |_| ())).await?.body.to_bytes();
         let pairs = properties_text::parse(&String::from_utf8_lossy(&body));
-        Ok(pairs.map_err(|error| malformed(broker, error))?.into_iter().collect())
+        Ok(pairs.map_err(|error| malformed_response_error(broker, error))?.into_iter().collect())
     }
 
     /// Changes one key of a broker's configuration, and returns the broker's remark, such as that a restart is needed.
@@ -298,7 +298,7 @@ impl AdminClient {
     pub async fn consumers(&self, broker: &Broker, group: &str) -> Result<Option<ConsumerConnection>, Error> {
         let header = ConsumerGroupRequest { consumer_group: group };
         let command = command(request::GET_CONSUMER_CONNECTION_LIST, |ext| header.encode(ext));
-        let consumers = none_if(response::CONSUMER_NOT_ONLINE, self.call_json(broker, command).await)?;
+        let consumers = none_if_rejected_with(response::CONSUMER_NOT_ONLINE, self.call_json(broker, command).await)?;
         Ok(consumers.filter(|consumers: &ConsumerConnection| !consumers.connection_set.is_empty()))
     }
 }

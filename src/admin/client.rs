@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
 
-use super::error::none_if;
+use super::error::none_if_rejected_with;
 use super::{Broker, Error};
 use crate::auth::Credentials;
 use crate::env::{Clock, SystemClock, Tasks};
@@ -212,7 +212,7 @@ impl AdminClient {
         let header = RouteRequest { topic, accept_standard_json_only: Some(true) };
         let command = command(request::GET_ROUTEINFO_BY_TOPIC, |ext| header.encode(ext));
         let route = self.query_namesrvs(&command, |route: &TopicRouteData| route.queue_datas.len()).await;
-        none_if(response::TOPIC_NOT_EXIST, route)
+        none_if_rejected_with(response::TOPIC_NOT_EXIST, route)
     }
 }
 
@@ -269,13 +269,13 @@ pub(super) fn rejection(server: &impl Display, request: i32, response: Command) 
     Error::Rejected { server: server.to_string(), request, code: response.code, remark }
 }
 
-pub(super) fn malformed(server: &impl Display, reason: impl Display) -> Error {
+pub(super) fn malformed_response_error(server: &impl Display, reason: impl Display) -> Error {
     Error::Malformed { what: format!("the response of {server}"), reason: reason.to_string() }
 }
 
 pub(super) fn decode_body<T: DeserializeOwned>(server: &impl Display, response: &Command) -> Result<T, Error> {
-    let body = oversized::body_of(response).map_err(|error| malformed(server, error))?;
-    json::from_java(&body).map_err(|error| malformed(server, error))
+    let body = oversized::body_of(response).map_err(|error| malformed_response_error(server, error))?;
+    json::from_java(&body).map_err(|error| malformed_response_error(server, error))
 }
 
 /// Runs the futures, at most [`CONCURRENT_CALLS_MAX`] at a time, and returns their results in order.

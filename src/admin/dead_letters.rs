@@ -17,7 +17,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::client::{command, concurrently, try_concurrently};
-use super::error::{none_if, successes, successes_or_error};
+use super::error::{none_if_rejected_with, successes, successes_or_error};
 use super::groups::TOOLS_GROUP;
 use super::producer::PRODUCER_GROUP;
 use super::reader::cursor::{Cursor, Source};
@@ -169,7 +169,7 @@ impl AdminClient {
     /// Returns the counts for each non-empty queue of a dead letter topic on one broker.
     async fn dead_letters_on(&self, broker: &Broker, topic: String) -> Result<Vec<DeadLetterQueue>, Error> {
         let (ranges, _) =
-            none_if(response::TOPIC_NOT_EXIST, self.queue_ranges(broker, &topic).await)?.unwrap_or_default();
+            none_if_rejected_with(response::TOPIC_NOT_EXIST, self.queue_ranges(broker, &topic).await)?.unwrap_or_default();
         let mut queues = Vec::new();
         for range in ranges.into_iter().filter(|range| range.messages() > 0) {
             let resend_offset = self.committed_offset(broker, TOOLS_GROUP, &topic, range.queue).await?.unwrap_or(0);

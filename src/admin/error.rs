@@ -109,7 +109,7 @@ fn not_found_reason(kind: &str, name: &str) -> &'static str {
 }
 
 /// Converts a rejection with the response code `code` into `None`.
-pub(super) fn none_if<T>(code: i32, result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(super) fn none_if_rejected_with<T>(code: i32, result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error.response_code() == Some(code) => Ok(None),
         result => result.map(Some),

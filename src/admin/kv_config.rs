@@ -1,7 +1,7 @@
 //! The NameServers' key-value table, which holds for example the queue order of ordered topics.
 
-use super::client::{command, concurrently, malformed, namesrv_error};
-use super::error::{none_if, successes};
+use super::client::{command, concurrently, malformed_response_error, namesrv_error};
+use super::error::{none_if_rejected_with, successes};
 use super::{AdminClient, Error, Partial};
 use crate::protocol::codes::{request, response};
 use crate::protocol::headers::namesrv::{KvRequest, KvResponse, PutKvRequest};
@@ -15,9 +15,9 @@ impl AdminClient {
         let query = command(request::GET_KV_CONFIG, |ext| KvRequest { namespace, key }.encode(ext));
         let mut errors = Vec::new();
         for address in self.namesrvs() {
-            match none_if(response::QUERY_NOT_FOUND, self.call_namesrv(address, query.clone()).await) {
+            match none_if_rejected_with(response::QUERY_NOT_FOUND, self.call_namesrv(address, query.clone()).await) {
                 Ok(Some(found)) => {
-                    let header = KvResponse::decode(&found.ext).map_err(|error| malformed(address, error))?;
+                    let header = KvResponse::decode(&found.ext).map_err(|error| malformed_response_error(address, error))?;
                     return Ok(header.value.map(str::to_owned));
                 }
                 Ok(None) => return Ok(None),

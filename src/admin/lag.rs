@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use super::client::{command, concurrently, malformed, try_concurrently};
-use super::error::{none_if, successes, successes_or_error};
+use super::client::{command, concurrently, malformed_response_error, try_concurrently};
+use super::error::{none_if_rejected_with, successes, successes_or_error};
 use super::{AdminClient, Broker, ClientConnection, Error, Partial, QueueRange, groups};
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::connection::ConsumerConnection;
@@ -234,7 +234,7 @@ impl AdminClient {
         let mut queues = Vec::new();
         for (topic, offsets) in by_topic {
             let lags = self.topic_lag(broker, group, topic, &offsets).await;
-            queues.extend(none_if(response::TOPIC_NOT_EXIST, lags)?.unwrap_or_default());
+            queues.extend(none_if_rejected_with(response::TOPIC_NOT_EXIST, lags)?.unwrap_or_default());
         }
         Ok(GroupOnBroker { broker, config, connected_consumers, get_rate: stats.consume_tps, queues })
     }
@@ -286,8 +286,8 @@ impl AdminClient {
         let (queue_id, set_zero_if_not_found) = (QueueId(queue), Some(false));
         let header = QueryConsumerOffsetRequest { consumer_group: group, topic, queue_id, set_zero_if_not_found };
         let query = command(request::QUERY_CONSUMER_OFFSET, |ext| header.encode(ext));
-        let Some(found) = none_if(response::QUERY_NOT_FOUND, self.call(broker, query).await)? else { return Ok(None) };
-        Ok(Some(OffsetResponse::decode(&found.ext).map_err(|error| malformed(broker, error))?.offset.0))
+        let Some(found) = none_if_rejected_with(response::QUERY_NOT_FOUND, self.call(broker, query).await)? else { return Ok(None) };
+        Ok(Some(OffsetResponse::decode(&found.ext).map_err(|error| malformed_response_error(broker, error))?.offset.0))
     }
 
     /// Computes a group's lag in each queue of one topic on one broker, given the offsets from GET_CONSUME_STATS.

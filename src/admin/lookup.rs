@@ -1,7 +1,7 @@
 //! Lookups in one broker's store: offsets by time, and messages by key or id.
 
-use super::client::{command, concurrently, malformed};
-use super::error::{none_if, successes};
+use super::client::{command, concurrently, malformed_response_error};
+use super::error::{none_if_rejected_with, successes};
 use super::{AdminClient, Broker, Error, Message, MessageFilter, Partial};
 use crate::protocol::codes::{request, response};
 use crate::protocol::command::Command;
@@ -36,7 +36,7 @@ impl AdminClient {
 
     async fn query_offset(&self, broker: &Broker, query: Command) -> Result<i64, Error> {
         let response = self.call(broker, query).await?;
-        Ok(OffsetResponse::decode(&response.ext).map_err(|error| malformed(broker, error))?.offset.0.max(0))
+        Ok(OffsetResponse::decode(&response.ext).map_err(|error| malformed_response_error(broker, error))?.offset.0.max(0))
     }
 
     /// Finds the messages that match `filter` in the key indexes of `brokers`, oldest first. Returns `None` if the
@@ -85,7 +85,7 @@ impl AdminClient {
             unique_key_query: is_id,
         };
         let response = self.call(broker, command(request::QUERY_MESSAGE, |ext| header.encode(ext))).await;
-        let records = none_if(response::QUERY_NOT_FOUND, response)?.unwrap_or_default().body.to_bytes();
+        let records = none_if_rejected_with(response::QUERY_NOT_FOUND, response)?.unwrap_or_default().body.to_bytes();
         let messages = Message::decode_all(broker, &records)?;
         Ok((messages.len() < INDEX_RESULTS_MAX && records.len() < INDEX_RESULT_BYTES_MAX).then_some(messages))
     }

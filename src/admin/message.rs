@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::client::malformed;
+use super::client::malformed_response_error;
 use super::{Broker, Compression, DECOMPRESSED_BYTES_MAX, Error};
 use crate::protocol::properties::{self, key};
 use crate::protocol::record::{self, BodyCrc};
@@ -42,7 +42,7 @@ impl Message {
     /// Decodes the records in the body of a response.
     pub(super) fn decode_all(broker: &Broker, records: &Bytes) -> Result<Vec<Message>, Error> {
         let messages = record::records(records, BodyCrc::Trust).map(|record| {
-            let record = record.map_err(|error| malformed(broker, error))?;
+            let record = record.map_err(|error| malformed_response_error(broker, error))?;
             let offset_id = record.message_id();
             Ok(Message {
                 id: record.property(key::UNIQ_KEY).unwrap_or(&offset_id).to_owned(),

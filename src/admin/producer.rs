@@ -6,7 +6,7 @@ use bytes::Bytes;
 use chrono::{Datelike, Local, NaiveTime, TimeZone};
 use serde::Serialize;
 
-use super::client::{command, malformed, rejection};
+use super::client::{command, malformed_response_error, rejection};
 use super::{AdminClient, Broker, Compression, Error};
 use crate::env::{Entropy, SystemEntropy};
 use crate::protocol::body::route::TopicRouteData;
@@ -216,7 +216,7 @@ impl AdminClient {
         let is_stored = matches!(reply.code, SUCCESS | FLUSH_DISK_TIMEOUT | FLUSH_SLAVE_TIMEOUT | SLAVE_NOT_AVAILABLE);
         let stored = match SendResponse::decode(&reply.ext) {
             Ok(stored) if is_stored => stored,
-            Err(error) if reply.code == SUCCESS => return Err(malformed(broker, error)),
+            Err(error) if reply.code == SUCCESS => return Err(malformed_response_error(broker, error)),
             // A slave rejects a send with SLAVE_NOT_AVAILABLE, but a master also returns that code when it has stored
             // the message and has no slave to replicate it to. Only the master's response has a header with the
             // message's location.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::client::{command, concurrently, try_concurrently};
-use super::error::{none_if, successes};
+use super::error::{none_if_rejected_with, successes};
 use super::{AdminClient, Broker, Error, Partial, Position, Scope};
 use crate::protocol::body::MessageQueue;
 use crate::protocol::body::heartbeat::MessageModel;
@@ -188,7 +188,7 @@ impl AdminClient {
             ResetOffsetRequest { topic, group, queue_id: Some(QueueId(-1)), offset: None, timestamp, is_force: true };
         let reset = self.call_json(broker, command(request::INVOKE_BROKER_TO_RESET_OFFSET, |ext| header.encode(ext)));
         let mut changes = planned.to_vec();
-        let Some(ResetOffsetBody { offset_table }) = none_if(response::CONSUMER_NOT_ONLINE, reset.await)? else {
+        let Some(ResetOffsetBody { offset_table }) = none_if_rejected_with(response::CONSUMER_NOT_ONLINE, reset.await)? else {
             // Without `useServerSideResetOffset`, a Java broker resets only through connected consumers. None is
             // connected, so commit the planned offsets directly.
             for change in planned {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::client::{command, concurrently, try_concurrently};
-use super::error::{none_if, successes, successes_or_error};
+use super::error::{none_if_rejected_with, successes, successes_or_error};
 use super::{AdminClient, Broker, Error, Partial, Scope};
 use crate::protocol::body::group::GroupList;
 use crate::protocol::body::oversized;
@@ -207,7 +207,7 @@ impl AdminClient {
         configs.retain(|name, _| include_internal || !is_internal(name, broker));
         let topics = configs.into_iter().map(|(name, config)| async move {
             // The topic may have been deleted since it was listed.
-            let on_broker = none_if(response::TOPIC_NOT_EXIST, self.describe_topic_on(broker, config).await)?;
+            let on_broker = none_if_rejected_with(response::TOPIC_NOT_EXIST, self.describe_topic_on(broker, config).await)?;
             Ok(on_broker.map(|on_broker| (name, on_broker)))
         });
         Ok(try_concurrently(topics.collect()).await?.into_iter().flatten().collect())
@@ -320,7 +320,7 @@ impl AdminClient {
         let base =
             &TopicConfig { topic_name: topic.to_owned(), read_queue_nums, write_queue_nums, ..Default::default() };
         let create = |broker| async move {
-            match none_if(response::TOPIC_NOT_EXIST, self.topic_config(broker, topic).await)? {
+            match none_if_rejected_with(response::TOPIC_NOT_EXIST, self.topic_config(broker, topic).await)? {
                 None => self.write_topic(broker, base, settings).await.map(|()| Applied::new(broker, Change::Created)),
                 Some(config) if settings.applied_to(&config) == config => Ok(Applied::new(broker, Change::Unchanged)),
                 Some(config) => Err(Error::Invalid(format!(

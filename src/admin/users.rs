@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::client::{command, concurrently, decode_body, malformed};
-use super::error::{none_if, successes};
+use super::client::{command, concurrently, decode_body, malformed_response_error};
+use super::error::{none_if_rejected_with, successes};
 use super::{AdminClient, Applied, Broker, Change, Error, Partial, ReplicaGroup, Scope};
 use crate::auth::Secret;
 use crate::protocol::body::access::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
@@ -180,7 +180,7 @@ fn decode_list<T: DeserializeOwned>(broker: &Broker, response: &Command) -> Resu
     if response.body.to_bytes().is_empty() {
         return Ok(Vec::new());
     }
-    decode_body(broker, response).map_err(|_| malformed(broker, "expected a list of users or policies"))
+    decode_body(broker, response).map_err(|_| malformed_response_error(broker, "expected a list of users or policies"))
 }
 
 /// Returns a target for each broker, with its version of the user `name`. `brokers` must be grouped by broker name,
@@ -291,7 +291,7 @@ impl AdminClient {
         let checks = slaves.map(|slave| async {
             // NO_PERMISSION counts as success. The slave accepted the caller's credentials a moment ago. If it rejects
             // them now, the change concerned the caller's own password or rights, and the slave has copied it.
-            match none_if(response::NO_PERMISSION, self.fetch_broker_users(&slave.broker, Some(name)).await)? {
+            match none_if_rejected_with(response::NO_PERMISSION, self.fetch_broker_users(&slave.broker, Some(name)).await)? {
                 Some(user_list) => {
                     self.apply_to(&slave.broker, request, plan(&Target::new(&user_list, name))).await.map(Some)
                 }
@@ -439,7 +439,7 @@ impl AdminClient {
         let explain = |broker| async move {
             let response = self.call(broker, command(own::EXPLAIN_ACCESS, |ext| query.encode(ext))).await?;
             let ExplainResponse { is_allowed, reason, source_ip } =
-                ExplainResponse::decode(&response.ext).map_err(|error| malformed(broker, error))?;
+                ExplainResponse::decode(&response.ext).map_err(|error| malformed_response_error(broker, error))?;
             Ok(Explanation { broker: broker_label(broker), is_allowed, reason: reason.into(), source_ip: source_ip.into() })
         };
         let results = concurrently(groups.iter().flat_map(ReplicaGroup::members).map(explain).collect()).await;

@@ -115,7 +115,7 @@ impl LocalMaster {
 /// Returns the master that a slave should use. `reported` is a master newly reported by the NameServers, and `current`
 /// is the slave's current one. Masters, and brokers whose role is decided by elections (DLedger or a Controller), keep
 /// `current`.
-pub(crate) fn upstream(
+pub(crate) fn upstream_for_broker(
     broker: &config::Broker,
     local_master: Option<&LocalMaster>,
     reported: Option<Upstream>,

@@ -156,7 +156,7 @@ pub(super) fn is_reloadable(values: &Values, key: &Key) -> bool {
 }
 
 /// Returns the error for a key that cannot change at run time, so that the operator has to edit `file` and restart.
-pub(super) fn needs_restart(key: &str, file: &Path) -> Error {
+pub(super) fn needs_restart_error(key: &str, file: &Path) -> Error {
     let file =
         if file.as_os_str() == NO_FILE { "a file passed with -c".to_owned() } else { file.display().to_string() };
     Error::NotReloadable { key: key.to_owned(), file }
@@ -225,7 +225,7 @@ fn validate_change(
         return Err(Error::NoEffect { key: key.name, why: reason });
     }
     if !is_reloadable(values, key) {
-        return Err(needs_restart(name, conf_file.unwrap_or(&location.file)));
+        return Err(needs_restart_error(name, conf_file.unwrap_or(&location.file)));
     }
     let old_location = old.and_then(|old| old.location.clone());
     // A key that is set in container.toml is not written to the `.conf` file. At the next start, a value in

@@ -15,7 +15,7 @@ use super::load::STANDALONE_CONTAINER_KEYS;
 use super::properties::{properties_text, read_properties};
 use super::raw::{RawEntry, RawValue};
 use super::rules::check_broker;
-use super::update::{Change, NOT_SAVED, is_blacklisted, is_reloadable, needs_restart};
+use super::update::{Change, NOT_SAVED, is_blacklisted, is_reloadable, needs_restart_error};
 use super::values::Entry;
 
 /// Keys that an existing store depends on. If one of them changed, the next start would refuse the store or open a
@@ -150,7 +150,7 @@ impl Broker {
                     after_restart.push(change);
                 }
                 Treatment::Skip => skipped.push((*name).to_owned()),
-                Treatment::RefuseProcessKey => errors.push(needs_restart(name, &self.values.location.file)),
+                Treatment::RefuseProcessKey => errors.push(needs_restart_error(name, &self.values.location.file)),
                 Treatment::Unchanged => {}
             }
         }

@@ -224,7 +224,7 @@ impl Log {
 
     /// Returns the content to write if the state file is out of date, and records that the write is in progress. Only
     /// one write is in progress at a time.
-    pub(super) fn take_unsaved(&mut self) -> Option<Vec<u8>> {
+    pub(super) fn start_write(&mut self) -> Option<Vec<u8>> {
         let is_saved = self.saved.0 == self.hard_state && self.saved.1 == self.newest_entry.position;
         if is_saved || self.being_saved.is_some() || self.disk_error.as_ref().is_some_and(|(_, at)| self.now < *at) {
             return None;

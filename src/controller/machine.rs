@@ -513,7 +513,7 @@ impl<R> Machine<R> {
             let address = self.config.address_of(to.0).to_owned();
             outputs.push(Output::SendToPeer { address, command: message.encode(&self.config.group, to) });
         }
-        outputs.extend(self.log.take_unsaved().map(|content| Output::Save { content }));
+        outputs.extend(self.log.start_write().map(|content| Output::Save { content }));
     }
 }
 

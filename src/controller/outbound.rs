@@ -38,7 +38,7 @@ impl ReachableBrokers {
     }
 
     /// Returns a future that tries to connect, or `None` if an attempt has succeeded or is in progress.
-    pub(super) fn check_once(&self, address: &str) -> Option<impl Future<Output = ()> + use<>> {
+    pub(super) fn connect_if_unknown(&self, address: &str) -> Option<impl Future<Output = ()> + use<>> {
         let mut addresses = self.lock();
         if addresses.contains_key(address) {
             return None;

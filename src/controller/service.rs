@@ -239,7 +239,7 @@ impl ControllerTask {
         if let Input::Request { command: Command { code: request::BROKER_HEARTBEAT, ext, .. }, .. } = input
             && let Ok(heartbeat) = BrokerHeartbeatRequest::decode(ext)
             && self.handle.machine().has_replica_at(heartbeat.broker_name, heartbeat.broker_address)
-            && let Some(attempt) = self.reachable_brokers.check_once(heartbeat.broker_address)
+            && let Some(attempt) = self.reachable_brokers.connect_if_unknown(heartbeat.broker_address)
         {
             self.spawn(Box::pin(attempt));
         }

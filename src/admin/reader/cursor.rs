@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::{Position, RETRY_INTERVAL};
-use crate::admin::client::{command, malformed, rejection};
+use crate::admin::client::{command, malformed_response_error, rejection};
 use crate::admin::groups::TOOLS_GROUP;
 use crate::admin::{AdminClient, Broker, Error, Message, MessageFilter};
 use crate::protocol::body::MessageQueue;
@@ -144,7 +144,7 @@ impl Cursor {
         if !matches!(reply.code, SUCCESS | PULL_NOT_FOUND | PULL_RETRY_IMMEDIATELY | PULL_OFFSET_MOVED) {
             return Err(rejection(&self.broker, request::PULL_MESSAGE, reply));
         }
-        let offsets = PullResponse::decode(&reply.ext).map_err(|error| malformed(&self.broker, error))?;
+        let offsets = PullResponse::decode(&reply.ext).map_err(|error| malformed_response_error(&self.broker, error))?;
         let messages = Message::decode_all(&self.broker, &reply.body.to_bytes())?;
         self.buffer.extend(messages.into_iter().filter(|message| filter.matches(message)));
         let (next, step) = advance(&self.broker, self.queue, self.next, reply.code, &offsets);

@@ -65,7 +65,7 @@ const HANDOFF_QUEUE_MAX: usize = 16;
 pub(crate) type HandoffSender = Sender<Stream>;
 
 /// Creates the channel that passes replication connections to a broker.
-pub(crate) fn handoff() -> (HandoffSender, Receiver<Stream>) {
+pub(crate) fn handoff_channel() -> (HandoffSender, Receiver<Stream>) {
     mailbox::bounded(HANDOFF_QUEUE_MAX)
 }
 

@@ -74,7 +74,7 @@ impl Container {
     async fn join(&self, group: &str, member: u32, peers: &[Peer], listener: TcpListener) -> TestMember {
         let group_member = GroupMember { group: group.into(), member: MemberId(member) };
         let (sink, tasks) = (Arc::<RecordingSink>::default(), self.env.tasks.child());
-        let (handoff_sender, handoff_receiver) = handoff();
+        let (handoff_sender, handoff_receiver) = handoff_channel();
         let member_sink: Arc<dyn MemberSink> = Arc::clone(&sink) as Arc<dyn MemberSink>;
         self.transport.register(&group_member, peers.to_vec(), member_sink, &LocalLink::new().0).await;
         self.transport.listen(&"owner".into(), listener, &tasks, handoff_sender);

@@ -336,7 +336,7 @@ impl RegistrarActor {
             publish(&self.status_sender, &self.plan.status());
             publish(&self.masters_sender, self.plan.masters());
             publish(&self.members_sender, self.plan.members());
-            publish(&self.duplicates_sender, self.plan.duplicates());
+            publish(&self.duplicates_sender, self.plan.duplicate_masters());
             // Notify the waiters only after publishing, so that a caller that waits for a removal sees no stale state.
             self.notify_waiters();
         }
@@ -453,7 +453,7 @@ impl RegistrarActor {
     /// Notifies the callers whose update or removal has completed, and drops those that stopped waiting.
     fn notify_waiters(&mut self) {
         for (identity, revision, done) in std::mem::take(&mut self.update_waiters) {
-            if self.plan.is_settled(&identity, revision) {
+            if self.plan.is_update_complete(&identity, revision) {
                 let _send_result = done.send(());
             } else if !done.is_closed() {
                 self.update_waiters.push((identity, revision, done));

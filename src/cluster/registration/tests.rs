@@ -466,13 +466,13 @@ fn an_update_is_settled_when_every_name_server_has_it_or_is_known_to_fail() {
         plan.take_due_calls(now).iter().map(|call| call.kind).collect::<Vec<_>>(),
         [CallKind::Register, CallKind::Register]
     );
-    assert!(!plan.is_settled(&identity("a"), revision));
+    assert!(!plan.is_update_complete(&identity("a"), revision));
     plan.complete("n", &identity("a"), CallKind::Register, Outcome::Done, now);
-    assert!(!plan.is_settled(&identity("a"), revision));
+    assert!(!plan.is_update_complete(&identity("a"), revision));
     plan.complete("m", &identity("a"), CallKind::Register, Outcome::Unreachable("refused".into()), now);
-    assert!(plan.is_settled(&identity("a"), revision));
+    assert!(plan.is_update_complete(&identity("a"), revision));
     let next = plan.update(registration("a"), now);
-    assert!(!plan.is_settled(&identity("a"), next));
+    assert!(!plan.is_update_complete(&identity("a"), next));
 }
 
 /// Registers a slave and applies the given responses. Each is a tuple of the responding NameServer, the master that it

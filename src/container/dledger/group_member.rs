@@ -16,7 +16,7 @@ use crate::protocol::raft::{MemberId, Message};
 use crate::replication::link::tcp::Listener;
 
 use super::peers;
-use crate::cluster::dledger_transport::{DledgerTransport, GroupMember, HandoffSender, MemberSink, handoff};
+use crate::cluster::dledger_transport::{DledgerTransport, GroupMember, HandoffSender, MemberSink, handoff_channel};
 
 /// A broker's DLedger membership. It is owned by the broker's lifecycle task, which starts and stops the broker.
 pub(crate) struct DledgerMember {
@@ -45,7 +45,7 @@ impl DledgerMember {
         };
         let own_id = MemberId(dledger.me);
         let group_member = GroupMember { group: dledger.group.as_str().into(), member: own_id };
-        let (handoff_sender, handoff_receiver) = handoff();
+        let (handoff_sender, handoff_receiver) = handoff_channel();
         let (local_links, local_links_receiver) = watch::channel(transport.local_peers(&group_member));
         let transport = transport.clone();
         let dledger_member = DledgerMember {

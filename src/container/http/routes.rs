@@ -159,7 +159,7 @@ impl http::Routes for ContainerRoutes {
             };
             let response = match reference::handler(request.path)? {
                 Handler::Index if http::quality(request.accept, "text/html") > 0.0 => ui::redirect_from_index(),
-                Handler::Ui => ui::file(request.path)?,
+                Handler::Ui => ui::file_response(request.path)?,
                 Handler::Api => self.api.respond(request).await,
                 Handler::Index => text(&reference::index()),
                 Handler::Livez => text("alive\n"),

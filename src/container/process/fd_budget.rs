@@ -53,7 +53,7 @@ pub(crate) fn allocate(limit: Option<u64>, broker_count: usize, connections: usi
 }
 
 /// Returns the current soft limit on open files, or `None` if it is unlimited.
-pub(crate) fn limit() -> Option<u64> {
+pub(crate) fn open_file_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn limit() -> Option<u64> {
 pub(crate) fn raise_limit(broker_count: usize, connections: usize) {
     // A failure is not fatal: the budget is then based on the current limit.
     raise_file_limit();
-    let file_limit = limit();
+    let file_limit = open_file_limit();
     let FdBudget { connections: connections_max, store_files, .. } = allocate(file_limit, broker_count, connections);
     let advice = "the process may open too few files for both its stores and limits.connections; raise its hard limit \
          (ulimit -Hn, LimitNOFILE) or lower limits.connections";

@@ -141,7 +141,7 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
             signal_name = signals.next_stop_signal() => Some(signal_name),
         }
     };
-    let signal_name = match reporter.during(Phase::Starting, early_signal).await {
+    let signal_name = match reporter.report_during(Phase::Starting, early_signal).await {
         Some(signal_name) => signal_name,
         None => {
             let now = env.clock.monotonic();
@@ -163,11 +163,11 @@ async fn serve(config: Config, host_env: HostEnv, options: ProcessOptions, env: 
                 container.stop().await;
                 return report_start_failure(&StartError::NoBroker(brokers.len()));
             }
-            reporter.during(Phase::Running, signals.next_stop_signal()).await
+            reporter.report_during(Phase::Running, signals.next_stop_signal()).await
         }
     };
     tracing::info!(signal = signal_name, "stopping; a second signal ends the process at once");
-    reporter.during(Phase::Stopping, shut_down(container, &mut signals, env)).await
+    reporter.report_during(Phase::Stopping, shut_down(container, &mut signals, env)).await
 }
 
 /// Shuts the container down gracefully, unless a second signal arrives first.

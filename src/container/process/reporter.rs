@@ -60,7 +60,7 @@ impl Reporter {
 
     /// Periodically reports `phase` and the container's state until `future` completes. No reports are made while the
     /// tokio runtime is stuck, so that health checks and systemd's watchdog notice the hang.
-    pub(super) async fn during<T>(&mut self, phase: Phase, future: impl Future<Output = T>) -> T {
+    pub(super) async fn report_during<T>(&mut self, phase: Phase, future: impl Future<Output = T>) -> T {
         with_heartbeat(self.interval, || self.report(phase), future).await
     }
 

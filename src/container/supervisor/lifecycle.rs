@@ -597,7 +597,7 @@ impl LifecycleTask {
         self.reported_master.clone_from(&reported_master);
         let new_report = reported_master.filter(|_| is_new);
         self.upstream.send_if_modified(|known| {
-            let current = local_masters::upstream(&self.config, local_master.as_ref(), new_report, known.clone());
+            let current = local_masters::upstream_for_broker(&self.config, local_master.as_ref(), new_report, known.clone());
             let changed = current != *known;
             *known = current;
             changed

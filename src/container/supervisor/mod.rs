@@ -283,7 +283,7 @@ impl Supervisor {
     /// that budget for each lane (class of requests). Returns the open file limit for one store.
     fn allocate_resources(&self, broker_count: usize) -> usize {
         let connections = self.config.container.limits.connections;
-        let descriptors = fd_budget::allocate(fd_budget::limit(), broker_count, connections);
+        let descriptors = fd_budget::allocate(fd_budget::open_file_limit(), broker_count, connections);
         let transport = self.shared.dispatch.transport();
         transport.set_connection_limit(descriptors.connections);
         transport.set_server_reserve(descriptors.server_connections);

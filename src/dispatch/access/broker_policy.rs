@@ -252,7 +252,7 @@ impl BrokerPolicy {
     }
 
     /// Returns whether a caller that was authenticated earlier would still be authenticated under `rules`.
-    pub(super) fn recognizes(rules: &Rules, caller: &Caller, source: IpAddr) -> bool {
+    pub(super) fn is_still_authenticated(rules: &Rules, caller: &Caller, source: IpAddr) -> bool {
         match (caller, rules) {
             (Caller::Anonymous | Caller::Container | Caller::Proxy, _) => true,
             (Caller::User { name, secret, is_super }, Rules::Table(table)) => table

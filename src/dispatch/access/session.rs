@@ -154,7 +154,7 @@ impl Grants {
 
     fn find_revoked(&self, rules: &Rules, client_ip: IpAddr) -> Option<Revocation> {
         let revoked = self.by_caller.iter().find_map(|(caller, rights)| {
-            let (resource, reason) = if BrokerPolicy::recognizes(rules, caller, client_ip) {
+            let (resource, reason) = if BrokerPolicy::is_still_authenticated(rules, caller, client_ip) {
                 let right = rights.iter().find(|right| !BrokerPolicy::permits(rules, caller, right, client_ip))?;
                 (Some(right.resource.to_string()), format!("{} was revoked", right.actions))
             } else if caller.is_authenticated() {

@@ -92,7 +92,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
                 // A leading `>` aligns the column to the right.
                 let mut table = Table::new(&["GROUP", ">DEAD LETTERS", ">NOT RESENT", "NEWEST"]);
                 for queue in &queues {
-                    let newest = format::optional(queue.last_stored_at.map(format::time));
+                    let newest = format::value_or_dash(queue.last_stored_at.map(format::time));
                     table.row(&[&queue.group, &queue.messages, &queue.pending, &newest]);
                 }
                 out.table(&table)
@@ -200,7 +200,7 @@ async fn resend_dead_letters(arguments: &Resend, resender: &mut Resender, out: &
                 retry_topic: &retry_topic,
             })?;
         } else if arguments.dry_run {
-            out.line(format!("{} from {} through {retry_topic}", dead_letter.id, format::optional(topic)))?;
+            out.line(format!("{} from {} through {retry_topic}", dead_letter.id, format::value_or_dash(topic)))?;
         }
     }
     Ok(resent)

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use chrono::{Local, SecondsFormat, TimeZone};
 
 /// Formats a value, or `-` if there is none.
-pub(super) fn optional(value: Option<impl Display>) -> String {
+pub(super) fn value_or_dash(value: Option<impl Display>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 

@@ -194,7 +194,7 @@ fn print_group(group: &Group, out: &mut Output) -> Result<(), Error> {
     let mut queues =
         Table::new(&["TOPIC", "BROKER", ">QUEUE", ">OFFSET", ">MAX OFFSET", ">LAG", ">OLDEST", "CONSUMER"]);
     for queue in &group.queues {
-        let (oldest_age, client_id) = (format_age(queue.lag_millis), format::optional(queue.client_id.as_ref()));
+        let (oldest_age, client_id) = (format_age(queue.lag_millis), format::value_or_dash(queue.client_id.as_ref()));
         let (offset, max_offset) = (&queue.consumer_offset, &queue.max_offset);
         queues.row(&[&queue.topic, &queue.broker, &queue.queue, offset, max_offset, &queue.lag, &oldest_age, &client_id]);
     }

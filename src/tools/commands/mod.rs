@@ -140,10 +140,10 @@ pub fn run(command: Command, program: &Program<'_>) -> Result<Outcome, Error> {
         Command::Doctor(remote) => remote.run(program, doctor::run),
         Command::SupportBundle(remote) => remote.run(program, support_bundle::run),
         Command::Completions(arguments) => {
-            Output::with(IS_JSON, |out| help_files::completions(&arguments, (program.command_line)(), out))
+            Output::run_command(IS_JSON, |out| help_files::completions(&arguments, (program.command_line)(), out))
         }
         Command::Man(arguments) => {
-            Output::with(IS_JSON, |out| help_files::man(&arguments, (program.command_line)(), out))
+            Output::run_command(IS_JSON, |out| help_files::man(&arguments, (program.command_line)(), out))
         }
     }
 }
@@ -171,7 +171,7 @@ pub(super) fn run_connected(
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.map_err(|error| Error::Failed(format!("cannot start: {error}")))?;
     let outcome =
-        Output::with(is_json, |out| runtime.block_on(async { command(&connection.admin_client(), out).await }));
+        Output::run_command(is_json, |out| runtime.block_on(async { command(&connection.admin_client(), out).await }));
     // A DNS lookup that hangs must not delay the exit.
     runtime.shutdown_background();
     outcome

@@ -259,7 +259,7 @@ pub(super) fn list_table(topics: &[Topic]) -> Table {
 fn print_topic(TopicWithGroups { topic, groups }: &TopicWithGroups, out: &mut Output) -> Result<(), Error> {
     out.line(format!("Topic:     {}", topic.name))?;
     out.line(format!("Messages:  {}", topic.messages))?;
-    out.line(format!("Groups:    {}", format::optional((!groups.is_empty()).then(|| groups.join(", ")))))?;
+    out.line(format!("Groups:    {}", format::value_or_dash((!groups.is_empty()).then(|| groups.join(", ")))))?;
     let mut settings = Table::new(&["BROKER", "TYPE", ">QUEUES", ">WRITE QUEUES", "PERMISSION", "ATTRIBUTES"]);
     let mut queues = Table::new(&["BROKER", ">QUEUE", ">MIN OFFSET", ">MAX OFFSET", ">MESSAGES", "LAST MESSAGE"]);
     for on_broker in &topic.brokers {
@@ -280,7 +280,7 @@ fn print_topic(TopicWithGroups { topic, groups }: &TopicWithGroups, out: &mut Ou
             &attributes,
         ]);
         for queue in &on_broker.queues {
-            let last = format::optional(queue.last_stored_at.map(format::time));
+            let last = format::value_or_dash(queue.last_stored_at.map(format::time));
             queues.row(&[
                 &on_broker.broker,
                 &queue.queue,

@@ -109,7 +109,7 @@ pub(super) fn summary(import: &ImportSummary<'_>) -> String {
         "bytes          {}, the log goes from {} to {}",
         stats.bytes, import.log_range.0, import.log_range.1
     );
-    if let Some(last) = import.end.last {
+    if let Some(last) = import.end.last_entry {
         let committed = if import.committed_index < 0 { "nothing" } else { &import.committed_index.to_string() };
         let _ = writeln!(text, "last entry     {} of term {}, known as committed: {committed}", last.index, last.term);
     }
@@ -138,7 +138,7 @@ fn notes(import: &ImportSummary<'_>) -> Vec<String> {
                 .to_owned(),
         );
     }
-    let uncommitted = end.last.map_or(0, |last| last.index.saturating_sub(import.committed_index));
+    let uncommitted = end.last_entry.map_or(0, |last| last.index.saturating_sub(import.committed_index));
     if uncommitted > 0 && import.committed_index >= 0 {
         notes.push(format!(
             "{uncommitted} entries are newer than what this member knew to be committed; they are imported, since \
@@ -147,9 +147,9 @@ fn notes(import: &ImportSummary<'_>) -> Vec<String> {
     }
     let reason = end.corruption.as_ref().map(|corruption| format!(": {corruption}")).unwrap_or_default();
     if import.truncated {
-        notes.push(format!("everything from position {} on was discarded because of --cut-damaged{reason}", end.at));
+        notes.push(format!("everything from position {} on was discarded because of --cut-damaged{reason}", end.position));
     } else if end.corruption.is_some() {
-        notes.push(format!("the data at position {} is not a complete entry and was skipped{reason}", end.at));
+        notes.push(format!("the data at position {} is not a complete entry and was skipped{reason}", end.position));
     }
     let mut note = |count: u64, text: &str| {
         if count > 0 {
@@ -221,8 +221,8 @@ mod tests {
     fn the_summary_lists_findings_and_next_steps() {
         let mut stats = ImportStats::default();
         (stats.messages, stats.bytes, stats.skipped_entries) = (3, 400, 1);
-        let last = Some(EntryId { term: 2, index: 12 });
-        let end = ScanEnd { at: PhysicalOffset(700), last, corruption: Some(EntryCorruption::Magic(7)) };
+        let last_entry = Some(EntryId { term: 2, index: 12 });
+        let end = ScanEnd { position: PhysicalOffset(700), last_entry, corruption: Some(EntryCorruption::Magic(7)) };
         let import = ImportSummary {
             from: Path::new("/n0"),
             to: Path::new("/new"),

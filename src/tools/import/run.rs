@@ -86,7 +86,7 @@ fn choose_source<'a>(sources: &'a [Source], context: &mut ImportContext<'_>) -> 
         .collect();
     (context.log)(&report::members_table(&lines, index));
     let source = &sources[index];
-    if source.end.last.is_none() {
+    if source.end.last_entry.is_none() {
         return Err(ImportError::Empty { root: source.root.clone(), corruption: source.end.corruption.clone() });
     }
     Ok(source)
@@ -184,9 +184,9 @@ impl Import<'_> {
         match scan::find_entry_after(dledger_log, end)? {
             None => Ok(()),
             Some(next_entry) => Err(ImportError::Corrupt {
-                path: dledger_log.path_of(end.at),
-                at: end.at,
-                file_offset: (end.at - dledger_log.start()).rem_euclid(dledger_log.file_bytes()),
+                path: dledger_log.path_of(end.position),
+                at: end.position,
+                file_offset: (end.position - dledger_log.start()).rem_euclid(dledger_log.file_bytes()),
                 corruption: end.corruption.clone().unwrap_or(EntryCorruption::Hole),
                 next_entry,
             }),
@@ -196,7 +196,7 @@ impl Import<'_> {
     /// Fails if any member's committed index is beyond the last entry of the chosen log, unless `--cut-damaged` is
     /// given.
     fn check_has_committed_entries(&self) -> Result<(), ImportError> {
-        let last = self.source.end.last.map_or(-1, |last| last.index);
+        let last = self.source.end.last_entry.map_or(-1, |last| last.index);
         let committed: Vec<i64> = self.sources.iter().map(|source| source.committed_index).collect();
         match selection::member_committed_beyond(&committed, last).filter(|_| !self.arguments.cut_damaged) {
             None => Ok(()),
@@ -229,7 +229,7 @@ impl Import<'_> {
     /// Copies these files of `config/`: the JSON files (such as topics, groups and offsets), their backups, and
     /// `timercheck`, which records which timers have been delivered. Returns the number of files.
     fn copy_config(&self, disk: &dyn Disk) -> Result<usize, ImportError> {
-        let (from, to) = (self.source.root.join("config"), self.target.staging_root().join("config"));
+        let (from, to) = (self.source.root.join("config"), self.target.staging_dir().join("config"));
         disk.create_dir(&to).map_err(ImportError::io("create", &to))?;
         let mut entries = disk.list(&from).map_err(ImportError::io("list", &from))?;
         entries.retain(|entry| {
@@ -251,7 +251,7 @@ impl Import<'_> {
     ) -> Result<(), ImportError> {
         (context.log)(&format!("{} messages written, building consume queues and index", stats.messages));
         let mut store = broker.store;
-        store.root = self.target.staging_root().to_owned();
+        store.root = self.target.staging_dir().to_owned();
         store.commit_log = self.target.commit_log_dir();
         let path = store.commit_log.clone();
         let options = Options::new(store, broker.delay_levels);
@@ -321,9 +321,9 @@ impl<'a> Copier<'a> {
             output: CommitLogWriter::new(&context.disk, dir, start, file_bytes),
             now: context.now,
             log: &mut *context.log,
-            source_range: (start, source.end.at),
+            source_range: (start, source.end.position),
             last_reported_offset: start,
-            progress_bar: Progress::bytes("log", (source.end.at - start).unsigned_abs()),
+            progress_bar: Progress::bytes("log", (source.end.position - start).unsigned_abs()),
         }
     }
 

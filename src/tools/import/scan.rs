@@ -10,10 +10,10 @@ use crate::store::Error;
 /// The position where a scan found no further valid entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ScanEnd {
-    pub(super) at: PhysicalOffset,
+    pub(super) position: PhysicalOffset,
     /// The last valid entry, if any.
-    pub(super) last: Option<EntryId>,
-    /// The reason why the data at `at` is not a valid entry; `None` if nothing was written there.
+    pub(super) last_entry: Option<EntryId>,
+    /// The reason why the data at `position` is not a valid entry; `None` if nothing was written there.
     pub(super) corruption: Option<EntryCorruption>,
 }
 
@@ -26,26 +26,26 @@ pub(super) fn scan_entries(
     from: PhysicalOffset,
     visit: EntryVisitor<'_>,
 ) -> Result<ScanEnd, ImportError> {
-    let (mut reader, mut last) = (files.reader(from), None);
+    let (mut reader, mut last_entry) = (files.reader(from), None);
     while !reader.is_at_end() {
-        let (bytes, at) = (reader.bytes(), reader.position());
-        match dledger_entry::parse(&bytes, at, reader.remaining_in_file(), last) {
+        let (bytes, position) = (reader.bytes(), reader.position());
+        match dledger_entry::parse(&bytes, position, reader.remaining_in_file(), last_entry) {
             ParsedEntry::Entry(entry) => {
-                visit(&entry, at)?;
-                last = Some(entry.id);
+                visit(&entry, position)?;
+                last_entry = Some(entry.id);
                 reader.skip(entry.size());
             }
             ParsedEntry::Blank => reader.next_file(),
-            ParsedEntry::Unwritten => return Ok(ScanEnd { at, last, corruption: None }),
-            ParsedEntry::Corrupt(corruption) => return Ok(ScanEnd { at, last, corruption: Some(corruption) }),
+            ParsedEntry::Unwritten => return Ok(ScanEnd { position, last_entry, corruption: None }),
+            ParsedEntry::Corrupt(corruption) => return Ok(ScanEnd { position, last_entry, corruption: Some(corruption) }),
             ParsedEntry::Incomplete { needed } => {
                 if !reader.fill(needed)? {
-                    return Ok(ScanEnd { at, last, corruption: Some(EntryCorruption::NoBlank) });
+                    return Ok(ScanEnd { position, last_entry, corruption: Some(EntryCorruption::NoBlank) });
                 }
             }
         }
     }
-    Ok(ScanEnd { at: reader.position(), last, corruption: None })
+    Ok(ScanEnd { position: reader.position(), last_entry, corruption: None })
 }
 
 /// Finds the end of the entries by reading only the newest files.
@@ -59,18 +59,18 @@ pub(super) fn find_end(files: &LogFiles) -> Result<ScanEnd, ImportError> {
         let end = scan_entries(files, base, &mut |_, _| Ok(()))?;
         // If the first entry of this file is torn, the last valid entry is in an earlier file, so the search continues
         // there.
-        if end.last.is_some() || base == files.start() {
+        if end.last_entry.is_some() || base == files.start() {
             return Ok(end);
         }
     }
-    Ok(ScanEnd { at: files.start(), last: None, corruption: None })
+    Ok(ScanEnd { position: files.start(), last_entry: None, corruption: None })
 }
 
 /// Returns the position of the first entry after `end` that is newer than the last valid entry. No entry follows a torn
 /// tail, so finding one means that the log has a hole.
 pub(super) fn find_entry_after(files: &LogFiles, end: &ScanEnd) -> Result<Option<PhysicalOffset>, Error> {
     // Start one byte later, because the corrupt entry at `end` may have a valid header.
-    let mut reader = files.reader(end.at + 1);
+    let mut reader = files.reader(end.position + 1);
     while !reader.is_at_end() {
         while reader.remaining_in_file() >= HEADER_BYTES && reader.fill(HEADER_BYTES)? {
             let chunk = reader.bytes();
@@ -86,7 +86,7 @@ pub(super) fn find_entry_after(files: &LogFiles, end: &ScanEnd) -> Result<Option
                 // and rejects nearly all positions.
                 bytes[..3] == [0; 3] && bytes[3] != 0 && {
                     let position = reader.position() + i64::try_from(*index).unwrap_or(0);
-                    dledger_entry::looks_like_later_entry(bytes, position, end.last)
+                    dledger_entry::looks_like_later_entry(bytes, position, end.last_entry)
                 }
             };
             if let Some(index) = (0..candidate_count).find(is_later_entry) {

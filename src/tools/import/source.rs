@@ -121,7 +121,7 @@ impl Source {
     pub(super) fn candidate(&self, members: &[Source]) -> Candidate {
         let votes = members.iter().filter(|other| self.id.is_some() && other.voted_for == self.id).count();
         Candidate {
-            last_entry: self.end.last,
+            last_entry: self.end.last_entry,
             votes,
             self_vote_term: self.term.filter(|_| self.voted_for_itself()),
             committed_index: self.committed_index,
@@ -133,11 +133,11 @@ impl Source {
         self.id.is_some() && self.voted_for == self.id
     }
 
-    /// Returns whether the last entry that a scan found (`end.last`) is the one that a graceful shutdown recorded as
+    /// Returns whether the last entry that a scan found (`end.last_entry`) is the one that a graceful shutdown recorded as
     /// the last of the log. Any later bytes are then left over from a truncation, because DLedger does not erase
     /// truncated entries.
     pub(super) fn shutdown_confirms_end(&self, end: &ScanEnd) -> bool {
-        end.last.is_some() && end.last.map(|last| last.index) == self.last_index_at_shutdown
+        end.last_entry.is_some() && end.last_entry.map(|last| last.index) == self.last_index_at_shutdown
     }
 }
 

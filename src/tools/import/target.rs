@@ -61,7 +61,7 @@ impl Target {
     }
 
     /// Returns the staging directory.
-    pub(super) fn staging_root(&self) -> &Path {
+    pub(super) fn staging_dir(&self) -> &Path {
         &self.staging_dir
     }
 

@@ -30,7 +30,7 @@ pub(super) struct UpdateArguments {
 
 pub(super) async fn get(arguments: GetArguments, admin: &AdminClient, out: &mut Output) -> Result<(), Error> {
     let brokers = arguments.brokers.masters_and_slaves(admin).await?;
-    for (broker, config) in brokers::on_each(&brokers, out, async |broker| admin.broker_config(broker).await).await? {
+    for (broker, config) in brokers::request_each(&brokers, out, async |broker| admin.broker_config(broker).await).await? {
         let title =
             if arguments.brokers.address.is_some() { broker.address.clone() } else { role_title(broker, &brokers) };
         out.line(format!("============{title}============"))?;
@@ -55,7 +55,7 @@ pub(super) async fn update(arguments: UpdateArguments, admin: &AdminClient, out:
         _ => arguments.brokers.masters(admin, out).await?,
     };
     let update = async |broker: &Broker| admin.update_broker_config(broker, &arguments.key, &arguments.value).await;
-    for (broker, remark) in brokers::on_each(&brokers, out, update).await? {
+    for (broker, remark) in brokers::request_each(&brokers, out, update).await? {
         out.line(format!("update broker config success, {}", broker.address))?;
         if let Some(remark) = remark {
             out.note(format_args!("note: {broker}: {remark}"));

@@ -51,7 +51,7 @@ pub(super) async fn hosting_topic(topic: &str, admin: &AdminClient, out: &mut Ou
 ///
 /// # Errors
 /// The request has failed on every broker.
-pub(super) async fn on_each<'a, T>(
+pub(super) async fn request_each<'a, T>(
     brokers: &'a [Broker],
     out: &mut Output,
     request: impl AsyncFn(&Broker) -> Result<T, admin::Error>,

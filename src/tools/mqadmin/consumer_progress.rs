@@ -84,7 +84,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     };
     let mut progress = Progress::default();
     let fetch = async |broker: &Broker| Progress::fetch(admin, broker, group, topic).await;
-    for (_, on_broker) in brokers::on_each(&brokers, out, fetch).await? {
+    for (_, on_broker) in brokers::request_each(&brokers, out, fetch).await? {
         progress.add(on_broker);
     }
     if progress.offsets.is_empty() {
@@ -173,7 +173,7 @@ async fn print_all_groups(admin: &AdminClient, out: &mut Output) -> Result<(), E
         Ok(on_broker)
     };
     let mut groups: BTreeMap<&str, Progress> = BTreeMap::new();
-    for (name, progress) in brokers::on_each(&brokers, out, fetch_all).await?.into_iter().flat_map(|(_, all)| all) {
+    for (name, progress) in brokers::request_each(&brokers, out, fetch_all).await?.into_iter().flat_map(|(_, all)| all) {
         groups.entry(name).or_default().add(progress);
     }
     out.line(group_row("#Group", [&"#Count", &"#Version", &"#Type", &"#Model", &"#TPS", &"#Diff Total"]))?;

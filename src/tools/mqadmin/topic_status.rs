@@ -23,7 +23,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     // `--cluster` can be looked up like a topic, because every broker registers a topic that is named after its
     // cluster.
     let brokers = brokers::hosting_topic(arguments.cluster.as_ref().unwrap_or(topic), admin, out).await?;
-    let tables = brokers::on_each(&brokers, out, async |broker| admin.topic_stats(broker, topic).await).await?;
+    let tables = brokers::request_each(&brokers, out, async |broker| admin.topic_stats(broker, topic).await).await?;
     out.line(row("#Broker Name", [&"#QID", &"#Min Offset", &"#Max Offset", &"#Last Updated"]))?;
     for (queue, offsets) in tables.iter().flat_map(|(_, table)| &table.offset_table) {
         let stored_at = match offsets.last_update_timestamp {

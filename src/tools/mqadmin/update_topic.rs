@@ -59,7 +59,7 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     };
     let (masters, changes) = (arguments.brokers.masters(admin, out).await?, attributes.to_text());
     let updated_brokers =
-        brokers::on_each(&masters, out, async |broker| admin.put_topic_config(broker, &config, &changes).await).await?;
+        brokers::request_each(&masters, out, async |broker| admin.put_topic_config(broker, &config, &changes).await).await?;
     let updated_brokers: Vec<&Broker> = updated_brokers.into_iter().map(|(broker, ())| broker).collect();
     // Nothing is printed until all changes are made, because printing to a closed pipe would end the command halfway.
     let mut lines: Vec<_> =

@@ -182,7 +182,7 @@ impl Health {
 
 impl RegistrationPlan {
     /// Adds a broker or updates its registration. Returns the update's revision, which the caller can pass to
-    /// `is_settled`.
+    /// `is_update_complete`.
     pub fn update(&mut self, update: impl Into<RegistrationUpdate>, now: Timestamps) -> u64 {
         let RegistrationUpdate { registration, topics } = update.into();
         let identity = registration.identity.clone();
@@ -377,7 +377,7 @@ impl RegistrationPlan {
 
     /// Returns whether a caller can stop waiting for an update: each NameServer is either failing, or has this revision
     /// of the broker's registration and has completed the member query (if the broker makes one).
-    pub fn is_settled(&self, identity: &BrokerIdentity, revision: u64) -> bool {
+    pub fn is_update_complete(&self, identity: &BrokerIdentity, revision: u64) -> bool {
         let polls_members = self.brokers.get(identity).is_some_and(|broker| broker.member_poll_interval().is_some());
         self.servers.values().all(|server| {
             server.states.get(identity).is_none_or(|state| {
@@ -415,7 +415,7 @@ impl RegistrationPlan {
     }
 
     /// Returns the masters that were refused as duplicates. An entry stays until its broker is removed.
-    pub fn duplicates(&self) -> &BTreeMap<BrokerIdentity, DuplicateMaster> {
+    pub fn duplicate_masters(&self) -> &BTreeMap<BrokerIdentity, DuplicateMaster> {
         &self.duplicates
     }
 

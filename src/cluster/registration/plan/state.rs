@@ -44,7 +44,7 @@ pub(super) struct RegistrationState {
     /// The registration, query or unregistration in flight, with the revision that it carries.
     pub in_flight: Option<(CallKind, u64)>,
     /// When to register or query next.
-    pub due: Duration,
+    pub registration_due: Duration,
     /// The number of consecutive failed requests.
     pub failures: u32,
     /// The registration that still has to be removed from the NameServer with UNREGISTER_BROKER.
@@ -63,7 +63,7 @@ impl RegistrationState {
             registered_revision: None,
             maybe_registered: false,
             in_flight: None,
-            due: now,
+            registration_due: now,
             failures: 0,
             pending_unregister: None,
             member_poll: MemberPoll::new(now),
@@ -84,7 +84,7 @@ impl RegistrationState {
     /// the backoff stays in force, so that a broker with frequent updates cannot cause a retry storm.
     pub fn schedule_now(&mut self, now: Duration) {
         if self.failures == 0 {
-            self.due = now;
+            self.registration_due = now;
         }
     }
 
@@ -115,7 +115,7 @@ impl RegistrationState {
         if self.pending_unregister.is_some() {
             return Some(CallKind::Unregister);
         }
-        let broker = broker.filter(|broker| !broker.is_pre_online() && self.due <= now)?;
+        let broker = broker.filter(|broker| !broker.is_pre_online() && self.registration_due <= now)?;
         let has_current_revision = self.registered_revision == Some(broker.revision);
         // A slave that is looking for its master registers instead of querying, because only the response to a
         // registration contains the master's address.
@@ -134,7 +134,7 @@ impl RegistrationState {
     /// Returns when the next call is due.
     pub fn next_due(&self, broker: &BrokerEntry) -> Option<Duration> {
         let options = broker.acting_master();
-        let registration_due = (self.in_flight.is_none() && !broker.is_pre_online()).then_some(self.due);
+        let registration_due = (self.in_flight.is_none() && !broker.is_pre_online()).then_some(self.registration_due);
         let heartbeat_due = options.and_then(|options| self.next_heartbeat(options));
         let member_query_due = broker.member_poll_interval().and_then(|_| self.member_poll.next_due());
         [registration_due, heartbeat_due, member_query_due].into_iter().flatten().min()
@@ -174,22 +174,22 @@ impl RegistrationState {
                 self.registered_revision = Some(revision);
                 self.maybe_registered = true;
                 self.failures = 0;
-                self.due = next_due;
+                self.registration_due = next_due;
             }
             (_, Outcome::TopicsDiffer(false)) => {
                 self.failures = 0;
-                self.due = next_due;
+                self.registration_due = next_due;
             }
             (_, Outcome::TopicsDiffer(true)) => {
                 self.registered_revision = None;
-                self.due = now;
+                self.registration_due = now;
             }
             (_, Outcome::Failed(_) | Outcome::DuplicateMaster(_) | Outcome::Unreachable(_)) => {
                 self.registered_revision = None;
                 self.maybe_registered &= kind != CallKind::Heartbeat;
                 let backoff = RETRY_DELAY_MIN.saturating_mul(1 << self.failures.min(8)).min(RETRY_DELAY_MAX);
                 self.failures = self.failures.saturating_add(1);
-                self.due = now + backoff;
+                self.registration_due = now + backoff;
             }
         }
     }

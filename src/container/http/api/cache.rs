@@ -41,7 +41,7 @@ impl CollectionCost {
 pub(super) struct Collected<T> {
     pub(super) value: T,
     /// When the value was collected.
-    pub(super) at: Duration,
+    pub(super) collected_at: Duration,
     expires_at: Duration,
 }
 
@@ -63,8 +63,8 @@ impl<T> Cache<T> {
             return Arc::clone(fresh);
         }
         let (value, cost) = collect.await;
-        let at = env.clock.monotonic();
-        Arc::clone(latest.insert(Arc::new(Collected { value, at, expires_at: at + cost.reuse_time() })))
+        let collected_at = env.clock.monotonic();
+        Arc::clone(latest.insert(Arc::new(Collected { value, collected_at, expires_at: collected_at + cost.reuse_time() })))
     }
 }
 

@@ -107,23 +107,23 @@ impl Api {
             "brokers" => {
                 let sample = self.sample().await;
                 let rows = brokers::rows(&components.supervisor.brokers(), &sample.value, self.now());
-                self.page(query, &rows, true, sample.at)
+                self.page(query, &rows, true, sample.collected_at)
             }
             "replication" => {
                 let sample = self.sample().await;
-                self.page(query, &replication::rows(components, &sample.value), true, sample.at)
+                self.page(query, &replication::rows(components, &sample.value), true, sample.collected_at)
             }
             "groups" => {
                 let sample = self.sample().await;
-                self.page(query, &sample.value.groups.rows, sample.value.groups.is_complete, sample.at)
+                self.page(query, &sample.value.groups.rows, sample.value.groups.is_complete, sample.collected_at)
             }
             "topics" => {
                 let topics = self.topics.get(&components.env, topics::collect(components)).await;
-                self.page(query, &topics.value.rows, topics.value.is_complete, topics.at)
+                self.page(query, &topics.value.rows, topics.value.is_complete, topics.collected_at)
             }
             "clients" => {
                 let clients = self.clients.get(&components.env, clients::collect(components)).await;
-                self.page(query, &clients.value.rows, clients.value.is_complete, clients.at)
+                self.page(query, &clients.value.rows, clients.value.is_complete, clients.collected_at)
             }
             "config" => {
                 let (sample, component) = (self.sample().await, http::query_parameter(query, "component"));

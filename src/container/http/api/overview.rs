@@ -101,7 +101,7 @@ pub(super) fn build(components: &Components, collected: &Collected<Sample>, upti
     Overview {
         version: env!("CARGO_PKG_VERSION"),
         uptime_ms: uptime.as_millis(),
-        age_ms: now.saturating_sub(collected.at).as_millis(),
+        age_ms: now.saturating_sub(collected.collected_at).as_millis(),
         health: problems.first().map_or(Health::Ok, |problem| problem.health),
         problem_count,
         problems,

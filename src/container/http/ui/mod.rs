@@ -20,7 +20,7 @@ const FILES: [(&str, &str, &str); 9] = [
 ];
 
 /// Returns the response for a path at or below `/ui`, or `None` if there is no such file.
-pub(super) fn file(path: &str) -> Option<HttpResponse> {
+pub(super) fn file_response(path: &str) -> Option<HttpResponse> {
     if path == "/ui/" {
         return Some(redirect("../ui"));
     }
