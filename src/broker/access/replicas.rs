@@ -36,9 +36,9 @@ pub(crate) struct GroupView {
 /// How the master is chosen. All lists leave out this broker.
 #[derive(Clone, Debug)]
 pub(super) enum Mode {
-    /// By the configuration. `required_slaves` is the number of slaves that must save a change. `known_slaves` lists the
-    /// slaves that have connected in the past, and `expects_slave` is whether the master's configuration implies that
-    /// it has a slave.
+    /// By the configuration. `required_slaves` is the number of slaves that must save a change. `known_slaves` lists
+    /// the slaves that have connected in the past, and `expects_slave` is whether the master's configuration implies
+    /// that it has a slave.
     Static { required_slaves: usize, known_slaves: Vec<BrokerId>, expects_slave: bool },
     /// By a Controller. `is_fenced` means that this master must not write, because the Controller may have replaced it.
     Controller { sync_state_set: Vec<BrokerId>, is_fenced: bool },

@@ -1,8 +1,8 @@
 //! Tests of how deleting a topic or reducing its queues affects its timers, delayed messages and open transactions.
 //!
 //! Each message body is one letter, and `bodies` concatenates the bodies in a topic. `prepare` sends a half message,
-//! `end` ends its transaction, `resume_checks` requests that its check-backs resume, and `ids` concatenates the ids of the
-//! checked transactions. Response code 0 is SUCCESS and 604 is ILLEGAL_OPERATION.
+//! `end` ends its transaction, `resume_checks` requests that its check-backs resume, and `ids` concatenates the ids of
+//! the checked transactions. Response code 0 is SUCCESS and 604 is ILLEGAL_OPERATION.
 //!
 //! A turn is one batch of requests. A message is "copied forward" when retention re-appends it because its commit log
 //! file expires.

@@ -426,8 +426,8 @@ impl ConsumerOffsets {
         }
         // The record may contain offsets of lite topics that a member has already deleted by the time it applies the
         // record. Those offsets would then reappear. The record therefore says how many lite topic deletions it
-        // reflects, so that the member can repeat the later ones (see `apply_offset_record`). That count is stored as a consumer
-        // offset in the queue `LITE_DELETIONS_QUEUE` of the topic `LITE_JOURNAL`.
+        // reflects, so that the member can repeat the later ones (see `apply_offset_record`). That count is stored as a
+        // consumer offset in the queue `LITE_DELETIONS_QUEUE` of the topic `LITE_JOURNAL`.
         if table.keys().any(|key| lite::split(&key.topic).is_some()) {
             let key = TopicGroup::key(LITE_JOURNAL, LITE_JOURNAL_GROUP);
             let count = self.committed(&key, LITE_DELETIONS_QUEUE).unwrap_or(DELETED_OFFSET);

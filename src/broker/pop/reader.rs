@@ -342,9 +342,9 @@ pub(super) fn read_in_flight_message(
     };
     match (read(&queue.topic_group.topic, queue.id, lease.offset)?, lease.retention_copy_offset) {
         // An in-flight message is copied to the internal topic `POP_KEPT` before retention deletes it, and
-        // `retention_copy_offset` is the copy's queue offset. Here the original is gone, and the copy is in the commit log but
-        // not yet in the consume queue. Fail the read instead of returning `None`, which would report the message as
-        // lost.
+        // `retention_copy_offset` is the copy's queue offset. Here the original is gone, and the copy is in the commit
+        // log but not yet in the consume queue. Fail the read instead of returning `None`, which would report the
+        // message as lost.
         (None, Some(copy_offset)) if copy_offset >= view.queue_range(topic_name::POP_KEPT, QueueId(0)).max => {
             Err(ReadError::WouldBlock)
         }

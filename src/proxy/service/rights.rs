@@ -42,7 +42,8 @@ rules! {
     ChangeInvisibleDurationRequest: |request| consume_rights(&request.topic, &request.group);
     ForwardMessageToDeadLetterQueueRequest: |request| consume_rights(&request.topic, &request.group);
     SyncLiteSubscriptionRequest: |request| consume_rights(&request.topic, &request.group);
-    HeartbeatRequest: |request| is_consumer(request.client_type()).then(|| group_consume_right(name_or_empty(&request.group)));
+    HeartbeatRequest: |request|
+        is_consumer(request.client_type()).then(|| group_consume_right(name_or_empty(&request.group)));
     NotifyClientTerminationRequest: |request| non_empty(name_or_empty(&request.group)).map(group_consume_right);
     TelemetryCommand: |command| telemetry_rights(command);
 }

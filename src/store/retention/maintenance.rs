@@ -252,8 +252,8 @@ impl Store {
         !self.stopping && self.disk_check_deadline().is_some_and(|deadline| now >= deadline)
     }
 
-    /// Sets the oldest half and delayed messages that retention must keep, like [`Store::pin_pending_work_from`] but by queue
-    /// offset.
+    /// Sets the oldest half and delayed messages that retention must keep, like [`Store::pin_pending_work_from`] but by
+    /// queue offset.
     pub fn set_backlog(&mut self, backlog: Backlog) {
         self.maintenance.backlog = backlog;
     }

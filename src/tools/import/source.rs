@@ -133,8 +133,8 @@ impl Source {
         self.id.is_some() && self.voted_for == self.id
     }
 
-    /// Returns whether the last entry that a scan found (`end.last_entry`) is the one that a graceful shutdown recorded as
-    /// the last of the log. Any later bytes are then left over from a truncation, because DLedger does not erase
+    /// Returns whether the last entry that a scan found (`end.last_entry`) is the one that a graceful shutdown recorded
+    /// as the last of the log. Any later bytes are then left over from a truncation, because DLedger does not erase
     /// truncated entries.
     pub(super) fn shutdown_confirms_end(&self, end: &ScanEnd) -> bool {
         end.last_entry.is_some() && end.last_entry.map(|last| last.index) == self.last_index_at_shutdown

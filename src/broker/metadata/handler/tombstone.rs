@@ -2,8 +2,8 @@
 //! delayed messages and open transactions (`store/consume_queue/tombstones.rs`).
 //!
 //! A DLedger leader appends the tombstone together with the change of the topic table
-//! (`broker/ha/dledger/handler/metadata.rs`). Any other master uses `append_action` in this file. The response to the delete
-//! request waits until the tombstone is on disk and replicated (`broker/pop/admin_responses.rs`).
+//! (`broker/ha/dledger/handler/metadata.rs`). Any other master uses `append_action` in this file. The response to the
+//! delete request waits until the tombstone is on disk and replicated (`broker/pop/admin_responses.rs`).
 //!
 //! `Catalogue` holds the topic and group tables, and a `GatedResponse` is held back until its change is durable. `Turn`
 //! is the context of the broker's current batch of events: time, configuration, role and a view of the store.

@@ -34,9 +34,9 @@ pub struct Lease {
     pub delivered_at: Millis,
     /// The number of times that the message was redelivered from its own queue, rather than through the retry topic.
     pub redeliveries: i32,
-    /// A lower bound of the commit log offset of the message, or of its copy if `retention_copy_offset` is set. A checkpoint's
-    /// record in the revive topic stores only the lowest offset of its messages, so every lease that is restored from
-    /// the record gets that offset.
+    /// A lower bound of the commit log offset of the message, or of its copy if `retention_copy_offset` is set. A
+    /// checkpoint's record in the revive topic stores only the lowest offset of its messages, so every lease that is
+    /// restored from the record gets that offset.
     pub physical_offset: PhysicalOffset,
     /// The position from which recovery must replay the revive topic to restore this lease. The record of the lease's
     /// checkpoint is at or after this position. The position is `None` if the checkpoint has no record in the revive

@@ -4,8 +4,8 @@
 //! `a`. A reset to time -1 skips to the end. The flag of `restart_keeping_offsets_if` says whether the saved consumer
 //! offsets survive.
 //!
-//! `broker(config_lines, bodies)` creates a broker and sends the bodies to queue 0 of topic `t`. `reset_consumer_offset` resets the
-//! offset of group `g` in that queue.
+//! `broker(config_lines, bodies)` creates a broker and sends the bodies to queue 0 of topic `t`.
+//! `reset_consumer_offset` resets the offset of group `g` in that queue.
 
 use super::*;
 use crate::protocol::ids::{PhysicalOffset, QueueOffset};

@@ -76,8 +76,8 @@ impl SendBack {
             return true;
         }
         let (Ok(record), Some(leases)) = (RecordView::parse(record, BodyCrc::Trust), leases) else { return false };
-        // Match the lease by the copy's queue offset in `POP_KEPT` (`retention_copy_offset`). The lease's commit log offset
-        // cannot be used, because a restart restores only a lower bound for it.
+        // Match the lease by the copy's queue offset in `POP_KEPT` (`retention_copy_offset`). The lease's commit log
+        // offset cannot be used, because a restart restores only a lower bound for it.
         record.topic == topic_name::POP_KEPT
             && leases.checkpoints().values().any(|checkpoint| {
                 let topic_group = &checkpoint.key.queue.topic_group;
