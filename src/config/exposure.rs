@@ -57,13 +57,15 @@ impl Config {
         // broker, which has an HA port.
         let has_broker = |is_dledger| self.brokers.iter().any(|broker| broker.dledger.is_some() == is_dledger);
         let controller = self.controller.as_ref().map(|settings| (settings.bind, &settings.values));
+        // DLedger members and the Controller each have their own Raft port, and either may be the exposed one.
+        let raft = container_listener_if(has_broker(true)).filter(|(ip, _)| is_exposed(*ip)).or(controller);
         let ports = [
             ("namesrv", &security.namesrv, self.namesrv.as_ref().map(|settings| (settings.bind, &settings.values))),
             ("controller", &security.controller, controller),
             // `container.ports` are the container's own admin ports.
             ("admin", &security.admin, container_listener_if(container.ports.are_enabled())),
             ("ha", &security.ha, container_listener_if(has_broker(false))),
-            ("raft", &security.raft, container_listener_if(has_broker(true)).or(controller)),
+            ("raft", &security.raft, raft),
             ("http", &security.http, self.http.as_ref().map(|settings| (settings.listen.ip(), &settings.values))),
         ];
         let open_ports = ports.into_iter().filter_map(|(name, access, listener)| {

@@ -207,3 +207,19 @@ fn unauthenticated_ports_cause_warnings_unless_bound_to_loopback() {
     assert_eq!(warned_keys(&format!("{protected}[proxy]")), ["authenticationEnabled"]);
     assert_eq!(warned_keys(&format!("[container]\nbindAddress = \"::1\"\n{unprotected}brokerIP1 = \"::1\"")), [""; 0]);
 }
+
+#[test]
+fn an_open_raft_port_is_reported_if_dledger_brokers_or_the_controller_are_exposed() {
+    let warns_about_raft = |container_bind: &str, controller_bind: &str| {
+        let text = format!(
+            "[container]\nbindAddress = {container_bind:?}\n[controller]\nbindAddress = {controller_bind:?}\n\
+             {BROKER}enableDLegerCommitLog = true\ndLegerPeers = \"n0-127.0.0.1:40911\"\ndLegerSelfId = \"n0\"\n"
+        );
+        let (config, mut warnings) = load(&text, &test_host()).unwrap();
+        config.warn_open_ports(&mut warnings);
+        warnings.0.iter().any(|warning| warning.key.starts_with("require_credentials") && warning.key.contains("raft"))
+    };
+    assert!(warns_about_raft("127.0.0.1", "0.0.0.0"));
+    assert!(warns_about_raft("0.0.0.0", "127.0.0.1"));
+    assert!(!warns_about_raft("127.0.0.1", "127.0.0.1"));
+}
