@@ -25,7 +25,7 @@ pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, 
         ),
         // Delayed messages are copied forward as timer messages. With timers disabled they cannot be copied, so they
         // are left out.
-        oldest_delayed_offsets: schedule.delays.undelivered().filter(|_| turn.config.timers.enabled).collect(),
+        oldest_delayed_offsets: schedule.delays.durable_offsets().filter(|_| turn.config.timers.enabled).collect(),
     }
 }
 

@@ -31,7 +31,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// The name is neither a known topic nor a light message queue.
-    pub fn topic_or_light_queue(&self, turn: &Turn, name: &str) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
+    pub fn topic_or_lmq(&self, turn: &Turn, name: &str) -> Result<(Arc<str>, Arc<TopicConfig>), Error> {
         if turn.serves_light_queue(name) && self.topics.get(name).is_none() {
             let config = TopicConfig {
                 topic_name: name.to_owned(),

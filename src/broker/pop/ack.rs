@@ -199,7 +199,7 @@ fn check_message_exists(
     offset: QueueOffset,
     cx: &Context<'_>,
 ) -> Result<(), Error> {
-    let (topic, config) = cx.catalogue.topic_or_light_queue(cx.turn, &topic_group.topic)?;
+    let (topic, config) = cx.catalogue.topic_or_lmq(cx.turn, &topic_group.topic)?;
     if !(0..config.read_queue_nums).contains(&id.0) {
         let reason = format!("there is no queue {id}, topic {topic} has {}", config.read_queue_nums);
         return Err(Error::MessageIllegal { reason });

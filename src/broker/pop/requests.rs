@@ -215,7 +215,7 @@ pub(super) fn check_readable(
     if !perm::is_readable(i32::from(cx.turn.config.requests.permission)) {
         return Err(Error::BrokerNotReadable { broker: cx.turn.config.addresses.client.to_string() });
     }
-    let (topic, config) = cx.catalogue.topic_or_light_queue(cx.turn, topic)?;
+    let (topic, config) = cx.catalogue.topic_or_lmq(cx.turn, topic)?;
     if !perm::is_readable(config.perm) {
         return Err(Error::TopicNotReadable { topic: topic.to_string() });
     }

@@ -79,7 +79,7 @@ impl Core {
             return Err(Error::BrokerNotReadable { broker: self.turn.config.addresses.client.to_string() });
         }
         let (group, settings) = consumable_group(&mut self.metadata, &self.turn, header.consumer_group)?;
-        let (topic, config) = self.metadata.topic_or_light_queue(&self.turn, header.topic)?;
+        let (topic, config) = self.metadata.topic_or_lmq(&self.turn, header.topic)?;
         if !perm::is_readable(config.perm) {
             return Err(Error::TopicNotReadable { topic: topic.to_string() });
         }

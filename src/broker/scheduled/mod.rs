@@ -41,6 +41,6 @@ impl Schedule {
     /// Returns whether no delivery is in progress, so that the recorded progress covers everything that was delivered.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.delays.is_idle() && self.timers.is_settled()
+        self.delays.is_idle() && self.timers.is_all_progress_saved()
     }
 }

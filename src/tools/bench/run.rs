@@ -168,7 +168,7 @@ fn build_report(
     };
     Report {
         load: if matches!(workload, Workload::Send(_)) { "send" } else { "consume" },
-        date: date(env.clock.as_ref()),
+        date: now_rfc3339(env.clock.as_ref()),
         revision: machine::revision(),
         machine: Machine::read(env.disk.as_ref()),
         settings: Settings {
@@ -253,7 +253,7 @@ fn target_names(targets: &[TargetQueue]) -> Vec<String> {
 }
 
 /// Returns the current time in RFC 3339 format.
-pub(super) fn date(clock: &dyn Clock) -> String {
+pub(super) fn now_rfc3339(clock: &dyn Clock) -> String {
     chrono::DateTime::from_timestamp_millis(clock.now_millis()).unwrap_or_default().to_rfc3339()
 }
 

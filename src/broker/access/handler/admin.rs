@@ -5,7 +5,7 @@
 //! master is down in a group without elections. In both cases no change reaches the slave from its master, so there is
 //! no other way to revoke a right on the slave.
 //!
-//! A `Session` lasts while the broker keeps one role as master or slave. A slave's `Link` is the state of the
+//! A `Session` lasts while the broker keeps one role as master or slave. A slave's `UserSyncState` is the state of the
 //! replication of users from its master.
 
 use std::time::Duration;
@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::master::CONFIRM_TIMEOUT;
 use super::role::{Session, SyncRole, stopping_error};
-use super::slave::Link;
+use super::slave::UserSyncState;
 use super::{SUPPORTS_SYNC_FIELD, UserService};
 use crate::auth::{EditError, User};
 use crate::broker::access::caller::Caller;
@@ -112,9 +112,9 @@ impl UserService {
         match (&session.role, session.link) {
             (SyncRole::Stopped, _) => Some(Destination::Stopped),
             (SyncRole::Master { .. }, _) => session.has_collected_users.then_some(Destination::Local(session.id)),
-            (SyncRole::Slave { source, .. }, Link::Synced) => source.clone().map(Destination::Master),
-            (SyncRole::Slave { .. }, Link::Unsupported) => Some(Destination::Local(session.id)),
-            (SyncRole::Slave { .. }, Link::Down) if !self.config.uses_elections() => {
+            (SyncRole::Slave { source, .. }, UserSyncState::Synced) => source.clone().map(Destination::Master),
+            (SyncRole::Slave { .. }, UserSyncState::Unsupported) => Some(Destination::Local(session.id)),
+            (SyncRole::Slave { .. }, UserSyncState::Down) if !self.config.uses_elections() => {
                 Some(Destination::Local(session.id))
             }
             _ => None,

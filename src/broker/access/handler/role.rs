@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::UserService;
-use super::slave::Link;
+use super::slave::UserSyncState;
 use crate::auth::ACCESS_KEY_FIELD;
 use crate::broker::access::replicas::{GroupView, Mode, Replicas};
 use crate::broker::engine::core::Core;
@@ -91,7 +91,7 @@ pub(super) struct Session {
     /// On a master, whether it has finished collecting.
     pub(super) has_collected_users: bool,
     /// On a slave, the state of its replication of users.
-    pub(super) link: Link,
+    pub(super) link: UserSyncState,
     /// On a master, which revision of the user table each replica has saved.
     pub(super) replicas: Replicas,
 }

@@ -35,7 +35,7 @@ const POLLS_BEFORE_SYNC_RETRY: u32 = 300;
 
 /// The state of a slave's replication of users.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Link {
+pub(super) enum UserSyncState {
     /// The first request has not completed.
     #[default]
     Connecting,
@@ -67,14 +67,14 @@ enum Failure {
 impl UserService {
     /// Replicates users from the master at the address `upstream` until the future is dropped.
     pub(super) async fn replicate(&self, id: BrokerId, upstream: Option<&str>) {
-        let Some(credentials) = &self.context.credentials else { return self.set_link(Link::Unsupported, upstream) };
-        let Some(master) = upstream else { return self.set_link(Link::Down, upstream) };
+        let Some(credentials) = &self.context.credentials else { return self.set_link(UserSyncState::Unsupported, upstream) };
+        let Some(master) = upstream else { return self.set_link(UserSyncState::Down, upstream) };
         let (mut master_state, mut last_failure) = (None, None);
         loop {
             let (reason, delay) = match self.sync_once(id, (master, credentials), master_state.take()).await {
                 Ok(state) => {
                     (master_state, last_failure) = (state, None);
-                    self.set_link(Link::Synced, upstream);
+                    self.set_link(UserSyncState::Synced, upstream);
                     continue;
                 }
                 Err(Failure::Unavailable(reason)) => {
@@ -86,7 +86,7 @@ impl UserService {
                     ((!is_unsupported).then_some(reason), POLL_INTERVAL)
                 }
             };
-            self.set_link(Link::Down, upstream);
+            self.set_link(UserSyncState::Down, upstream);
             if reason.is_some() && reason != last_failure {
                 tracing::warn!(broker = %self.broker_label, master, reason = reason.as_deref().map(tracing::field::debug), "users are not replicated; this broker's credentials must be a super user of its master");
                 last_failure = reason;
@@ -96,9 +96,9 @@ impl UserService {
     }
 
     /// Publishes the state of the replication, and the master's address unless the state is `Down`.
-    fn set_link(&self, link: Link, master: Option<&str>) {
+    fn set_link(&self, link: UserSyncState, master: Option<&str>) {
         self.session.send_if_modified(|session| std::mem::replace(&mut session.link, link) != link);
-        self.synced_master.send_replace(master.filter(|_| link != Link::Down).map(str::to_owned));
+        self.synced_master.send_replace(master.filter(|_| link != UserSyncState::Down).map(str::to_owned));
     }
 
     /// Sends one `own::SYNC_USERS` request and returns the master's new state. If this slave's ledger changes during
@@ -184,7 +184,7 @@ impl UserService {
         let mut is_unsupported = code == response::REQUEST_CODE_NOT_SUPPORTED;
         for poll in 0..POLLS_BEFORE_SYNC_RETRY {
             if is_unsupported {
-                self.set_link(Link::Unsupported, Some(master));
+                self.set_link(UserSyncState::Unsupported, Some(master));
             }
             match self.adopt_java_users(master, credentials).await {
                 Ok(true) => is_unsupported = true,

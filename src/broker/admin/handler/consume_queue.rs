@@ -42,7 +42,7 @@ pub(crate) fn build_query(
     let header = ConsumeQueueRequest::decode(&command.ext)?;
     let (topic, queue) = (header.topic, header.queue_id);
     let queue_count = catalogue
-        .topic_or_light_queue(turn, topic)
+        .topic_or_lmq(turn, topic)
         .ok()
         .map(|(_, config)| config.read_queue_nums.max(config.write_queue_nums));
     if !queue_count.is_some_and(|queues| (0..queues).contains(&queue.0)) {

@@ -151,7 +151,7 @@ pub(crate) fn topic_stats(
     command: &Command,
 ) -> Result<Query, Error> {
     let topic = TopicRequest::decode(&command.ext)?.topic;
-    let (_, config) = catalogue.topic_or_light_queue(turn, topic)?;
+    let (_, config) = catalogue.topic_or_lmq(turn, topic)?;
     let queues = config.write_queue_nums.max(config.read_queue_nums);
     let body = TopicStatsTable {
         offset_table: (0..queues)
@@ -175,7 +175,7 @@ pub(crate) fn consume_stats(
     let header = ConsumeStatsRequest::decode(&command.ext)?;
     let group = header.consumer_group;
     let topics = topics_to_report(clients, consumption, &header).into_iter().filter_map(|topic| {
-        let (topic, config) = catalogue.topic_or_light_queue(turn, &topic).ok()?;
+        let (topic, config) = catalogue.topic_or_lmq(turn, &topic).ok()?;
         Some(reported_topic(stats, group, topic, config.read_queue_nums))
     });
     let group = GroupTopics { group: group.into(), topics: topics.collect() };
@@ -218,7 +218,7 @@ pub(crate) fn broker_consume_stats(
     let header = BrokerConsumeStatsRequest::decode(&command.ext)?;
     let groups = catalogue.groups.iter().map(|(group, _)| {
         let topics = consumption.offsets.topics_of(group).filter_map(|topic| {
-            let (topic, config) = catalogue.topic_or_light_queue(turn, topic).ok()?;
+            let (topic, config) = catalogue.topic_or_lmq(turn, topic).ok()?;
             let is_reported = (config.order || !header.is_order)
                 && crate::broker::metadata::handler::groups::is_subscribed_or_offline(clients, group, &topic);
             is_reported.then(|| reported_topic(stats, group, topic, config.write_queue_nums))
@@ -242,7 +242,7 @@ pub(crate) fn consume_time_span(
 ) -> Result<Query, Error> {
     let header = ConsumeTimeSpanRequest::decode(&command.ext)?;
     let topic = header.topic;
-    let (_, config) = catalogue.topic_or_light_queue(turn, topic)?;
+    let (_, config) = catalogue.topic_or_lmq(turn, topic)?;
     let queues = (0..config.write_queue_nums).map(|queue_id| {
         let committed = consumption.offsets.get(topic, header.group, QueueId(queue_id)).unwrap_or(QueueOffset(-1));
         (message_queue(turn, topic, queue_id), offset_range(turn, topic, queue_id), committed)

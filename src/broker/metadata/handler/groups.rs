@@ -186,7 +186,7 @@ pub(crate) fn clone_group_offset(
         if !is_subscribed || source == target || !core.consumption.offsets.contains(&source_pair) {
             continue;
         }
-        let Ok((_, config)) = core.metadata.topic_or_light_queue(&core.turn, &topic) else { continue };
+        let Ok((_, config)) = core.metadata.topic_or_lmq(&core.turn, &topic) else { continue };
         let offset_in = |id| {
             core.consumption
                 .offsets

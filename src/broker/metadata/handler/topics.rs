@@ -243,7 +243,7 @@ pub(crate) fn all_topics(catalogue: &Catalogue, command: &Command) -> Result<Com
 /// GET_TOPIC_CONFIG.
 pub(crate) fn topic_config(catalogue: &Catalogue, turn: &Turn, command: &Command) -> Result<Command, Error> {
     let header = TopicConfigRequest::decode(&command.ext)?;
-    let (_, config) = catalogue.topic_or_light_queue(turn, header.topic)?;
+    let (_, config) = catalogue.topic_or_lmq(turn, header.topic)?;
     Ok(ok_json(&TopicConfigAndDetail { config: (*config).clone(), mapping_detail: None }))
 }
 

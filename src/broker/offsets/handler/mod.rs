@@ -61,7 +61,7 @@ pub(crate) fn update_consumer_offset(
     let header = UpdateConsumerOffsetRequest::decode(&command.ext)?;
     let group = header.consumer_group;
     catalogue.get_or_create_group(turn, group)?;
-    catalogue.topic_or_light_queue(turn, header.topic)?;
+    catalogue.topic_or_lmq(turn, header.topic)?;
     let accepted =
         consumption.offsets.commit(turn.time.wall, header.topic, group, header.queue_id, header.commit_offset);
     if accepted {

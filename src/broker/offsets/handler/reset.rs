@@ -41,7 +41,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Outcome, Error> {
         let header = ResetOffsetRequest::decode(&command.ext)?;
-        let (topic, config) = self.metadata.topic_or_light_queue(&self.turn, header.topic)?;
+        let (topic, config) = self.metadata.topic_or_lmq(&self.turn, header.topic)?;
         let (group, _) = self.metadata.group_or_lmq_group(&self.turn, header.group)?;
         // A newly elected master may not yet have dispatched all messages of earlier masters to its consume queues. A
         // reset to the end of a queue would then fail to skip those messages, so it is rejected. POP loads its state
@@ -96,7 +96,7 @@ impl Core {
         let is_within_queue =
             |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&search.topic, *queue).max;
         let validated_offsets = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
-            self.metadata.topic_or_light_queue(&self.turn, &search.topic)?;
+            self.metadata.topic_or_lmq(&self.turn, &search.topic)?;
             self.metadata.group_or_lmq_group(&self.turn, &search.group)?;
             self.consumption.recent_changes.check_not_superseded(search)?;
             match offsets.iter().all(is_within_queue) && !self.turn.is_slave() {

@@ -207,7 +207,7 @@ pub(crate) fn set_mode(
             reason: format!("{} is a retry topic, which is always pulled", mode.topic),
         });
     }
-    catalogue.topic_or_light_queue(turn, &mode.topic)?;
+    catalogue.topic_or_lmq(turn, &mode.topic)?;
     catalogue.get_or_create_group(turn, &mode.consumer_group)?;
     match consumption.request_modes.set(mode) {
         true => Ok(GatedResponse::after_metadata_change(ConfigFile::RequestModes, ok())),

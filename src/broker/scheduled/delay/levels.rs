@@ -368,7 +368,7 @@ impl Delays {
     }
 
     /// Returns each level's queue with the offset of the first message that is not durably delivered.
-    pub fn undelivered(&self) -> impl Iterator<Item = (QueueId, QueueOffset)> {
+    pub fn durable_offsets(&self) -> impl Iterator<Item = (QueueId, QueueOffset)> {
         self.levels.iter().enumerate().map(|(index, level)| (queue_of(index + 1), level.durable))
     }
 

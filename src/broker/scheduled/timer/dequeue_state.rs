@@ -121,7 +121,7 @@ impl TimerDelivery {
 
     /// Returns whether no message is being forwarded and the timer wheel knows about all completed batches.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
+    pub fn is_all_progress_saved(&self) -> bool {
         self.escapes_in_flight == 0 && self.pending_progress.is_empty() && !self.has_unsaved_wheel_progress
     }
 

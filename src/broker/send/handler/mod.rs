@@ -350,7 +350,7 @@ fn find_or_create_topic(
     }
     if turn.serves_light_queue(header.topic) {
         light_queues::check_capacity(turn, std::iter::once(header.topic))?;
-        return catalogue.topic_or_light_queue(turn, header.topic);
+        return catalogue.topic_or_lmq(turn, header.topic);
     }
     let is_retry = topic_name::is_retry(header.topic);
     let sys_flag = match (header.unit_mode, is_retry) {

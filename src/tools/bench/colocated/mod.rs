@@ -31,7 +31,7 @@ use clap::Args;
 use super::Error;
 use super::arguments::parse_duration;
 use super::machine::{self, Machine};
-use super::run::{date, print};
+use super::run::{now_rfc3339, print};
 use crate::env::{Env, raise_file_limit};
 use crate::tools::progress::Progress;
 use brokers::{DeploymentKind, Ports, java_class_path};
@@ -109,7 +109,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     }
     drop(runner);
     let report = Report {
-        date: date(env.clock.as_ref()),
+        date: now_rfc3339(env.clock.as_ref()),
         revision: machine::revision(),
         machine: Machine::read(env.disk.as_ref()),
         is_debug_build: cfg!(debug_assertions),
