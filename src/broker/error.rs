@@ -167,7 +167,7 @@ pub enum Error {
     },
     /// The broker is still in its pre-online phase, in which it catches up with its group before it serves clients.
     #[error(
-        "service not available now: this broker joins its group and waits for {waits_for}; the client retries elsewhere"
+        "service not available now: this broker is still joining its group and waits for {waits_for}; the client retries elsewhere"
     )]
     PreOnline {
         /// What it waits for.

@@ -491,7 +491,7 @@ impl LifecycleTask {
                 StopReason::Requested
             }
             Some(reason) => {
-                tracing::error!(broker = %self.label, reason, "broker stopped, and not everything of it was saved");
+                tracing::error!(broker = %self.label, reason, "broker stopped, but some of its state could not be saved");
                 StopReason::Unsaved(reason)
             }
         }

@@ -195,7 +195,7 @@ impl<'t> Parser<'t> {
             Expression::Literal(value) => value.as_ref().is_some_and(Value::is_number),
             other => !other.is_condition(),
         };
-        let reason = "only numbers and properties are less or greater than others";
+        let reason = "only numbers and properties can be compared with < or >";
         if operands.iter().all(is_numeric) { Ok(()) } else { Err(self.lexer.error(position, reason)) }
     }
 

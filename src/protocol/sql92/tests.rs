@@ -63,7 +63,7 @@ fn syntax_errors_report_their_position() {
     check_error("ä = 1", "an unexpected character, at character 1 of the expression: ä = 1");
     check_error(
         "t = 'ä' AND a > 'x'",
-        "only numbers and properties are less or greater than others, at character 15 of the expression: > 'x'",
+        "only numbers and properties can be compared with < or >, at character 15 of the expression: > 'x'",
     );
     check_error("a = 'open", "an unterminated string, at character 5 of the expression: 'open");
     check_error(
