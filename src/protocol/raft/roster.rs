@@ -86,7 +86,7 @@ impl Frame {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{ENVELOPES_MAX, Message, Term, encode_frame, frame_length};
+    use super::super::{Message, Term, encode_frame, frame_length};
     use super::*;
 
     /// Builds a roster from (group, member id, incarnation) tuples.
@@ -128,7 +128,7 @@ mod tests {
             }
         }
         assert_eq!(Frame::decode(&[&bytes[..], &[0]].concat()), Err(EnvelopeError::Length(26)));
-        bytes[6..8].copy_from_slice(&u16::try_from(ENVELOPES_MAX + 1).unwrap().to_be_bytes());
+        bytes[6..8].copy_from_slice(&u16::try_from(ROSTER_MAX + 1).unwrap().to_be_bytes());
         assert_eq!(Frame::decode(&bytes), Err(EnvelopeError::Count(1_025)));
     }
 }
