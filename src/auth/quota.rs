@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use crate::protocol::topic_name;
 
-/// The capacity of a bucket, as the time in which it refills.
-const BURST: Duration = Duration::from_secs(1);
+/// The time in which an empty bucket refills. A bucket's capacity is its rate multiplied by this time.
+const FULL_REFILL_TIME: Duration = Duration::from_secs(1);
 
 /// Maximum number of users that have their own bucket. Further users share one bucket. The same applies to topics.
 pub const BUCKETS_MAX: usize = 100_000;
@@ -169,7 +169,7 @@ struct Bucket {
 
 impl Bucket {
     fn is_empty(self, now: Duration) -> bool {
-        self.full_at >= now.saturating_add(BURST)
+        self.full_at >= now.saturating_add(FULL_REFILL_TIME)
     }
 
     fn charge(&mut self, now: Duration, amount: u64, per_second: u64) {
@@ -199,11 +199,11 @@ struct Accounts {
     by_name: HashMap<String, Account>,
     /// The account that all further names share once `by_name` is full. Names longer than any valid topic name use it
     /// too.
-    shared: Account,
+    overflow_account: Account,
     /// The combined usage of the accounts that are not reported by name.
     others: Usage,
     /// The number of accounts with the default quota that are reported by name.
-    reported_names: usize,
+    reported_name_count: usize,
     /// The earliest time at which idle accounts are removed again.
     next_eviction: Duration,
 }
@@ -215,9 +215,9 @@ impl Accounts {
             scope,
             default: rates.default,
             by_name: rates.named.iter().map(|(name, rate)| (name.clone(), account(*rate))).collect(),
-            shared: Account { rate: rates.default, ..Account::default() },
+            overflow_account: Account { rate: rates.default, ..Account::default() },
             others: Usage::default(),
-            reported_names: 0,
+            reported_name_count: 0,
             next_eviction: Duration::ZERO,
         }
     }
@@ -234,7 +234,7 @@ impl Accounts {
             }
             self.add_account(now, name);
         }
-        Some((self.by_name.get_mut(name).unwrap_or(&mut self.shared), &mut self.others))
+        Some((self.by_name.get_mut(name).unwrap_or(&mut self.overflow_account), &mut self.others))
     }
 
     fn add_account(&mut self, now: Duration, name: &str) {
@@ -243,11 +243,11 @@ impl Accounts {
             // that are reported by name stay, so that their totals are kept.
             let is_in_use = |account: &Account| account.messages.full_at.max(account.bytes.full_at) > now;
             self.by_name.retain(|_, account| account.usage.is_some() || is_in_use(account));
-            self.next_eviction = now.saturating_add(BURST);
+            self.next_eviction = now.saturating_add(FULL_REFILL_TIME);
         }
         if self.by_name.len() < BUCKETS_MAX && name.len() <= topic_name::RETRY_TOPIC_LENGTH_MAX {
-            let is_reported = self.reported_names < REPORTED_NAMES_MAX && name != OTHERS;
-            self.reported_names += usize::from(is_reported);
+            let is_reported = self.reported_name_count < REPORTED_NAMES_MAX && name != OTHERS;
+            self.reported_name_count += usize::from(is_reported);
             let account = Account { rate: self.default, usage: is_reported.then(Usage::default), ..Account::default() };
             self.by_name.insert(name.to_owned(), account);
         }

@@ -135,7 +135,7 @@ struct QueuedRequest {
 }
 
 /// A conflicting master registration, with the decision reached by querying both masters.
-struct DuplicateCheck {
+struct DuplicateCheckResult {
     queued: QueuedRequest,
     holder: String,
     decision: ConflictDecision,
@@ -313,8 +313,8 @@ struct NameServerTask {
     client: Client,
     running_duplicate_checks: usize,
     /// The channel through which the duplicate-master checks return their decisions.
-    check_sender: Sender<DuplicateCheck>,
-    finished_checks: Receiver<DuplicateCheck>,
+    check_sender: Sender<DuplicateCheckResult>,
+    finished_checks: Receiver<DuplicateCheckResult>,
     /// The timer of the scan for brokers whose heartbeat has timed out.
     scan_timer: Interval,
     /// Responses whose file write has not started yet.
@@ -401,13 +401,13 @@ impl NameServerTask {
         let task = async move {
             let decision = duplicate_master::resolve(&client, &address, &holder).await;
             // An error means that the NameServer has stopped; dropping the request responds with an error.
-            let _send_result = check_sender.send(DuplicateCheck { queued, holder, decision }).await;
+            let _send_result = check_sender.send(DuplicateCheckResult { queued, holder, decision }).await;
         };
         drop(self.env.tasks.spawn(TaskKind::NameServer, &"namesrv".into(), task));
     }
 
     /// Accepts or rejects a conflicting registration, now that both masters have been queried.
-    fn finish_duplicate_check(&mut self, DuplicateCheck { queued, holder, decision }: DuplicateCheck) {
+    fn finish_duplicate_check(&mut self, DuplicateCheckResult { queued, holder, decision }: DuplicateCheckResult) {
         self.running_duplicate_checks -= 1;
         let Some(registrant) = registration(&queued) else { return };
         match self.core.table().conflicting_master(registrant, queued.connection.id()).map(str::to_owned) {

@@ -34,8 +34,8 @@ pub(super) struct ReadThrottle {
 pub(super) struct ReadLimits<'b> {
     /// No further reads start while this many bytes are held for the peer: queued, reserved or charged.
     pub(super) per_peer_bytes: usize,
-    /// The budget of all peers. No read starts for a peer while more bytes are held for it than are still free in this
-    /// budget.
+    /// The budget that all peers share. A peer that already holds more bytes than this budget has free must wait, which
+    /// leaves room for the other peers.
     pub(super) shared: &'b Budget,
 }
 

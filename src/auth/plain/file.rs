@@ -26,7 +26,7 @@ pub struct PlainAclError {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct File {
+struct AclFile {
     global_white_remote_addresses: Option<Vec<Option<String>>>,
     accounts: Option<Vec<AccountEntry>>,
 }
@@ -86,11 +86,11 @@ impl PlainAcl {
             return Err(format!("the file is larger than {PLAIN_FILE_BYTES_MAX} bytes"));
         }
         // The parser's message is left out because it quotes the file, which holds secret keys.
-        let file: Option<File> = serde_saphyr::from_str(content).map_err(|error| match error.location() {
+        let file: Option<AclFile> = serde_saphyr::from_str(content).map_err(|error| match error.location() {
             Some(location) => format!("malformed YAML or unexpected value at line {}, column {}", location.line(), location.column()),
             None => "malformed YAML".to_owned(),
         })?;
-        let File { global_white_remote_addresses, accounts } = file.unwrap_or_default();
+        let AclFile { global_white_remote_addresses, accounts } = file.unwrap_or_default();
         for text in global_white_remote_addresses.unwrap_or_default() {
             self.global_addresses.extend(parse_addresses(text.as_deref())?);
         }

@@ -112,7 +112,7 @@ pub(crate) struct BrokerPorts {
     fast: OpenPort,
     admission: Arc<Admission>,
     /// While this value lives, the Proxy treats the broker as running in this process.
-    registration: LocalBrokerRegistration,
+    proxy_registration: LocalBrokerRegistration,
     /// Lets callers in this process reach the main port under the broker's advertised address.
     alias: PortAlias,
 }
@@ -126,7 +126,7 @@ impl BrokerPorts {
         config: &config::Broker,
         gate: &Arc<StartupGate>,
         clock: &Arc<dyn Clock>,
-        registration: LocalBrokerRegistration,
+        proxy_registration: LocalBrokerRegistration,
     ) -> Result<BrokerPorts, dispatch::Error> {
         let admission = Admission::new(Port::Broker, admission_limits(config), Arc::clone(clock));
         let open = |port| {
@@ -137,7 +137,7 @@ impl BrokerPorts {
         match open(config.ports.fast) {
             Ok(fast) => {
                 let alias = PortAlias::new(dispatch.transport(), main.address());
-                let ports = BrokerPorts { main, fast, admission, registration, alias };
+                let ports = BrokerPorts { main, fast, admission, proxy_registration, alias };
                 if config.client_endpoint() != SocketAddr::new(config.addresses.client, config.ports.main).to_string() {
                     ports.set_advertised_address(config.client_endpoint());
                 }
@@ -155,7 +155,7 @@ impl BrokerPorts {
     /// network. This is needed if the address is a host name or was set at run time, because it may then be reachable
     /// only from other machines.
     pub(crate) fn set_advertised_address(&self, address: String) {
-        self.registration.set_address(address.clone());
+        self.proxy_registration.set_address(address.clone());
         self.alias.set(address);
     }
 

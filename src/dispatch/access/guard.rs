@@ -1,8 +1,8 @@
 //! The guard, which checks every request on a port with access control or quotas before the service receives it.
 //!
-//! A session holds the guard's state for one connection. A long poll or a client registration lasts beyond the check of
-//! its request, so the session records the rights that it relies on as *grants*. If such a right is revoked, the
-//! connection is closed.
+//! A session holds the guard's state for one connection. A long poll or a client registration stays active after its
+//! request was checked, so the session remembers the rights that the request needed (its *grants*). If such a right is
+//! revoked, the connection is closed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,7 +44,7 @@ struct AllowedRequest {
     caller: Caller,
     kind: RequestKind,
     /// Whether ACL 2.0 policies allowed it.
-    is_authorized_by_policy: bool,
+    is_authorized_by_acl_v2: bool,
 }
 
 impl Guard {
@@ -125,7 +125,7 @@ impl Guard {
         if !allowed.caller.is_authenticated() {
             command.ext.remove(ACCESS_KEY_FIELD);
         }
-        if allowed.is_authorized_by_policy {
+        if allowed.is_authorized_by_acl_v2 {
             // The rights were checked for the topic in the header, so the broker must refuse a commit log offset that
             // points to a message of another topic. This call marks the request for that check.
             bind_to_named_topic(command);
@@ -167,7 +167,7 @@ impl Guard {
             Policy::Broker(broker) => decide_for_broker(broker, kind, command, connection, session),
             Policy::Server(server) => {
                 let caller = server.decide(command, connection.remote().ip());
-                caller.map(|caller| AllowedRequest { caller, kind, is_authorized_by_policy: false })
+                caller.map(|caller| AllowedRequest { caller, kind, is_authorized_by_acl_v2: false })
             }
         };
         match &decision {
@@ -234,7 +234,7 @@ fn decide_for_broker(
 ) -> Result<AllowedRequest, Box<Denial>> {
     let rules = broker.rules();
     let Allowed { caller, rights } = broker.decide(&rules, command, connection.remote().ip())?;
-    let is_authorized_by_policy = rights.is_some();
+    let is_authorized_by_acl_v2 = rights.is_some();
     if matches!(kind, RequestKind::Poll | RequestKind::Registration) {
         // With ACL 1.0 (`Rules::Plain`), the decision does not list the rights, so derive them from the request.
         let rights = match (&rules, &caller) {
@@ -246,7 +246,7 @@ fn decide_for_broker(
             return Err(revocation_denial());
         }
     }
-    Ok(AllowedRequest { caller, kind, is_authorized_by_policy })
+    Ok(AllowedRequest { caller, kind, is_authorized_by_acl_v2 })
 }
 
 /// Adds the users, topics and other names that an admin request concerns to the `resources` of its audit record.

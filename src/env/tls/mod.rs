@@ -1,4 +1,4 @@
-//! TLS for accepted and outgoing connections.
+//! TLS for accepted and outgoing connections. The diagram shows how the submodules feed into `server` and `client`.
 //!
 //! ```text
 //! options --> files (read, reload) --> pem (certificates, keys) --> server, client <-- verifier (the peer's chain)

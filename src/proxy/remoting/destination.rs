@@ -132,12 +132,11 @@ mod tests {
         let not_forwarded =
             [request::RESUME_CHECK_HALF_MESSAGE, request::POP_LITE_MESSAGE, request::LITE_SUBSCRIPTION_CTL];
         for code in 0..=300_000 {
-            let needs = Port::Broker.policy(code).map(|policy| policy.needs);
+            let required_capability = Port::Broker.policy(code).map(|policy| policy.needs);
             let refusal = || resolve(&Command { code, ..Command::default() }).err().map(|response| response.code);
             let is_forwarded = || refusal() != Some(response::REQUEST_CODE_NOT_SUPPORTED);
-            match needs {
-                // `needs` is what a broker must be able to do to serve the request. `Nothing` covers both client and
-                // admin requests, so it is not checked.
+            match required_capability {
+                // Both client and admin requests can have this requirement, so it does not decide forwarding.
                 Some(Requirement::Nothing) => {}
                 // These are metadata changes, offset resets and metadata replication.
                 Some(Requirement::Tables | Requirement::Rewind | Requirement::Source) => {

@@ -51,7 +51,7 @@ const POP_RESPONSE_GRACE: Duration = Duration::from_secs(15);
 /// How long a broker may take to report whether it has messages.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a departed client's broker connection stays open for a response that may be in transit.
+/// How long an abandoned poll keeps its broker connection open, in case the broker's response is already in transit.
 const LATE_RESPONSE_WAIT: Duration = Duration::from_millis(200);
 
 /// No messages are popped for a connection that has this many bytes of unread responses.
@@ -281,9 +281,9 @@ impl<'a> ReceivePoll<'a> {
         }
     }
 
-    /// For a push consumer, returns the short invisible time in milliseconds that the Proxy will keep renewing.
-    /// mqcontainer brokers use it instead of `invisible_time`, and Java brokers ignore it. The invisible time in the
-    /// response shows which of the two the broker used. They must therefore differ, so 1 ms is added if they are equal.
+    /// For a push consumer, returns the short invisible time in milliseconds that the Proxy will keep renewing. A pop
+    /// carries both this value and `invisible_time`: mqcontainer brokers apply this one, and Java brokers the other.
+    /// The Proxy tells them apart by the invisible time in the response, so it adds 1 ms if the two are equal.
     fn lease_time(&self) -> Option<i64> {
         let time = millis(self.caller.shared().options.lease_time);
         self.auto_renew.then_some(time + i64::from(time == self.invisible_time))
@@ -391,7 +391,7 @@ impl<'a> ReceivePoll<'a> {
             self.release_messages(&deliveries).await;
             return respond_with_error(shared, responses, refusal).await;
         }
-        let deliveries = self.filter_deliverable(deliveries).await;
+        let deliveries = self.dispose_of_undeliverable(deliveries).await;
         let (count, encoded) = self.encode(&deliveries, &body);
         let (encoded_deliveries, excess_deliveries) = deliveries.split_at(count);
         self.release_messages(excess_deliveries).await;
@@ -407,15 +407,15 @@ impl<'a> ReceivePoll<'a> {
 
     /// Returns the messages to deliver. Messages whose tag does not match are acknowledged, and those that have used up
     /// their attempts go to the dead-letter queue.
-    async fn filter_deliverable<'t>(&self, deliveries: Vec<PoppedDelivery<'t>>) -> Vec<PoppedDelivery<'t>> {
+    async fn dispose_of_undeliverable<'t>(&self, deliveries: Vec<PoppedDelivery<'t>>) -> Vec<PoppedDelivery<'t>> {
         let (shared, mut deliverable) = (self.caller.shared(), Vec::with_capacity(deliveries.len()));
         // A dead letter keeps its exhausted attempt count. Ignore the count when a group reads a dead-letter queue, or
         // the message would be dead-lettered again instead of delivered.
-        let limits_attempts = !topic_name::is_dlq(&self.topic.name);
+        let enforces_max_attempts = !topic_name::is_dlq(&self.topic.name);
         for (record, delivery) in deliveries {
             if !filter::matches_tags(&self.subscription, &record) {
                 log_if_failed(delivery.acknowledge(shared).await.err());
-            } else if limits_attempts && record.reconsume_times >= self.group.max_attempts() {
+            } else if enforces_max_attempts && record.reconsume_times >= self.group.max_attempts() {
                 log_if_failed(delivery.dead_letter(shared, &message::message_id(&record)).await.err());
             } else {
                 deliverable.push((record, delivery));

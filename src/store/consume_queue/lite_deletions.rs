@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::lmq::LMQ_QUEUE_ID;
 use super::queue::OffsetSource;
 use crate::protocol::ids::{QueueId, QueueOffset};
-use crate::protocol::lite::split;
+use crate::protocol::lite;
 use crate::protocol::record::RecordView;
 use crate::protocol::topic_name;
 use crate::store::recovery::corruption;
@@ -47,7 +47,7 @@ impl<'a> LiteDeletion<'a> {
             ("expired", rest) => {
                 let (end, queue) = rest.split_once(' ')?;
                 // Reject a name that is not that of a lite queue.
-                split(queue)?;
+                lite::split(queue)?;
                 Some(LiteDeletion::Expired { queue, end: QueueOffset(end.parse().ok()?) })
             }
             ("parent", topic) => Some(LiteDeletion::Parent(topic)),
@@ -68,9 +68,9 @@ impl fmt::Display for LiteDeletion<'_> {
 /// Removes the queues that a record deletes. A corrupt record deletes nothing. Returns the name of each removed queue
 /// and the number of entries that it held in memory. The caller must schedule the deletion of their files.
 ///
-/// `offset_source` says which broker assigned the record's queue offset, and so whether this broker is now the master.
-/// A master may already have appended messages for a removed queue after this record, with offsets that continue that
-/// queue. The queue is then recreated at those offsets instead of restarting at 0.
+/// A master may already have appended later messages whose offsets continue a removed queue. That queue is then
+/// recreated at those offsets instead of restarting at 0. `offset_source` shows whether this is possible: it is `Local`
+/// or `Inherited` on a master.
 pub(crate) fn apply(shared: &Shared, record: &RecordView<'_>, offset_source: OffsetSource) -> Vec<(String, usize)> {
     if record.topic != topic_name::LITE_JOURNAL
         || record.queue_id != LITE_DELETIONS_QUEUE

@@ -1,11 +1,11 @@
 //! Store startup and crash recovery (Java: `DefaultMessageStore.load`, `CommitLog.recoverNormally`,
 //! `recoverAbnormally`).
 //!
-//! ```text
-//! scan: files, checkpoint --> plan: replay start position --> execute: load queues below that position,
-//!                                    ^                           replay and dispatch the log from there
-//!                                    +---- queues incomplete ----+--> repair corruption, find the end, erase the rest
-//! ```
+//! 1. `scan` inspects the files and the checkpoint.
+//! 2. `plan` chooses the position from which the commit log is replayed.
+//! 3. `execute` loads the queues below that position, then replays and dispatches the log from there. If the queues
+//!    turn out to be incomplete, recovery returns to step 2.
+//! 4. Recovery repairs corruption, finds the end of the log, and erases the data after it.
 //!
 //! Invariants:
 //! - All queues are complete below the position at which the replay starts.

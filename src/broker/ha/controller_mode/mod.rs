@@ -13,15 +13,16 @@
 //! this one becomes a slave: it requests the master's HA address (EXCHANGE_BROKER_HA_INFO), truncates the part of its
 //! own log that the master lacks, and replicates.
 //!
-//! `replication/` replicates the log, using the master epoch as its term. Metadata is copied as in master and slave
-//! mode. The role changes in the same way as that of a DLedger member (`ha/dledger/handler/`).
+//! `replication/` replicates the log. It shares the type `Term` with Raft; here a `Term` is a master epoch. Metadata is
+//! copied as in master and slave mode. The role changes in the same way as that of a DLedger member
+//! (`ha/dledger/handler/`).
 //!
 //! Invariants:
 //! - Each master epoch belongs to one incarnation (one run from start to stop) of one replica. If the Controller still
 //!   names a replica as master after that replica has restarted, the replica requests a new election to get a new
 //!   epoch.
-//! - A master writes only while no other replica can: under a lease from the Controller, or while all electable
-//!   replicas have promised it not to become master for a short time.
+//! - A master writes only while no other replica can become master: either it holds a lease from the Controller, or
+//!   every electable replica has given it a short-lived promise not to become master.
 //! - Every replica that the Controller may consider a member of the SyncStateSet has all confirmed messages, or tells
 //!   the Controller that it may have lost part of its log.
 //! - A slave is removed from the set only after the master has flushed all confirmed messages to its own disk, because

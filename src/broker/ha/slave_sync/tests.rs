@@ -305,7 +305,8 @@ fn a_slave_that_watches_fetches_what_has_changed() {
         tables
     };
     // The first watch completes at once, because the slave does not know this master's table versions yet. Still, no
-    // table is returned: topics and groups are unchanged, and the offsets are not due for another tenth of a second.
+    // table is returned: topics and groups are unchanged, and the offsets were fetched less than 0.1 s ago, which is
+    // the minimum interval between their fetches.
     assert_eq!(watch(&mut plan, &mut master, &|_| {}), []);
     assert_eq!(watch(&mut plan, &mut master, &|master| master.create_topics(1..2)), [Table::Topics]);
     assert_eq!(

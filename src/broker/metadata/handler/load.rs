@@ -283,7 +283,8 @@ fn restore_topics(catalogue: &mut Catalogue, turn: &Turn, now: Millis) -> usize 
 fn restore_groups(catalogue: &mut Catalogue, consumption: &Consumption, turn: &Turn, now: Millis) -> usize {
     let groups_with_retry_topics = catalogue.topics.iter().filter_map(|(topic, _)| {
         let group = topic.strip_prefix(topic_name::RETRY_PREFIX).or_else(|| topic.strip_prefix(topic_name::DLQ_PREFIX));
-        // A real group whose name matches a POP retry topic is still found through its offsets or dead letter topic.
+        // Skip POP retry topics (`%RETRY%<group>_<topic>`), whose suffix is not a group name. If a group really has
+        // that name, it is still found through its offsets or dead letter topic.
         group.filter(|_| !is_pop_retry_topic(&consumption.offsets, topic)).map(Arc::from)
     });
     let with_offsets = consumption.offsets.iter().map(|(key, _)| Arc::clone(&key.group));
@@ -375,7 +376,8 @@ mod tests {
         }
         restore_groups(&mut core.metadata, &core.consumption, &core.turn, now);
         assert!(core.metadata.groups.get("g").is_some());
-        // `g_c` has offsets, `g_d` has a dead letter topic, and `g` does not consume a topic `e`.
+        // Only three of the names are groups: `g_c` has its own offsets, `g_d` has a dead letter topic, and `g_e` is
+        // not a POP retry topic of `g`, which does not consume a topic `e`.
         let restored: Vec<_> = names.into_iter().filter(|name| core.metadata.groups.get(name).is_some()).collect();
         assert_eq!(restored, ["g_c", "g_d", "g_e"]);
     }

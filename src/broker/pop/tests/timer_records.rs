@@ -3,8 +3,8 @@
 //! messages, in case a Java broker later uses the store. The timer wheel delivers these copies to the revive topic when
 //! the invisible time ends.
 //!
-//! In expected results, each apostrophe marks one earlier delivery. Response code 208 is NO_MESSAGE, which rejects a
-//! stale receipt handle.
+//! In expected results, a body is followed by one apostrophe per earlier delivery, so `a'` is the first redelivery of
+//! `a`. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 //!
 //! The boolean argument of `restart_keeping_offsets_if` says whether the saved consumer offsets survive. A slot of the
 //! timer wheel is congested if it has more timers than `timerCongestNumEachSlot` allows.

@@ -17,7 +17,7 @@ use crate::remoting::{LARGE_REQUEST_BYTES, Request};
 /// The maximum number of stalls remembered.
 const STALLS_MAX: usize = 64;
 
-/// A write counts as a stall if it takes at least the send wait limit (`waitTimeMillsInSendQueue`) divided by this.
+/// A write counts as a stall if it takes at least a tenth of the send wait limit (`waitTimeMillsInSendQueue`).
 const STALL_THRESHOLD_DIVISOR: u32 = 10;
 
 /// The time per byte that the write of a large message may take without counting as a stall. It corresponds to 10 MB/s.

@@ -397,8 +397,8 @@ impl RegistrationPlan {
 
     /// Abandons the pending unregistrations of a broker after their timeout.
     pub fn abandon_unregister(&mut self, identity: &BrokerIdentity) {
-        // If the broker has been added again, its states are still in use. An unregistration that is still pending must
-        // be sent, because the broker is then pre-online and must not appear in routes.
+        // Abandon nothing if the broker has been added again, because its states are in use. Such a broker has a
+        // pending unregistration only if it is pre-online, and that request must still remove it from the routes.
         if self.brokers.contains_key(identity) {
             return;
         }

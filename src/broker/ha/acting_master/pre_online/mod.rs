@@ -117,11 +117,11 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     CompareLog,
-    /// The local log is catching up to the offset `target`. `end` is its end at the previous step, or -1 before the
-    /// first step, and `since` is the time at which it last grew.
+    /// The local log is catching up to the offset `target`. `previous_end` is its end at the previous step, or -1
+    /// before the first step, and `since` is the time at which it last grew.
     CatchUp {
         target: PhysicalOffset,
-        end: PhysicalOffset,
+        previous_end: PhysicalOffset,
         since: Moment,
     },
     ExchangeHaInfo,
@@ -266,7 +266,7 @@ impl PreOnline {
     ) -> Step {
         let member_name = describe_member(member, address);
         let stage = match stage {
-            Stage::CatchUp { target, end: previous_end, since }
+            Stage::CatchUp { target, previous_end, since }
                 if end > previous_end || now.since(since) < LINK_TIMEOUT_MILLIS =>
             {
                 let since = if end > previous_end { now } else { since };
@@ -276,7 +276,7 @@ impl PreOnline {
                 if end.0 > 0 {
                     self.choose_resync_source(member);
                 }
-                self.current_exchange = Some((member, Stage::CatchUp { target, end, since }));
+                self.current_exchange = Some((member, Stage::CatchUp { target, previous_end: end, since }));
                 let waits_for =
                     format!("the missing part of the commit log from {member_name}, {} bytes", target - end);
                 return self.wait_step(Some(since.plus(LINK_TIMEOUT_MILLIS)), &waits_for);
@@ -404,7 +404,7 @@ impl PreOnline {
                 self.record_failure(now, reason);
             }
             (Ok(Some(target)), Stage::CompareLog) => {
-                self.current_exchange = Some((member, Stage::CatchUp { target, end: PhysicalOffset(-1), since: now }));
+                self.current_exchange = Some((member, Stage::CatchUp { target, previous_end: PhysicalOffset(-1), since: now }));
             }
             (Ok(_), Stage::CompareLog | Stage::CatchUp { .. }) => {
                 self.mark_caught_up(member);
