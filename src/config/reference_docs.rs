@@ -5,7 +5,8 @@ use std::fmt::Write;
 
 use super::keys::{Default, Key, Section};
 
-/// The start of configuration.md. `OWN_TABLES` is replaced with the names of the sub-tables that only mqcontainer has.
+/// The start of configuration.md. `OWN_TABLES` is replaced with the names of the TOML sub-tables, such as `raft`, that
+/// hold the keys which Java does not have.
 const INTRODUCTION: &str = "\
 # Configuration
 

@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 use crate::config::JavaServer;
 
-/// An option of a start command.
+/// An option of a start command, with or without a value. One without a value is called a switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flag {
     short: Option<&'static str>,

@@ -7,8 +7,8 @@
 //!
 //! A vote is trusted unless the voter may have lost log data. In that case it is conditional: it counts only if all
 //! voters agree. The messages have no flag for this, so a conditional grant is sent as a `PreVoteAnswer` with a special
-//! value in `asked`, the field that otherwise repeats the requested term. The value is 0 for a conditional pre-vote,
-//! and the message's own term for a conditional vote.
+//! value in `asked`, the field that otherwise repeats the requested term. For a conditional pre-vote, `asked` is 0. For
+//! a conditional vote, it equals the message's `term` field.
 //!
 //! `hard_state` is the member's current term, vote and membership, and may not be on disk yet. `saved_hard_state` is
 //! the version on disk.
@@ -22,7 +22,7 @@ use crate::protocol::ids::{Moment, PhysicalOffset};
 /// Maximum extension of the vote timeout, as a multiple of `election_max_millis`. A voter that lost its disk has
 /// forgotten its vote, so it ignores leaders for a while after its restart (`log_loss.rs`). Any election in which it
 /// voted must end well within that time.
-const VOTE_EXTENSION_TIMEOUTS_MAX: i64 = 2;
+const VOTE_EXTENSION_FACTOR_MAX: i64 = 2;
 
 /// The votes collected in one election or pre-vote round.
 #[derive(Debug)]
@@ -78,9 +78,9 @@ impl Raft {
         }
     }
 
-    /// Returns whether the election has timed out. A candidate also times out if its own process stalled after
-    /// requesting votes, which a long overdue resend reveals. The extended timeout does not cover this case, because it
-    /// is only meant for slow voters.
+    /// Returns whether the election has timed out. A candidate also times out if the resend of its vote requests is
+    /// long overdue, which means that its own process has stalled. This applies even if the vote timeout was extended,
+    /// because the extension is only meant for slow voters.
     fn is_election_timed_out(&self, now: Moment) -> bool {
         let has_stalled = |tally: &VoteTally| {
             tally.has_vote_from(self.me) && now.since(tally.resend_at) > 3 * self.options.heartbeat_millis
@@ -100,7 +100,7 @@ impl Raft {
 
     fn extend_vote_timeout(&mut self, millis: i64) {
         self.vote_extension_millis =
-            self.vote_extension_millis.max(millis).min(VOTE_EXTENSION_TIMEOUTS_MAX * self.options.election_max_millis);
+            self.vote_extension_millis.max(millis).min(VOTE_EXTENSION_FACTOR_MAX * self.options.election_max_millis);
     }
 
     fn new_tally(&self, now: Moment, is_transfer: bool) -> VoteTally {

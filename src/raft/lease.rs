@@ -13,9 +13,9 @@ use super::{MemberId, Raft};
 use crate::protocol::ids::Moment;
 
 impl Raft {
-    /// Returns when the leader sent the newest heartbeat that a majority has acknowledged. Acknowledging a heartbeat
-    /// counts for all earlier ones too. `acked_send_time` returns when the leader sent the newest heartbeat that one
-    /// member has acknowledged. For the leader itself, that time is `now`.
+    /// Returns when the leader sent the newest heartbeat that a majority has acknowledged. A member's acknowledgement
+    /// also covers all earlier heartbeats. `acked_send_time` returns the same kind of time for a single member. The
+    /// leader counts as having acknowledged a heartbeat sent at `now`.
     fn quorum_acked_send_time(&self, now: Moment, acked_send_time: impl Fn(MemberId) -> Option<Moment>) -> Option<Moment> {
         self.saved_hard_state
             .membership

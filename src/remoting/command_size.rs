@@ -1,5 +1,5 @@
-//! The size of a command: the bytes that it counts against the memory budgets while it is queued, and whether it fits
-//! into one frame.
+//! The size of a command: the bytes that are charged to the memory budgets while it is queued, and whether it fits into
+//! one frame.
 
 use crate::protocol::codes::response;
 use crate::protocol::command::{Command, FLAG_RESPONSE};

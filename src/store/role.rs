@@ -113,7 +113,7 @@ impl Store {
         Some(Work::ScanNextOffsets { from, to, deleted: self.reput.deleted_topics().clone() })
     }
 
-    pub(super) fn is_scanning_offsets(&self) -> bool {
+    pub(super) fn promotion_awaits_scan(&self) -> bool {
         matches!(self.role, Role::Following { promotion: Promotion::ScanningOffsets, .. })
     }
 
@@ -121,7 +121,7 @@ impl Store {
     pub(super) fn on_offsets_scanned(&mut self, next_offsets: NextOffsets, events: &mut Vec<Event>) {
         self.maintenance.is_scanning_offsets = false;
         // If the promotion was cancelled during the scan, the log may have grown and the result is stale.
-        if self.is_scanning_offsets() {
+        if self.promotion_awaits_scan() {
             self.become_leader(next_offsets);
             events.push(Event::Leading);
         }
@@ -131,8 +131,8 @@ impl Store {
         assert_eq!(next_offsets.end, self.written(), "nothing is appended during the offset scan");
         let from = next_offsets.end;
         next_offsets.apply(&self.shared, self.reput.dispatched());
-        // Queues without local messages continue at the max offsets that another broker reported, so that the offsets
-        // of messages that this store never received are not used again.
+        // A queue may be empty here because its messages expired before this store began to replicate. Such a queue
+        // continues at the max offset that another broker reported then, so that no queue offset is used twice.
         self.shared.queues.set_reported_ends_applied(true);
         // The former master's records may include topic deletions (tombstones) that are not dispatched yet.
         self.shared.tombstones.set_inherited_end(from);

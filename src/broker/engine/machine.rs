@@ -12,8 +12,8 @@
 //! The owner of a machine (the actor, a test or a simulator) supplies inputs and carries out external actions
 //! ([`Host`]). The owner does not need to know the order above.
 //!
-//! The fast path handles ordinary sends more cheaply, because they are decoded before the turn. Despite its name, the
-//! field `core.turn` is the context that handlers share: time, configuration and role.
+//! Ordinary sends take a fast path: they are decoded before the turn, which leaves less work for the turn itself.
+//! Despite its name, the field `core.turn` is the context that handlers share: time, configuration and role.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -308,7 +308,8 @@ impl Machine {
         self.reput(now, actions);
         self.execute_all(now, actions, host);
         self.check_store_failure(now, actions);
-        // The last append of the turn is done, so release the admin responses that waited for their POP records.
+        // The last append of the turn is done, so release the responses to deletions and offset resets that waited for
+        // the acks of the affected POP messages.
         pop::handler::admin::release_responses(&mut self.core, actions);
         self.execute_all(now, actions, host);
         self.update_timer_wheel();
@@ -318,8 +319,8 @@ impl Machine {
         self.store.take_due_jobs(now).into_iter().for_each(|job| host.submit_job(job));
     }
 
-    /// Tells the timer wheel about deliveries that left no record in this commit log, such as those of an acting
-    /// master. Also enables or disables the wheel's own delivery of timers.
+    /// Tells the timer wheel which timer messages were delivered without a record in this commit log, for example by a
+    /// slave that acted as master. Also enables or disables the wheel's own delivery of timers.
     fn update_timer_wheel(&mut self) {
         while let Some(progress) = self.core.schedule.timers.take_pending_progress() {
             self.store.add_external_timer_progress(&progress);

@@ -2,7 +2,7 @@
 //!
 //! In DLedger mode, each change is replicated as a commit log record. An undo log holds the changes that are applied in
 //! memory but not committed yet, and the records are built from its entries. An update that changes nothing gets an
-//! entry too, so that its response also waits until a record is committed.
+//! entry too, so that its response also waits until a record is committed. In other modes, the undo log is disabled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub struct Groups {
 /// A persistent (copy-on-write) map, so that a snapshot can share it.
 type ForbiddenTopics = RedBlackTreeMapSync<String, BTreeMap<String, i32>>;
 
-/// The committed groups at one point in time, for reading on another thread.
+/// A snapshot of the groups, for reading on another thread. In DLedger mode, it leaves out uncommitted changes.
 #[derive(Debug)]
 pub struct CommittedGroups {
     /// The settings of the groups.
@@ -156,7 +156,7 @@ impl Groups {
         CommittedGroups { configs, forbidden }
     }
 
-    /// Returns a group with its interned name.
+    /// Returns a group's name, as the `Arc` that the table holds, and its settings.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<(&Arc<str>, &Arc<SubscriptionGroupConfig>)> {
         self.table.get_key_value(name)

@@ -2,7 +2,7 @@
 //! no I/O.
 //!
 //! ```text
-//! code -> its requirements (protocol/requests.rs) -> rejected if a pre-online broker, follower or slave fails them
+//! code -> its requirements (protocol/requests.rs) -> rejected if the broker cannot meet them in its current role
 //!      -> dispatch (below; admin.rs) -> handler -> Ok: the response is sent now or after a later event
 //!                                               -> Err: Error::to_response, the only mapping of errors to codes
 //! ```
@@ -54,7 +54,7 @@ const CLIENT_RECONSUME_TIMES_MIN_VERSION: i32 = version::V3_4_9;
 
 /// The immediate result of handling a request.
 pub(crate) enum Outcome {
-    /// Send this response once its gate (the durability that it waits for) is satisfied.
+    /// Send this response, at once or after the disk write or replication that its gate names.
     Respond(GatedResponse),
     /// A reader task runs this store query and responds.
     Query(Query),

@@ -11,8 +11,8 @@ use crate::protocol::ids::Millis;
 use crate::protocol::properties::{self, Directives, key};
 use crate::protocol::topic_name;
 
-/// Prefix of the producer group under which an acting master forwards due timer messages. A Java acting master does not
-/// remove their delay properties, although the delay has elapsed.
+/// Prefix of the producer group under which a slave that acts as master forwards due timer messages. A Java acting
+/// master does not remove their delay properties, although the delay has elapsed.
 const ACTING_MASTER_GROUP_PREFIX: &str = "InnerProducerGroup_";
 
 const TIMER_PROPERTIES: [&str; 3] = [key::TIMER_DELAY_SEC, key::TIMER_DELAY_MS, key::TIMER_DELIVER_MS];
@@ -29,7 +29,7 @@ pub(super) fn without_stale_properties(
         return None;
     }
     let mut stale = stale_delays(turn, header, client_properties).to_vec();
-    if is_committed_by_other_group(header, client_properties) {
+    if has_stale_transaction_flag(header, client_properties) {
         stale.push(key::TRANSACTION_PREPARED);
     }
     // Remove the WAIT=false that a broker sets on a retry. The response to the new message must wait for the flush and
@@ -86,7 +86,7 @@ fn stale_delays(turn: &Turn, header: &SendRequest<'_>, client_properties: &str) 
 ///
 /// A half message that was read from a system topic is not committed. It is recognized by `REAL_TOPIC`, which names its
 /// destination. A committed message that a consumer has retried also has `REAL_TOPIC`, but together with `RETRY_TOPIC`.
-fn is_committed_by_other_group(header: &SendRequest<'_>, client_properties: &str) -> bool {
+fn has_stale_transaction_flag(header: &SendRequest<'_>, client_properties: &str) -> bool {
     let has = |name| properties::get(client_properties, name).is_some();
     let is_of_other_group = !header.producer_group.is_empty()
         && properties::get(client_properties, key::PRODUCER_GROUP).is_some_and(|group| group != header.producer_group);

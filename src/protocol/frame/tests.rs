@@ -147,7 +147,8 @@ fn malformed_headers_give_specific_errors() {
     check_error(frame(1, &header[..12]), &length_error("flag", 4, 3));
     check_error(corrupted(13, &[0xFF; 4]), &length_error("remark", -1, header.len() - 17));
     check_error(corrupted(13, &[0x7F, 0, 0, 0]), &length_error("remark", 0x7F00_0000, header.len() - 17));
-    // The decoder repairs invalid UTF-8 only up to `REPAIR_BYTES_MAX` bytes. In a longer header, it is an error.
+    // The decoder replaces invalid UTF-8 with U+FFFD in a header of up to `REPAIR_BYTES_MAX` bytes. In a longer header,
+    // invalid UTF-8 is an error.
     let long_remark = Command { remark: Some("x".repeat(REPAIR_BYTES_MAX)), ..sample_command(Serialization::Binary) };
     let mut too_long_to_repair = BytesMut::from(&encode_to_bytes(&long_remark)[..]);
     too_long_to_repair[PREFIX_BYTES + 17] = 0xFF;

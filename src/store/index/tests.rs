@@ -50,29 +50,32 @@ fn keys_are_found_after_writes_of_all_sizes() {
     }
 }
 
-/// A file that accepts as many writes as its second field says, and then fails with "storage full".
-struct FailingFile(Arc<dyn File>, AtomicUsize);
+/// A file that accepts `writes_left` writes, and then fails with "storage full".
+struct FailingFile {
+    inner: Arc<dyn File>,
+    writes_left: AtomicUsize,
+}
 
 impl File for FailingFile {
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(offset, buffer)
+        self.inner.read_exact_at(offset, buffer)
     }
     fn try_read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<bool> {
-        self.0.try_read_exact_at(offset, buffer)
+        self.inner.try_read_exact_at(offset, buffer)
     }
     fn write_all_at(&self, offset: u64, buffer: &[u8]) -> io::Result<()> {
-        let writes_left = self.1.load(Ordering::Relaxed).checked_sub(1).ok_or(io::ErrorKind::StorageFull)?;
-        self.1.store(writes_left, Ordering::Relaxed);
-        self.0.write_all_at(offset, buffer)
+        let writes_left = self.writes_left.load(Ordering::Relaxed).checked_sub(1).ok_or(io::ErrorKind::StorageFull)?;
+        self.writes_left.store(writes_left, Ordering::Relaxed);
+        self.inner.write_all_at(offset, buffer)
     }
     fn sync(&self) -> io::Result<()> {
-        self.0.sync()
+        self.inner.sync()
     }
     fn size(&self) -> io::Result<u64> {
-        self.0.size()
+        self.inner.size()
     }
     fn zero(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.0.zero(offset, len)
+        self.inner.zero(offset, len)
     }
 }
 
@@ -92,7 +95,7 @@ fn keys_are_found_after_partially_failed_writes() {
         expected.insert(0, physical);
         index.push(hashes.map(|hash| Key { hash, physical, store_time: Millis(physical.0) }).into_iter());
         if let Some(IndexFile { name, mut header }) = index.files().last().copied() {
-            let file = FailingFile(index.open(name, false).unwrap(), AtomicUsize::new(round - 1));
+            let file = FailingFile { inner: index.open(name, false).unwrap(), writes_left: AtomicUsize::new(round - 1) };
             if index.write_keys(&file, &mut header, 0..index.pending_count()).is_ok() {
                 break;
             }

@@ -1,8 +1,8 @@
 //! List of acknowledged messages that this replica has lost to corruption (`<storePathRootDir>/lostMessages`).
 //!
-//! Each line holds one log position. Recovery overwrites a corrupt record with a placeholder, after which the log no
-//! longer shows the loss, so the line is written first. Other replicas may still have the messages, so a DLedger member
-//! with such a file acts as leader only while no other member is able to lead.
+//! Each line holds one log position. Recovery writes the line before it overwrites the corrupt record with a
+//! placeholder, because the log then no longer shows the loss. Other replicas may still have the messages, so a DLedger
+//! member with such a file acts as leader only while no other member is able to lead.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -17,13 +17,14 @@ use crate::store::consume_queue::queue_files::FileSearch;
 use crate::store::files::layout;
 use crate::store::read::view::store_time_of;
 
-/// Size of the fixed-length fields of a record. This many bytes include its magic, position and store time.
+/// Size of the fixed-length fields of a record. Reading this many bytes is enough to get its magic, position and store
+/// time.
 const RECORD_HEADER_BYTES: usize = 91;
 
 /// Collects the facts from which recovery chooses where to start replaying the log. Normally that is the position in
-/// the checkpoint. If the checkpoint has no usable position, this function finds the highest log position in the
-/// consume queues instead. If the store also crashed or has no queues, it reads the first store time of each log file
-/// (segment).
+/// the checkpoint. If the checkpoint has no usable position, this function collects a fallback: the highest log
+/// position in the consume queues or, if the store crashed or has no queues, the store time of the first record in each
+/// log file (segment).
 pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<DiskState, Error> {
     let disk = shared_disk.as_ref();
     let store = &options.store;

@@ -105,7 +105,7 @@ impl Import<'_> {
     fn run(&self, context: &mut ImportContext<'_>) -> Result<String, ImportError> {
         let source = self.source;
         self.check_no_entries_after(&source.end)?;
-        self.check_has_committed_entries()?;
+        self.check_no_committed_entry_missing()?;
         self.check_preceding_log()?;
         let known_topics = read_topic_names(context.disk.as_ref(), &source.root.join("config"))?;
         let settings = self.settings(context)?;
@@ -195,7 +195,7 @@ impl Import<'_> {
 
     /// Fails if any member's committed index is beyond the last entry of the chosen log, unless `--cut-damaged` is
     /// given.
-    fn check_has_committed_entries(&self) -> Result<(), ImportError> {
+    fn check_no_committed_entry_missing(&self) -> Result<(), ImportError> {
         let last = self.source.end.last_entry.map_or(-1, |last| last.index);
         let committed: Vec<i64> = self.sources.iter().map(|source| source.committed_index).collect();
         match selection::member_committed_beyond(&committed, last).filter(|_| !self.arguments.cut_damaged) {
@@ -305,7 +305,7 @@ struct Copier<'a> {
     stats: ImportStats,
     output: CommitLogWriter,
     now: Millis,
-    log: &'a mut dyn FnMut(&str),
+    print_line: &'a mut dyn FnMut(&str),
     /// Start and end offsets of the source log.
     source_range: (PhysicalOffset, PhysicalOffset),
     last_reported_offset: PhysicalOffset,
@@ -320,7 +320,7 @@ impl<'a> Copier<'a> {
             stats: ImportStats::default(),
             output: CommitLogWriter::new(&context.disk, dir, start, file_bytes),
             now: context.now,
-            log: &mut *context.log,
+            print_line: &mut *context.log,
             source_range: (start, source.end.position),
             last_reported_offset: start,
             progress_bar: Progress::bytes("log", (source.end.position - start).unsigned_abs()),
@@ -393,7 +393,7 @@ impl<'a> Copier<'a> {
         self.progress_bar.set(copied_bytes.unsigned_abs());
         if !self.progress_bar.is_enabled() && at - self.last_reported_offset >= PROGRESS_INTERVAL_BYTES {
             self.last_reported_offset = at;
-            (self.log)(&format!("log: {copied_bytes} of {total_bytes} bytes, {} messages", self.stats.messages));
+            (self.print_line)(&format!("log: {copied_bytes} of {total_bytes} bytes, {} messages", self.stats.messages));
         }
     }
 }

@@ -79,7 +79,7 @@ fn register(core: &mut Core, client: &Client, command: &Command, heartbeat: Hear
     let Core { turn, metadata: catalogue, clients, .. } = core;
     let member = Member {
         client_id: heartbeat.client_id,
-        // With access control, a request that gets here has an access key only if its signature was verified. Without
+        // With access control, the signature of a request that has an access key has already been verified. Without
         // access control, the key is unverified and is ignored.
         user: command.ext.get(ACCESS_KEY_FIELD).filter(|_| turn.config.access.is_enabled()).map(Arc::from),
         language: command.language,

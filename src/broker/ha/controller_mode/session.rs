@@ -41,8 +41,8 @@ pub(super) struct Assignment {
     pub epoch: Term,
     /// The master's id and address.
     pub master: Option<(BrokerId, Arc<str>)>,
-    /// The incarnation (one run from start to stop) of the master that was elected. The Java Controller does not track
-    /// it.
+    /// Identifies the run of the master, from a start to a stop, in which it was elected. The Java Controller does not
+    /// track this.
     pub master_incarnation: Option<i64>,
     pub sync_state_set: SyncStateSet,
     /// When the replica sent the request that returned this assignment, and for how many milliseconds from then no
@@ -76,12 +76,12 @@ pub(super) struct Heartbeat {
 }
 
 /// The next step of registering with the Controller. A temp identity is an id that is not granted yet, together with a
-/// check code by which the Controller recognizes that the same replica is asking for that id again.
+/// check code. If the replica repeats its request for that id, the Controller recognizes it by the code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RegistrationStep {
     GetNextId,
     SaveTempIdentity(Identity),
-    ApplyId(Identity),
+    ApplyForId(Identity),
     SaveId(BrokerId),
     Register,
     Done,
@@ -139,7 +139,7 @@ impl ControllerSession {
         let (id, registration) = match identity {
             None => (None, RegistrationStep::GetNextId),
             Some(Identity { id, check_code: None }) => (Some(id), RegistrationStep::Register),
-            Some(temp_identity) => (None, RegistrationStep::ApplyId(temp_identity)),
+            Some(temp_identity) => (None, RegistrationStep::ApplyForId(temp_identity)),
         };
         let timeout = millis(mode.heartbeat_timeout);
         let interval = millis(config.registration.heartbeat_interval.min(mode.metadata_period));
@@ -270,7 +270,7 @@ impl ControllerSession {
         match self.registration {
             _ if self.leader.is_none() => Some(code::CONTROLLER_GET_METADATA_INFO),
             RegistrationStep::GetNextId => Some(code::CONTROLLER_GET_NEXT_BROKER_ID),
-            RegistrationStep::ApplyId(_) => Some(code::CONTROLLER_APPLY_BROKER_ID),
+            RegistrationStep::ApplyForId(_) => Some(code::CONTROLLER_APPLY_BROKER_ID),
             RegistrationStep::Register => Some(code::CONTROLLER_REGISTER_BROKER),
             RegistrationStep::Done if self.needs_master_query && self.elects_unclean.is_none() => {
                 Some(code::GET_CONTROLLER_CONFIG)
@@ -291,7 +291,7 @@ impl ControllerSession {
             (code::CONTROLLER_GET_NEXT_BROKER_ID, ..) => GroupName { cluster_name, broker_name }.encode(ext),
             (
                 code::CONTROLLER_APPLY_BROKER_ID,
-                RegistrationStep::ApplyId(Identity { id, check_code: Some(check_code) }),
+                RegistrationStep::ApplyForId(Identity { id, check_code: Some(check_code) }),
                 _,
             ) => {
                 ApplyBrokerIdRequest { cluster_name, broker_name, broker_id: *id, check_code }.encode(ext);
@@ -320,7 +320,7 @@ impl ControllerSession {
     pub fn on_file_saved(&mut self, file: ReplicaFile, effects: &mut Vec<Effect>) {
         match (file, self.registration.clone()) {
             (ReplicaFile::TempIdentity, RegistrationStep::SaveTempIdentity(identity)) => {
-                self.registration = RegistrationStep::ApplyId(identity)
+                self.registration = RegistrationStep::ApplyForId(identity)
             }
             (ReplicaFile::Identity, RegistrationStep::SaveId(id)) => {
                 (self.id, self.registration) = (Some(id), RegistrationStep::Register);
@@ -412,7 +412,7 @@ impl ControllerSession {
                 ));
                 self.registration = RegistrationStep::SaveTempIdentity(temp_identity);
             }
-            (code::CONTROLLER_APPLY_BROKER_ID, response::SUCCESS, RegistrationStep::ApplyId(Identity { id, .. })) => {
+            (code::CONTROLLER_APPLY_BROKER_ID, response::SUCCESS, RegistrationStep::ApplyForId(Identity { id, .. })) => {
                 let content = Identity { id, check_code: None }.to_file_content(&self.broker_identity);
                 effects.push(Effect::Save(ReplicaFile::Identity, Some(content)));
                 self.registration = RegistrationStep::SaveId(id);
@@ -483,7 +483,7 @@ impl ControllerSession {
     /// replica from it.
     fn reapply_for_id(&mut self, now: Now) -> Option<SessionUpdate> {
         tracing::warn!(broker = %self.broker_identity, "the Controller does not know this replica; applying for the same id again");
-        self.registration = RegistrationStep::ApplyId(self.new_temp_identity(now, self.id?));
+        self.registration = RegistrationStep::ApplyForId(self.new_temp_identity(now, self.id?));
         Some(SessionUpdate::UnknownReplica)
     }
 }

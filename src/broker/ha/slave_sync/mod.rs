@@ -20,13 +20,14 @@
 //!
 //! In a DLedger group, a change of a topic or group is a record in the log (`ha/dledger/handler/metadata.rs`). A member
 //! that has found its leader fetches the tables once, to get the entries that have no record in its log. The member
-//! adopts a fetched table only if that table reflects at least as much of the log as the member's own table.
+//! adopts a fetched table only if that table is at least as new as its own, judged by the log offset of each table's
+//! last committed change.
 //!
 //! Invariants:
 //! - A slave creates no topic or group itself, so each of its tables is a copy of a current or earlier table of its
 //!   master.
 //! - A table is adopted whole or not at all, and an empty or failed response changes nothing.
-//! - If the master's table has an older version than the slave's, the slave deletes none of its own entries.
+//! - If the master's topic table has an older version than the slave's, the slave deletes none of its topics.
 //! - Offsets that consumers committed on the slave while the master was down are kept.
 //!
 //! This module does not know how the commit log is replicated.

@@ -55,6 +55,7 @@ pub(crate) fn on_appended(
     topic: Arc<str>,
     result: Result<Appended, Error>,
 ) -> GatedResponse {
+    // After a failed append, the end of the log takes the place of the tombstone's end.
     let end = result.as_ref().map_or_else(|_| turn.view.log_range().1, |stored| stored.end);
     catalogue.tombstones.on_appended(Arc::clone(&topic), end);
     if let Err(error) = result {

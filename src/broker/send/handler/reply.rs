@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! header -> usual send validation -> PUSH_REPLY_MESSAGE_TO_CLIENT (326) on the requester's producer connection
-//!   -> push succeeds or fails -> append to the commit log (storeReplyMessageEnable) -> push result to the replier
+//!   -> push succeeds or fails -> append to the commit log (storeReplyMessageEnable) -> response to the replier
 //! ```
 //! The rules follow Java's `ReplyMessageProcessor`. A failed append does not fail the request, because the push does
 //! not depend on it. A stored reply is as durable as any other message by the time the replier receives a success
@@ -89,7 +89,7 @@ impl Core {
         };
         enqueue::transform_timer_message(&self.turn, &mut message)?;
         let kind = message_kind(&directives, directives.delay_level);
-        let push = push_request(&self.turn, &header, client, message.body.clone());
+        let push = build_push_request(&self.turn, &header, client, message.body.clone());
         let reply = Box::new(PendingReply {
             request_id,
             queue: reported_queue,
@@ -141,7 +141,7 @@ pub(in crate::broker) fn on_reply_pushed(
     response: Result<Command, String>,
     actions: &mut Vec<Action>,
 ) {
-    let result = push_result(&reply.message.properties, response);
+    let result = to_push_result(&reply.message.properties, response);
     store_reply(ha, stats, turn, reply, result, actions);
 }
 
@@ -206,7 +206,7 @@ fn requester_connection(clients: &Clients, properties: &str) -> Result<Connectio
 }
 
 /// Builds the request that pushes the reply to the requester.
-fn push_request(turn: &Turn, header: &SendRequest<'_>, client: &Client, body: Bytes) -> Command {
+fn build_push_request(turn: &Turn, header: &SendRequest<'_>, client: &Client, body: Bytes) -> Command {
     let mut properties = header.properties.unwrap_or_default().to_owned();
     properties::set(&mut properties, key::PUSH_REPLY_TIME, &turn.time.wall.0.to_string());
     let (born_host, store_host) = (client.remote.to_string(), turn.store_host().to_string());
@@ -233,7 +233,7 @@ fn push_request(turn: &Turn, header: &SendRequest<'_>, client: &Client, body: By
 
 /// Converts the requester's response to the result of the push. The reply's `properties` supply the client id for the
 /// error.
-fn push_result(properties: &[u8], response: Result<Command, String>) -> Result<(), Error> {
+fn to_push_result(properties: &[u8], response: Result<Command, String>) -> Result<(), Error> {
     let reason = match response {
         Ok(response) if response.code == response::SUCCESS => return Ok(()),
         Ok(response) => response.remark.unwrap_or_else(|| format!("the client responded with code {}", response.code)),

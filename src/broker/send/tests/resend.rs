@@ -51,7 +51,7 @@ fn a_new_delay_overrides_an_elapsed_one() {
 }
 
 #[test]
-fn a_timer_that_an_acting_slave_forwards_does_not_wait_again() {
+fn a_timer_that_an_acting_master_forwards_does_not_wait_again() {
     // A slave that is acting master forwards due timers with a producer group that starts with `InnerProducerGroup_`.
     for (group, seconds) in [("InnerProducerGroup_b_1", 0), ("p", 3)] {
         let mut broker = broker_with_topic("");

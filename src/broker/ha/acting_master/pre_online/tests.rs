@@ -17,7 +17,7 @@ enum Event {
     /// The member responded to the `Log` query (GET_BROKER_EPOCH_CACHE) with a longer log, which ends at this offset.
     LongerLog(i64),
     /// The master's new epoch is saved.
-    Leads,
+    EpochSaved,
     /// The NameServers report these broker ids.
     MemberList(&'static [i64]),
     /// Replication links to these brokers are open.
@@ -28,7 +28,7 @@ enum Event {
     Failure,
 }
 
-use Event::{At, Failure, Leads, Linked, LogEnd, LongerLog, MemberList, Response};
+use Event::{At, EpochSaved, Failure, Linked, LogEnd, LongerLog, MemberList, Response};
 
 /// Runs the pre-online phase of the broker `own_id`. After each event, compares the next step with the expected text:
 /// - `Log 1 h1`: the `PreOnlineQuery` of that name is sent to broker 1 at the address `h1`. `Log` fetches the epochs
@@ -46,7 +46,7 @@ fn check(own_id: i64, events: &[(Event, &str)]) {
             Response => pre_online.on_response(now, Ok(None)),
             LongerLog(end) => pre_online.on_response(now, Ok(Some(PhysicalOffset(*end)))),
             LogEnd(end) => log_end = PhysicalOffset(*end),
-            Leads => pre_online.on_started_leading(),
+            EpochSaved => pre_online.on_started_leading(),
             Failure => pre_online.on_response(now, Err("refused".to_owned())),
         }
         let step = pre_online.step(now, member_list.as_ref(), log_end, |id, _| links.contains(&id.0));
@@ -70,7 +70,7 @@ fn a_master_takes_over_the_state_of_each_slave() {
             (Response, "Log 2 h2"),
             (Response, "lead"),
             (At(0), "-1 its epoch to be saved to disk"),
-            (Leads, "ExchangeHaInfo 1 h1"),
+            (EpochSaved, "ExchangeHaInfo 1 h1"),
             (At(1), "-1 a response from broker 1 at h1"),
             (Response, "10001 a replication link between this broker and broker 1 at h1"),
             (Linked(&[1]), "Topics 1 h1"),
@@ -176,8 +176,8 @@ fn a_master_without_a_member_list_waits_for_known_slaves_until_the_deadline() {
     with_failing_slave.on_response(Moment(5_000), Err("refused".to_owned()));
     assert_eq!(step(&mut with_failing_slave, 5_000), "Lead");
 
-    // The first slave has a longer log, but replication from it stalls, as it does if that log starts after the end of
-    // the master's log. The second slave must still be queried.
+    // The first slave has a longer log, but replication from it stalls. This happens if that log starts after the end
+    // of the master's log. The second slave must still be queried.
     let mut with_stalled_slave = master_with_slaves_file("1\n2\n");
     for slave in [1, 2] {
         with_stalled_slave.on_handshake(BrokerId(slave), Some(format!("h{slave}")));
@@ -257,9 +257,9 @@ fn progress_resets_the_stall_count() {
 
 #[test]
 fn a_master_without_other_members_leads_at_once() {
-    check(0, &[(MemberList(&[]), "lead"), (Leads, "online")]);
+    check(0, &[(MemberList(&[]), "lead"), (EpochSaved, "online")]);
     // The only reported member is the master's own registration from before the restart.
-    check(0, &[(MemberList(&[0]), "lead"), (Leads, "online")]);
+    check(0, &[(MemberList(&[0]), "lead"), (EpochSaved, "online")]);
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
             ),
             (LogEnd(300), "Log 2 h2"),
             (Response, "lead"),
-            (Leads, "ExchangeHaInfo 1 h1"),
+            (EpochSaved, "ExchangeHaInfo 1 h1"),
         ],
     );
 }
