@@ -26,9 +26,9 @@ use super::values::{Entry, Values};
 const ALWAYS_BLACKLISTED: [&str; 6] =
     ["configBlackList", "brokerConfigPath", "brokerConfigPaths", "rocketmqHome", "configStorePath", "kvConfigPath"];
 
-/// Broker keys that need a restart in DLedger and Controller mode. At startup, a replica records whether a power
-/// failure can lose its acknowledged data, and a later change of `flushDiskType` would make that record wrong. The
-/// master's current SyncStateSet was agreed with the Controller on the basis of `minInSyncReplicas`.
+/// Broker keys that need a restart in DLedger and Controller mode:
+/// - `flushDiskType`, because a replica records only at startup whether a power failure can lose acknowledged data.
+/// - `minInSyncReplicas`, because the master and the Controller based the current SyncStateSet on its value.
 const FIXED_IN_FAILOVER_MODES: [&str; 2] = ["flushDiskType", "minInSyncReplicas"];
 
 /// The start of the remark that lists the changes that last only until the process exits.
@@ -76,9 +76,9 @@ impl Broker {
 }
 
 impl Container {
-    /// Changes of container keys are never saved. Returns a response remark that warns of this. Returns `None` unless
-    /// the container was started from a properties file, because only then does an operator expect the file to be
-    /// rewritten, as in Java.
+    /// Returns a response remark which warns that `changes` are not saved, as is the case for all container keys.
+    /// Returns `None` unless the container was started from a properties file, because only then does an operator
+    /// expect the file to be rewritten, as in Java.
     pub(crate) fn not_saved_remark(&self, changes: &[Change]) -> Option<String> {
         let file = &self.values.location.file;
         let is_properties_file = file.as_os_str() != NO_FILE && file.extension().is_none_or(|it| it != "toml");
@@ -228,9 +228,9 @@ fn validate_change(
         return Err(needs_restart_error(name, conf_file.unwrap_or(&location.file)));
     }
     let old_location = old.and_then(|old| old.location.clone());
-    // A key that is set in container.toml is not written to the `.conf` file. At the next start, a value in
-    // `[[broker]]` would override the one in the `.conf` file, which would in turn silently override the operator's
-    // value in `[defaults]`.
+    // A key that is set in container.toml is not written to the `.conf` file. The order of precedence is `[[broker]]`,
+    // the `.conf` file, `[defaults]`. At the next start, the saved value would therefore either be ignored or silently
+    // override the operator's.
     let is_unset_or_set_in_conf =
         |conf_file: &&Path| old_location.as_ref().is_none_or(|location| *location.file == **conf_file);
     let change = Change {

@@ -322,8 +322,7 @@ fn parse_registration(command: &Command) -> Result<Registration, Error> {
         network_addresses: NetworkAddresses::from_header(network_addresses)?,
         zone: header.zone_name.map(str::to_owned),
         heartbeat_timeout: timeout.map(|millis| Duration::from_millis(u64::try_from(millis).unwrap_or(0))),
-        // `acting_master` says whether the acting master feature is enabled, not whether this broker is acting as
-        // master.
+        // Despite its name, this field is the broker's `enableSlaveActingMaster` setting, not its current role.
         acting_master: header.enable_acting_master,
         version: topics.data_version,
         topics: topics.topic_config_table,

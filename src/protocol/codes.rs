@@ -28,7 +28,7 @@ macro_rules! codes {
     };
 }
 
-/// Request codes that only mqcontainer uses (its own codes). Java has no code near these, and responds to them with
+/// mqcontainer's own request codes. They are far outside the ranges that Java uses, and Java responds to them with
 /// [`response::REQUEST_CODE_NOT_SUPPORTED`].
 pub mod own {
     /// Long poll in which a slave reports the versions of its metadata tables. The master responds as soon as its own

@@ -17,8 +17,8 @@ impl Raft {
         (term, sent, committed): (Term, Moment, PhysicalOffset),
         membership: Membership,
     ) {
-        // A member that lost its saved state may have forgotten a vote for a newer leader, and its responses could keep
-        // the deposed leader in office. It therefore ignores heartbeats for a while after its start.
+        // A member that lost its saved state may have forgotten that it voted for a newer leader. Its responses could
+        // then let the old leader keep a majority, so it ignores heartbeats for a while after its start.
         if self.should_ignore_leader(now, term, &membership) {
             return;
         }

@@ -11,8 +11,8 @@ use crate::env::{TlsClient, TlsMode, TlsServer};
 /// PROXY header.
 #[derive(Debug, Default)]
 pub(crate) struct TransportSecurity {
-    /// The TLS settings of listening ports. They do not apply to a port that performs its own handshake, through a
-    /// `Greeter`.
+    /// The TLS settings of listening ports. They do not apply to a port with a `Greeter`, a hook that receives each new
+    /// connection first and performs any TLS handshake itself.
     pub(crate) server: Option<(TlsMode, TlsServer)>,
     /// The TLS settings of outgoing connections.
     pub(crate) client: Option<TlsClient>,

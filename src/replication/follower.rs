@@ -22,9 +22,11 @@ use crate::protocol::ha::{Dialect, Hello, Report, TransferHeader, Welcome};
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 
-/// Initial and maximum reconnect delay, used from the second consecutive failure on. The maximum is short because a
-/// restarted master waits only a few seconds for its slaves.
-const RECONNECT_DELAY_MILLIS: (i64, i64) = (100, 1_000);
+/// Initial reconnect delay, used from the second consecutive failure on.
+const RECONNECT_DELAY_MIN_MILLIS: i64 = 100;
+
+/// Maximum reconnect delay. It is short because a restarted master waits only a few seconds for its slaves.
+const RECONNECT_DELAY_MAX_MILLIS: i64 = 1_000;
 
 /// Maximum reconnect delay in the modes with an elected leader (Controller and DLedger). The delay is short because a
 /// new leader is ready almost at once, and because a DLedger leader commits nothing until followers connect.
@@ -146,10 +148,10 @@ impl Follower {
         Hello { broker, end: self.advertised_end(log), port: self.options.request_port, term: self.term }
     }
 
-    /// Returns the offset that the hello advertises as the end of the log. An elected leader is told the real end of
-    /// the local log. Any other leader may be a Java broker, which starts sending at this offset. The offset then lies
-    /// up to `COMPARED_BYTES` before the end, so that the first frame overlaps the local log and can be compared with
-    /// it. The offset stays within the newest commit log file, because the leader may have deleted older files.
+    /// Returns the offset that the hello advertises as the end of the log. An elected leader is told the real end. A
+    /// statically configured master may be a Java broker, which starts sending at the advertised offset. It is told up
+    /// to `COMPARED_BYTES` less, so that its first frame overlaps the local log and can be compared with it. The offset
+    /// stays within the newest commit log file, because the leader may have deleted older files.
     fn advertised_end(&self, log: &LogState) -> PhysicalOffset {
         if self.term.is_some() {
             return log.end;
@@ -198,7 +200,8 @@ impl Follower {
         Ok(HandshakeResult { truncate_to: (consistent_point < log.end).then_some(consistent_point) })
     }
 
-    /// Handles a response in Java's protocol, which means that the leader took the hello for the first offset report.
+    /// Handles a first response in Java's protocol. A Java master has no handshake, so it has interpreted the hello as
+    /// an offset report and sends frames from that offset on.
     pub fn on_java_response(&mut self, now: Moment, log: &LogState) {
         self.last_received = now;
         self.state = State::Following { dialect: Dialect::Java };
@@ -253,9 +256,9 @@ impl Follower {
             // The follower connects only once its whole log is durable. A Java leader treats the offset in the hello as
             // an acknowledgement, so that offset must not cover bytes that a power failure could lose.
             State::Disconnected { .. } if log.durable < log.end => {
-                return Ok(Step::Wait { until: now.plus(RECONNECT_DELAY_MILLIS.1) });
+                return Ok(Step::Wait { until: now.plus(RECONNECT_DELAY_MAX_MILLIS) });
             }
-            State::Disconnected { retry_at } if now >= retry_at || retry_at.since(now) > RECONNECT_DELAY_MILLIS.1 => {
+            State::Disconnected { retry_at } if now >= retry_at || retry_at.since(now) > RECONNECT_DELAY_MAX_MILLIS => {
                 return Ok(Step::Connect);
             }
             State::Disconnected { retry_at } => return Ok(Step::Wait { until: retry_at }),
@@ -293,7 +296,7 @@ impl Follower {
     }
 
     fn reconnect_delay_max(&self) -> i64 {
-        if self.term.is_some() { ELECTED_LEADER_RECONNECT_DELAY_MAX_MILLIS } else { RECONNECT_DELAY_MILLIS.1 }
+        if self.term.is_some() { ELECTED_LEADER_RECONNECT_DELAY_MAX_MILLIS } else { RECONNECT_DELAY_MAX_MILLIS }
     }
 
     /// Schedules a reconnect after the link was lost or could not be opened.
@@ -301,7 +304,7 @@ impl Follower {
         let delay = match self.consecutive_failures {
             0 => 0,
             failures => {
-                RECONNECT_DELAY_MILLIS.0.saturating_mul(1 << (failures - 1).min(16)).min(self.reconnect_delay_max())
+                RECONNECT_DELAY_MIN_MILLIS.saturating_mul(1 << (failures - 1).min(16)).min(self.reconnect_delay_max())
             }
         };
         self.consecutive_failures += 1;
@@ -480,8 +483,8 @@ mod tests {
         // The leader has also deleted the epochs of the missing range.
         let handshake_result = |list: &[(i32, i64)]| follower(&own_log).on_welcome(Moment(1), &welcome(list), &own_log).map(drop);
         assert_eq!(handshake_result(&[(3, 8_000)]), log_gap(100, 8_000));
-        // The follower's bytes from offset 50 on were never committed, and the leader has deleted the epoch before
-        // them.
+        // Epoch 3 starts at offset 50, so the follower's later bytes were never committed. Its earlier bytes cannot be
+        // matched either, because the leader has deleted epoch 1.
         assert_eq!(handshake_result(&[(3, 50)]), log_gap(100, 50));
         // The leader's epochs start before the follower's, so retention at the leader does not explain the mismatch.
         let trimmed_log = log_with(100, &[(1, 60)]);

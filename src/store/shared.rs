@@ -57,9 +57,8 @@ pub(super) struct Shared {
     /// [`super::retention::disk_limits::ByteLimits`].
     pub(super) send_limit_offset: AtomicI64,
     pub(super) pending_work_limit_offset: AtomicI64,
-    /// The offset below which retention wants to delete the log but has to wait. Records there that are still needed,
-    /// such as undelivered delayed messages, must first be copied to the end of the log. It is 0 if retention is not
-    /// waiting.
+    /// Retention is waiting to delete the log below this offset, until the records there that are still needed, such as
+    /// undelivered delayed messages, have been copied to the end of the log. It is 0 if retention is not waiting.
     pub(super) expiring_before: AtomicI64,
 }
 

@@ -96,10 +96,9 @@ pub struct Store {
     first_lost_position: Option<PhysicalOffset>,
     has_lost_messages: bool,
     has_lost_power: bool,
-    /// A replica cannot derive a queue's max offset ("end") from its log if the queue's messages expired before
-    /// replication began, so it fetches all max offsets from another broker (`end_offsets.rs`). This field holds the
-    /// commit log offset that the other broker had reached when it reported those max offsets. It is `None` until this
-    /// store has saved them.
+    /// The commit log offset at which another broker reported the max offsets ("ends") of its queues, or `None`
+    /// until this store has saved such a report. A replica needs the report for queues whose messages all expired
+    /// before replication began (`end_offsets.rs`).
     pub(super) reported_ends_position: Option<PhysicalOffset>,
 }
 
@@ -119,7 +118,8 @@ impl Store {
         let (unsynced_files, unsynced_index_files) = (recovered.unsynced_files, recovered.unsynced_index_files);
         shared.newest_time.store(newest_time.0, Ordering::Relaxed);
         shared.deleted_topics.truncate(end);
-        // The existing log may hold tombstones that an earlier leader wrote and that are not dispatched yet.
+        // The log up to `end` is inherited from an earlier leader, and may hold topic deletions (tombstones) that are
+        // not dispatched yet.
         shared.tombstones.set_inherited_end(end);
         // The file `queueEnds` saves the max offsets of queues whose messages have all expired. Some may be missing
         // from it, because Java does not write the file or an earlier save hit a full disk, so schedule a save of the
@@ -376,7 +376,7 @@ impl Store {
             jobs.push(self.job(Work::CreateSegment { base }));
         }
         jobs.extend(self.start_prefault(steady).map(|work| self.job(work)));
-        // A read-back reads records from the log files that dispatch needs and does not have in memory.
+        // If the next records to dispatch are not in memory, read them back from the log files.
         if let Some((from, len)) = self.reput.start_read_back() {
             let to = self.flush.confirmed();
             jobs.push(self.job(Work::ReadBack { from, to, len }));
@@ -637,8 +637,8 @@ impl Store {
         self.flush.commit(to);
     }
 
-    /// Returns whether the log was shorter than its group's commit offset when opened, so that data which other members
-    /// rely on is missing here.
+    /// Returns whether, when the store was opened, the log ended before the replication group's commit offset. This
+    /// replica then lacks data that the other members rely on.
     #[must_use]
     pub fn has_lost_committed_data(&self) -> bool {
         self.has_lost_committed_data

@@ -110,10 +110,10 @@ fn policies(name: &str, account: &Account, notes: &mut Vec<MigrationNote>) -> Ve
     entries.iter().map(to_policy).collect()
 }
 
-/// Converts an account's topic or group permissions into policy entries. In ACL 1.0, the permission of a listed name
-/// replaces the default permission. In ACL 2.0, listed names go into the Custom policy, and an action that this policy
-/// does not mention falls through to the Default policy. The Default policy must therefore deny, for each listed name,
-/// the actions that the default permission has but the name's own permission lacks.
+/// Converts an account's topic or group permissions into policy entries. In ACL 1.0, a topic's or group's own
+/// permission replaces the default permission. In ACL 2.0, it becomes an entry of the Custom policy, and actions that
+/// the entry does not mention fall through to the Default policy, which must therefore deny them. For example, a
+/// default of `PUB|SUB` with `orders=SUB` needs a Default entry that denies Pub on `orders`.
 fn add_entries(kind: ResourceKind, grants: &Grants, is_admin: bool, entries: &mut Vec<PolicyEntry>) {
     // `sources` restricts an entry to certain client addresses. The empty list means no restriction.
     let mut add = |policy, resource, actions: Actions, effect| {

@@ -205,7 +205,8 @@ pub struct GroupHeartbeat {
     pub data: ConsumerData,
     /// The heartbeat's fingerprint, 0 for version 1.
     pub fingerprint: i32,
-    /// `None` for a version 2 heartbeat that omits the subscriptions. The broker keeps the ones that it already has.
+    /// `None` if the client omits its unchanged subscriptions, as RocketMQ's heartbeat V2 allows. The broker then keeps
+    /// the ones that it already has.
     pub subscriptions: Option<Subscriptions>,
 }
 

@@ -207,8 +207,8 @@ impl RetryFilter {
 }
 
 /// Attribute that marks a retry topic whose pull group was deleted while POP groups still share the topic. `mqadmin
-/// deleteSubGroup` deletes the group and then the topic `%RETRY%group`. With the group gone, the attribute tells the
-/// broker that the topic is shared, so that it keeps the topic and discards only the pull retries.
+/// deleteSubGroup` sends two requests: one deletes the group, and the next its topic `%RETRY%group`. The attribute
+/// makes the broker keep the shared topic on the second request and discard only the pull retries.
 pub(crate) const PULL_GROUP_DELETED: &str = "pull.group.deleted";
 
 /// Returns the group's filter for `pair.topic`, or `None` if that is not one of the group's retry topics.

@@ -1,7 +1,8 @@
 //! Transaction records in Java's format (`TransactionalMessageBridge`, `EndTransactionProcessor`).
 //!
-//! Each check-back writes a *copy* of the half message that carries the check count. A transaction is *given up* after
-//! too many check-backs. An *op record* marks half messages as finished.
+//! Each check-back writes a *copy* of the half message, with the check count as a property. After too many check-backs,
+//! a transaction is *given up*: its message moves to `TRANS_CHECK_MAX_TIME_TOPIC`. An *op record* marks half messages
+//! as finished.
 
 use std::sync::Arc;
 
@@ -36,7 +37,7 @@ const CHECK_COUNT_BYTES_MAX: usize = key::TRANSACTION_CHECK_TIMES.len() + 12;
 /// The maximum size of one half message offset in an op record.
 const OP_ENTRY_BYTES_MAX: usize = 20;
 
-/// A hash that identifies a transaction: its half message, all copies of that, and the committed message share it. It
+/// A hash that identifies a transaction. It is the same for the half message, its copies and the committed message. It
 /// is needed because the copies that a Java broker writes do not refer to their original.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Fingerprint(u64);

@@ -36,7 +36,8 @@ fn assert_diagnostic(text: &str, expected: &str) {
 #[test]
 fn a_mistyped_reference_to_a_secret_is_reported() {
     for secret in ["File:secret", "/mq/conf/tools.yml"] {
-        // A secret is read from a file only if its value starts with `file:`, in lower case.
+        // Only the lower-case prefix `file:` refers to a file, so each of these values would be taken as the secret
+        // itself.
         assert_diagnostic(&format!("{BROKER}{}", CREDENTIALS.replace("s3cr3t", secret)), "looks like a reference");
     }
 }

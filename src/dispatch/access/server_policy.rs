@@ -35,9 +35,9 @@ impl ServerPolicy {
         let authenticated = Signature::from_command(command).and_then(|signature| {
             match verify_container(&self.security, &signature) {
                 Some(verified) => verified.map(|()| Caller::Container),
-                // The access key is not the container's. A broker's user may also query routes, but only without a
-                // body, which genuine route queries never have. The signature covers the body and is tried with the
-                // user's secret on each broker, so a large body would be hashed many times and waste CPU time.
+                // The access key is not the container's, but a broker's user may also query routes. Require an empty
+                // body, as in every real route query: the body is hashed once for each broker's secret for this user,
+                // so a large one would waste CPU time.
                 None if is_route_query && command.body.is_empty() => self.authenticate_user(&signature),
                 // Verifying without a secret always fails, but takes as long as a real check. The response time
                 // therefore does not show which users exist.

@@ -123,6 +123,7 @@ struct Rewriter<'b> {
 #[derive(Clone, Copy)]
 struct OpenContainer {
     closing_byte: u8,
+    /// Whether a member has been written, so that the next one needs a comma.
     has_members: bool,
 }
 

@@ -2,13 +2,13 @@
 //!
 //! The rules are those of Java's `CommitLog.checkMessageAndReturnSize`. In addition, PHYSICALOFFSET must equal the
 //! record's position, so that stale bytes in a file are never taken for messages. Topic and properties come from the
-//! client, so their content never makes a record invalid. Even a mismatch of Java's CRC property
-//! (`enabledAppendPropCRC`) is accepted, because a client that resends a consumed message includes the old record's CRC
-//! property. Java checks that property only with `forceVerifyPropCRC`, which is off by default.
+//! client, so their content never makes a record invalid. That includes the CRC property, a checksum of the whole
+//! record that Java adds with `enabledAppendPropCRC`: a client that resends a consumed message includes the old
+//! record's value. Java checks that property only with `forceVerifyPropCRC`, which is off by default.
 //!
-//! No CRC covers topic and properties, so a power loss can leave the body intact while the disk sector that holds them
-//! is still all zeros. [`has_zero_sector`] identifies the records that could be affected. Parsing does not reject such
-//! records, because only recovery knows whether power may have been lost.
+//! The body CRC does not cover topic and properties, so after a power loss it can match although the disk sector that
+//! holds them is still all zeros. [`has_zero_sector`] identifies the records that could be affected. Parsing does not
+//! reject such records, because only recovery knows whether power may have been lost.
 
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::{BodyCrc, RecordError, RecordView};

@@ -184,9 +184,9 @@ impl<'f> Batch<'f> {
         Ok(previous)
     }
 
-    /// Given the `item_number` that a slot points to, returns the slot's newest item that is older than the batch, or 0
-    /// if there is none. After a partly failed write, a slot may point to items that this batch is about to rewrite.
-    /// Their `previous` links lead back to the slot's earlier value.
+    /// Follows a slot's chain from `item_number` to the first item that is older than the batch. Returns its number, or
+    /// 0 if there is none. Items need skipping only after a partly failed write, which can leave a slot pointing to
+    /// items that this batch is about to rewrite.
     fn newest_item_before_batch(&self, mut item_number: i32) -> io::Result<i32> {
         while (self.first_item..self.index.item_number_limit()).contains(&item_number) {
             let previous = self.index.read_item(self.file, item_number)?.previous;

@@ -1,8 +1,8 @@
 //! Selection of the log to import: the one that would win an election among the DLedger members whose stores the
 //! operator has supplied. This module does no I/O.
 //!
-//! Among equal logs the last leader's is chosen, because a follower's topics and offsets are up to 10 s older than its
-//! leader's.
+//! Among equal logs the last leader's is chosen, because a follower's copy of the topic table and consumer offsets lags
+//! up to 10 s behind its leader's.
 
 use crate::protocol::dledger_entry::EntryId;
 

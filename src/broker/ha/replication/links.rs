@@ -46,8 +46,8 @@ impl ReplicationLinks {
     }
 
     /// Records that a follower has connected, by removing it from `disconnected`. A Java slave is identified only by
-    /// its host, which may change when it restarts. A host that is not in `disconnected` is therefore assumed to be the
-    /// new host of a disconnected Java slave, and the entry of one such slave is removed.
+    /// its IP address (`Replica::Host`), which may change when it restarts. If the address is not listed, this method
+    /// assumes such a change and removes one of the disconnected Java slaves instead.
     pub(crate) fn on_opened(&mut self, replica: Replica) {
         if self.disconnected.remove(&replica).is_none()
             && let Replica::Host(_) = replica

@@ -111,9 +111,9 @@ fn describe_response(response: &Command) -> String {
     let Some(counts) = response.ext.get("orderCountInfo") else { return response.code.to_string() };
     let body = response.body.to_bytes();
     let messages = records(&body, BodyCrc::Check).map(Result::unwrap).zip(counts.split(';')).map(|(record, count)| {
-        let [name, number] =
+        let [name, offset] =
             [key::LITE_TOPIC, key::INNER_MULTI_QUEUE_OFFSET].map(|name| record.property(name).unwrap());
-        format!("{name}{number}{}", "+".repeat(count.parse().unwrap()))
+        format!("{name}{offset}{}", "+".repeat(count.parse().unwrap()))
     });
     messages.collect::<Vec<_>>().join(" ")
 }
@@ -351,7 +351,8 @@ fn a_wildcard_group_examines_each_lite_topic_once_and_over_several_turns() {
         let properties = format!("__LITE_TOPIC\u{1}{number}");
         command(request::SEND_MESSAGE_V2, &send_fields("t", "0", &properties), "x")
     };
-    lite_fixture.send_together(&(0..count).map(send_request).collect::<Vec<_>>(), true);
+    let use_fast_path = true;
+    lite_fixture.send_together(&(0..count).map(send_request).collect::<Vec<_>>(), use_fast_path);
     lite_fixture.replies.clear();
     assert_eq!(reset_offsets(lite_fixture, -1, &[]), 0);
     subscribe(lite_fixture, "one", "COMPLETE_ADD", "", "");

@@ -46,9 +46,9 @@ pub fn find_copied_originals(
         if original.0 < 0 || timer_level != Some(level) {
             continue;
         }
-        // The messages of a level are copied in log order. Once an original lies before `search_start`, so do the
-        // originals of all older copies, and the search can stop. An original that is itself a timer does not end the
-        // search, because timers are not copied in log order.
+        // This loop runs from the newest copy to the oldest, and a level's messages are copied in log order. After one
+        // original below `search_start`, all further ones are below it too. The exception is a copy of a timer, because
+        // timers are not copied in log order.
         if original < search_start && !is_timer(view, original, read_mode)? {
             break;
         }

@@ -80,8 +80,8 @@ impl Core {
                 next_read_at = Some(due);
                 break;
             }
-            // The reader did not check whether this message already has a copy, because retention chose to delete its
-            // file only after the read began. Read again, so that the message is not copied forward twice.
+            // It is unknown whether this message already has a copy. The task that read the level did not check,
+            // because retention had not yet selected the file for deletion. Read again to avoid a second copy.
             if matches!(replacement_timer, Some(Ok(_))) && entry.is_copied_forward.is_none() {
                 next_read_at = Some(self.turn.time);
                 break;
@@ -102,7 +102,8 @@ impl Core {
             // level.
             let Some(Ok(message)) = to_deliver else {
                 tracing::warn!(broker = %self.turn.identity, level, offset = %entry.offset, "delayed message is gone");
-                // A DLedger leader with a corrupt message gives up its leadership when it can.
+                // Make a DLedger leader hand over leadership when it can, because another member may have an intact
+                // copy.
                 if let Some(member) = self.ha.log.raft_member.as_mut().filter(|_| entry.is_corrupt) {
                     member.mark_message_missing();
                 }

@@ -111,8 +111,8 @@ impl Replica {
         Ok(if self.mode.all_ack { ALL_IN_SYNC_STATE_SET } else { replica_count.saturating_sub(1) })
     }
 
-    /// Returns the offset up to which at least `slave_count` slaves of the SyncStateSet have the log, or `None` if this
-    /// replica is not the master.
+    /// Returns the offset up to which the log is replicated to at least `slave_count` slaves of the SyncStateSet, or
+    /// `None` if this replica is not the master.
     pub(in crate::broker) fn offset_replicated_to(&self, slave_count: usize) -> Option<PhysicalOffset> {
         let set = &self.as_master()?.sync_state;
         Some(match slave_count {
