@@ -37,6 +37,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval at which a reader with `follow` refreshes the route.
 const ROUTE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Takes the place of the broker name for a failure to fetch the route or open the queues.
+const NO_BROKER: &str = "";
+
 /// A position in each queue of a topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Position {
@@ -112,7 +115,7 @@ enum Phase {
 enum LiveEvent {
     Pulled(Cursor, Result<Step, Error>),
     /// The current primary of each broker name (the master, or else a slave), and cursors for new queues.
-    Refreshed(Partial<(Vec<Broker>, Vec<Cursor>)>),
+    RouteRefreshed(Partial<(Vec<Broker>, Vec<Cursor>)>),
 }
 
 /// A stream of the messages of a topic, created by [`AdminClient::read`].
@@ -137,8 +140,8 @@ pub struct Reader {
     queues: BTreeSet<(String, i32)>,
     /// The broker to read from for each broker name: the master, or else a slave.
     primaries: BTreeMap<String, Broker>,
-    /// The brokers whose current failure has been reported. The empty name stands for a failure to fetch the route or
-    /// open the queues. The value is whether access was denied.
+    /// The brokers whose current failure has been reported, by name or `NO_BROKER`. The value is whether access was
+    /// denied.
     reported_failures: BTreeMap<String, bool>,
 }
 
@@ -172,7 +175,7 @@ impl AdminClient {
             reader.backlog = cursors;
         }
         for error in errors {
-            reader.report_failure("", error);
+            reader.report_failure(NO_BROKER, error);
         }
         Ok(reader)
     }
@@ -271,8 +274,7 @@ impl Reader {
         }
     }
 
-    /// Reports a failure of `broker`, unless it is known to be failing. `broker` is empty for a failure to fetch the
-    /// route or open the queues.
+    /// Reports a failure of `broker`, unless it is known to be failing.
     fn report_failure(&mut self, broker: &str, error: Error) {
         // Retrying does not fix denied access, so it is reported even if the broker was already failing.
         let is_denied = error.response_code() == Some(response::NO_PERMISSION);
@@ -314,7 +316,7 @@ impl Reader {
             let Partial { value: brokers, mut errors } =
                 primaries.unwrap_or_else(|error| Partial { value: Vec::new(), errors: vec![error] });
             let cursors = open_cursors(&source, &brokers, from, &known_queues).await.collect_errors_into(&mut errors);
-            LiveEvent::Refreshed(Partial { value: (brokers, cursors), errors })
+            LiveEvent::RouteRefreshed(Partial { value: (brokers, cursors), errors })
         };
         self.live_requests.push(refresh.boxed());
     }
@@ -330,11 +332,11 @@ impl Reader {
                 self.ready_events.extend(cursor.buffer.drain(..).map(ReadEvent::Message));
                 self.start_long_poll(cursor);
             }
-            LiveEvent::Refreshed(Partial { value: (brokers, cursors), errors }) => {
+            LiveEvent::RouteRefreshed(Partial { value: (brokers, cursors), errors }) => {
                 self.primaries.extend(brokers.into_iter().map(|broker| (broker.name.clone(), broker)));
                 match errors.into_iter().next() {
-                    Some(error) => self.report_failure("", error),
-                    None => _ = self.reported_failures.remove(""),
+                    Some(error) => self.report_failure(NO_BROKER, error),
+                    None => _ = self.reported_failures.remove(NO_BROKER),
                 }
                 for cursor in cursors {
                     self.queues.insert((cursor.broker.name.clone(), cursor.queue));

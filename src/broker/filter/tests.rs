@@ -17,7 +17,7 @@ const SUBSCRIPTION_PARSE_FAILED: i32 = 23;
 const ALLOW_FAST_PATH: bool = true;
 const SHOPS: usize = 3_000;
 const NON_MATCHING_MESSAGES: usize = 200;
-/// The maximum number of comparisons that a read may evaluate on average.
+/// The limit on the average number of comparisons per store read.
 const READ_COMPARISONS_MAX: usize = 25_000;
 
 /// Builds an expression of about 48 KB: an OR of `SHOPS` comparisons such as `shop='s0007'`, numbered from `first`.

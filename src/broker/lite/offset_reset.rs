@@ -1,8 +1,8 @@
 //! Offset resets in lite topics, requested by a subscription's offset option or by an administrator for all lite topics
 //! of a parent topic.
 //!
-//! Each lite topic is one queue. A `pair` is (queue name, consumer group), and a *lease* records the pair's in-flight
-//! messages. A `Scan` is a store read that runs outside the broker's actor.
+//! Each lite topic is one queue. The queue's name is the `topic` of a `TopicGroup`, and a *lease* records the group's
+//! in-flight messages in that queue. A `Scan` is a store read that runs outside the broker's actor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,12 +79,12 @@ impl Lite {
     pub(super) fn apply_offset_option(
         &mut self,
         context: &mut LiteContext<'_>,
-        pair: TopicGroup,
+        topic_group: TopicGroup,
         option: OffsetOption,
         resolved: &ResolvedOffsets,
     ) {
-        let range = context.turn.view.queue_range(&pair.topic, LMQ_QUEUE_ID);
-        let current = context.offsets.committed(&pair, LMQ_QUEUE_ID);
+        let range = context.turn.view.queue_range(&topic_group.topic, LMQ_QUEUE_ID);
+        let current = context.offsets.committed(&topic_group, LMQ_QUEUE_ID);
         let target = match (option.kind, option.value) {
             (OffsetKind::Policy, FROM_FIRST) => Some(range.min),
             (OffsetKind::Policy, FROM_END) => Some(range.max),
@@ -92,11 +92,11 @@ impl Lite {
             (OffsetKind::Offset, offset) => Some(QueueOffset(offset)),
             (OffsetKind::TailN, count) => Some(QueueOffset(current.unwrap_or(range.max).0.saturating_sub(count))),
             (OffsetKind::Timestamp, _) => {
-                resolved.get(&pair.topic).and_then(|resolved| resolved.offset_if_current(context, &pair.topic))
+                resolved.get(&topic_group.topic).and_then(|resolved| resolved.offset_if_current(context, &topic_group.topic))
             }
         };
         if let Some(target) = target {
-            self.move_offset_to(context, &pair, target);
+            self.move_offset_to(context, &topic_group, target);
         }
     }
 
@@ -110,14 +110,14 @@ impl Lite {
     ) -> Result<(), Error> {
         context.catalogue.group(&lookup.group)?;
         context.recent_changes.check_not_superseded(&lookup)?;
-        let pair = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&lookup.group) };
-        let new_pair_count = resolved.keys().filter(|queue| !context.offsets.contains(&pair(queue))).count();
+        let topic_group = |topic: &Arc<str>| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(&lookup.group) };
+        let new_pair_count = resolved.keys().filter(|queue| !context.offsets.contains(&topic_group(queue))).count();
         if new_pair_count > 0 && context.offsets.pair_count() + new_pair_count > PAIRS_MAX {
             return Err(Error::TableFull { what: "consumer offsets", limit: PAIRS_MAX });
         }
         for (queue, target) in &resolved {
             if let Some(offset) = target.offset_if_current(context, queue) {
-                self.move_offset_to(context, &pair(queue), offset);
+                self.move_offset_to(context, &topic_group(queue), offset);
             }
         }
         context.effects.push(LiteEffect::ResetParentOffsets(Box::new(lookup)));
@@ -145,19 +145,19 @@ impl Lite {
     }
 
     /// Sets a group's offset and invalidates its in-flight messages, even if the offset does not change.
-    fn move_offset_to(&mut self, context: &mut LiteContext<'_>, pair: &TopicGroup, target: QueueOffset) {
-        let range = context.turn.view.queue_range(&pair.topic, LMQ_QUEUE_ID);
+    fn move_offset_to(&mut self, context: &mut LiteContext<'_>, topic_group: &TopicGroup, target: QueueOffset) {
+        let range = context.turn.view.queue_range(&topic_group.topic, LMQ_QUEUE_ID);
         // A queue that never had a message is skipped, because an offset stored for it would never be cleaned up.
         if range.max.0 == 0 {
             return;
         }
         let target = target.clamp(range.min, range.max);
-        context.offsets.commit(context.turn.time.wall, &pair.topic, &pair.group, LMQ_QUEUE_ID, target);
-        self.leases.revoke(pair);
+        context.offsets.commit(context.turn.time.wall, &topic_group.topic, &topic_group.group, LMQ_QUEUE_ID, target);
+        self.leases.revoke(topic_group);
         // Also invalidate the group's receipt handles that were issued before a restart or failover.
-        self.inherited_handles.on_offset_reset(&pair.group);
+        self.inherited_handles.on_offset_reset(&topic_group.group);
         if target < range.max {
-            self.subscriptions.mark_ready(&pair.topic, Some(&pair.group));
+            self.subscriptions.mark_ready(&topic_group.topic, Some(&topic_group.group));
         }
     }
 }

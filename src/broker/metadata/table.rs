@@ -48,12 +48,12 @@ impl<V: Clone> VersionState<V> {
     }
 
     /// Merges a slave's table into that of a master that returns after an outage. Returns how many entries differed, or
-    /// `None` if the slave's version is not newer. `name_of` selects an entry's name field, and `insert` puts an entry
-    /// into the master's table and returns the one that it replaced.
+    /// `None` if the slave's version is not newer. `name_field` selects an entry's name field, and `insert` puts an
+    /// entry into the master's table and returns the one that it replaced.
     pub fn restore_from_slave<C: PartialEq>(
         &mut self,
         (version, entries): (DataVersion, BTreeMap<String, C>),
-        name_of: fn(&mut C) -> &mut String,
+        name_field: fn(&mut C) -> &mut String,
         mut insert: impl FnMut(Arc<str>, Arc<C>) -> Option<Arc<C>>,
     ) -> Option<usize> {
         if version <= self.version {
@@ -61,7 +61,7 @@ impl<V: Clone> VersionState<V> {
         }
         let mut changed_count = 0;
         for (name, mut entry) in entries {
-            name_of(&mut entry).clone_from(&name);
+            name_field(&mut entry).clone_from(&name);
             let entry = Arc::new(entry);
             changed_count += usize::from(insert(name.into(), Arc::clone(&entry)) != Some(entry));
         }

@@ -1,5 +1,5 @@
-//! Builds a broker's NameServer registration. Also explains why a master that started with an empty store is not ready
-//! yet.
+//! Builds a broker's NameServer registration. Also provides the not-ready reason for a master that started with an
+//! empty store.
 
 use std::sync::Arc;
 

@@ -232,7 +232,7 @@ impl Supervisor {
         }
     }
 
-    /// Returns the monotonic time of the brokers' clock.
+    /// Returns the current monotonic time, from the clock that the brokers use too.
     pub(super) fn now(&self) -> Duration {
         self.shared.env.clock.monotonic()
     }

@@ -1,11 +1,11 @@
 //! Protection against a hung disk.
 //!
-//! Commit log appends run on the runtime's worker threads, because they normally take microseconds, which is less than
-//! handing them to the I/O pool would take. A spare worker (`spare_worker.rs`), which is an extra runtime thread that
-//! normally runs no tasks, checks ten times a second whether an append has hung. If one has, the spare worker starts
-//! running tasks, and further appends use tokio's `block_in_place`, which first hands the worker's tasks to another
-//! thread. A hung disk therefore stalls the brokers on other disks for at most a fifth of a second, no matter how many
-//! threads it blocks.
+//! Commit log appends run on the runtime's worker threads, because they normally take microseconds, which is faster
+//! than a handoff to the I/O pool. A spare worker (`spare_worker.rs`), which is an extra runtime thread that normally
+//! runs no tasks, checks ten times a second whether an append has hung. If one has, the spare worker starts running
+//! tasks, and further appends use tokio's `block_in_place`, which first hands the worker's tasks to another thread. A
+//! hung disk therefore stalls the brokers on other disks for at most a fifth of a second, no matter how many threads it
+//! blocks.
 //!
 //! Two simpler designs were rejected because they cost up to a quarter more CPU: using `block_in_place` whenever half
 //! of the workers are appending, and letting the extra worker run tasks all the time (three workers on two cores).
@@ -60,7 +60,7 @@ impl DiskWatchdog {
         work()
     }
 
-    /// Records that a spare worker is about to start.
+    /// Records that a spare worker is about to start. Disk I/O uses `block_in_place` until its first check.
     pub(super) fn enable(&self) {
         self.has_spare_worker.store(true, Ordering::Relaxed);
         self.needs_block_in_place.store(true, Ordering::Relaxed);

@@ -107,8 +107,8 @@ header! {
     CorrectionOffsetRequest<'a> = "QueryCorrectionOffsetHeader" {
         /// The groups to leave out, separated by `,`.
         filter_groups: Option<&'a str> => "filterGroups",
-        /// For each queue in which this group's offset is below the smallest offset found, the response has
-        /// `Long.MAX_VALUE` instead of that smallest offset.
+        /// The group to compare with, which may be one of those left out. If it is behind a queue's smallest offset,
+        /// the response has `Long.MAX_VALUE` for that queue.
         compare_group: &'a str => "compareGroup" or "",
         /// Topic.
         topic: &'a str => "topic",

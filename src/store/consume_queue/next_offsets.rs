@@ -36,9 +36,9 @@ impl NextOffsets {
         NextOffsets { end, queues: Vec::new(), metadata_changes: Vec::new() }
     }
 
-    /// Sets the next offset that each queue assigns. While the scan ran, dispatch continued up to the log position
-    /// `dispatched_end` and may have removed the queues of deleted topics. If a removed queue still has undispatched
-    /// records, the offset goes to the new queue that replaces it.
+    /// Sets the queue offset that each queue gives to its next message. While the scan ran, dispatch continued up to
+    /// the log position `dispatched_end` and may have removed the queues of deleted topics. If a removed queue still
+    /// has undispatched records, the offset goes to the new queue that replaces it.
     pub(crate) fn apply(&self, shared: &Shared, dispatched_end: PhysicalOffset) {
         shared.queues.all().iter().for_each(|queue| queue.assign_from_max_offset());
         for (queue, next_offset, last_position) in &self.queues {

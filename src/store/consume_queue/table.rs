@@ -4,7 +4,8 @@
 //! queue's *serial* is a number that is unique within the store, so a recreated queue gets a new one.
 //!
 //! A queue's *tail* is its newest entries, which are in memory and not yet in a file. Two *write lists* hold the queues
-//! whose tails must be written: `dirty_queues` has all of them, and `long_tail_queues` those with many entries.
+//! whose tails must be written: `dirty_queues` has every queue with a tail, and `long_tail_queues` has those whose tail
+//! is long.
 //!
 //! A lite topic is a lightweight sub-topic of a parent topic. It has a single queue, called a *lite queue*, which this
 //! table stores as a separate topic.

@@ -4,8 +4,8 @@
 //!
 //! ```text
 //!        dispatched                confirmed   written
-//!            |  chunks kept in memory  |  ........|
-//!            +--> queues, index, Arrival
+//!            |    ready to dispatch    |  waiting |
+//!            +--> consume queues, index, and an Arrival that wakes waiting pulls
 //! ```
 //!
 //! Newly appended records are dispatched from memory, where they wait in chunks (the bytes of one write each). If they

@@ -21,8 +21,8 @@ use crate::protocol::sys_flag::{BORN_HOST_V6, STORE_HOST_V6};
 use crate::protocol::topic_name;
 use crate::store::record::{has_property_crc, update_property_crc};
 
-/// Maximum number of tracked half messages whose transaction may still end. Beyond it the oldest are dropped, since
-/// transactions end within minutes.
+/// Maximum number of half messages that are remembered until their commit is found. Beyond it the oldest are dropped,
+/// since transactions end within minutes.
 const HALF_MESSAGES_MAX: usize = 1 << 20;
 
 const PHYSICAL_OFFSET_FIELD_START: usize = 28;

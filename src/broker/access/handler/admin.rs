@@ -28,7 +28,7 @@ use crate::protocol::ids::Millis;
 
 /// How long a request for a change waits for its `Destination` to be known, for example while a slave looks for its
 /// master.
-const LINK_TIMEOUT: Duration = Duration::from_secs(3);
+const DESTINATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The broker that applies a change.
 enum Destination {
@@ -42,7 +42,7 @@ enum Destination {
 
 impl UserService {
     pub(super) async fn respond_to_admin(&self, command: Command) -> Result<Command, Error> {
-        // A new master must first merge the users of enough replicas. Only then is its session "current".
+        // A new master must first merge the users of enough replicas.
         self.wait_until_current().await;
         let snapshot = self.storage.snapshot();
         let (table, container_credentials) = (&snapshot.table, &self.context.container_credentials);
@@ -89,7 +89,7 @@ impl UserService {
             destination.is_some()
         });
         // After a timeout, `destination` is still `None`.
-        let _has_timed_out = tokio::time::timeout(LINK_TIMEOUT, destination_known).await.is_err();
+        let _has_timed_out = tokio::time::timeout(DESTINATION_TIMEOUT, destination_known).await.is_err();
         match destination {
             Some(Destination::Local(session_id)) => {
                 let (container_credentials, now) =

@@ -36,7 +36,7 @@ const COLLECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a failed write of the file of users and policies is retried.
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What the broker and its container publish about the broker's role.
+/// The watch channels from which the broker's current role is derived.
 #[derive(Clone)]
 pub(crate) struct RoleSources {
     /// Set only in DLedger mode.
@@ -129,7 +129,7 @@ impl UserService {
             self.session.send_replace(Session { id, role: role.clone(), ..Session::default() });
             let work = async {
                 match &role {
-                    SyncRole::Master { term } => self.collect(*term).await,
+                    SyncRole::Master { term } => self.collect_users(*term).await,
                     SyncRole::Slave { id, source } => self.replicate(*id, source.as_deref()).await,
                     SyncRole::Starting | SyncRole::Stopped => {}
                 }
@@ -152,7 +152,8 @@ impl UserService {
         let mut source = self.sources.upstream.borrow().address.clone();
         let mut id = self.config.identity.id.max(BrokerId::MASTER);
         if let Some(dledger) = &self.config.dledger {
-            id = follower_id(MemberId(dledger.me));
+            let own_member_id = MemberId(dledger.me);
+            id = follower_id(own_member_id);
         } else if let Some(status) = &*self.sources.controller_mode_status.borrow() {
             id = status.id.unwrap_or(id);
         } else if let Some(Members(members)) = &*self.sources.members.borrow()
@@ -181,7 +182,7 @@ impl UserService {
     }
 
     /// Waits until enough replicas have reported their users to this new master.
-    async fn collect(&self, term: i64) {
+    async fn collect_users(&self, term: i64) {
         let mut sessions = self.session.subscribe();
         while self.context.credentials.is_some()
             && let Ok(view) = self.group_view().await
@@ -230,10 +231,10 @@ impl UserService {
     /// Holds a request until the users are current. If they have not changed meanwhile, the request proceeds. Otherwise
     /// it is refused as busy, so that the client's retry is checked against the new users.
     pub(crate) fn delay(self: &Arc<UserService>, request: Request, proceed: impl FnOnce(Request) + Send + 'static) {
-        let (users, revision) = (Arc::clone(self), self.storage.snapshot().revision);
+        let (service, revision) = (Arc::clone(self), self.storage.snapshot().revision);
         self.spawn(async move {
-            users.wait_until_current().await;
-            if users.storage.snapshot().revision == revision {
+            service.wait_until_current().await;
+            if service.storage.snapshot().revision == revision {
                 return proceed(request);
             }
             let reason = "this broker has just received newer users and policies, try again".to_owned();
@@ -267,11 +268,12 @@ pub(crate) fn group_view(core: &Core) -> GroupView {
     } else {
         let may_wait_for_fewer = turn.config.group.acting_master && options.auto_in_sync;
         let replicas = if may_wait_for_fewer { options.min_in_sync } else { options.in_sync } as usize;
+        let total_replicas = options.total;
         let is_sync = turn.role == Role::SyncMaster;
         Mode::Static {
             required_slaves: if is_sync { replicas.saturating_sub(1) } else { 0 },
             known_slaves: ha.group.slaves.ids().collect(),
-            expects_slave: options.total > 1 || is_sync && replicas > 1 || ha.group.is_pre_online(),
+            expects_slave: total_replicas > 1 || is_sync && replicas > 1 || ha.group.is_pre_online(),
         }
     };
     let mut links = std::collections::BTreeMap::new();

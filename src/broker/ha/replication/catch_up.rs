@@ -132,8 +132,8 @@ mod tests {
             (ends_at(50), 0, false, true),
             (ends_at(50), 50, true, false),
         ]);
-        // Nothing changes when the master goes down. When it returns without a link, the replica is not caught up, even
-        // if the master is empty: the replica may hold the only copy of the data.
+        // Nothing changes when the master goes down. Once the master is back, a replica without a replication link no
+        // longer counts as caught up, even if the master is empty: the replica may hold the only copy of the data.
         check(&[
             (ends_at(50), 50, true, false),
             (None, 50, false, false),

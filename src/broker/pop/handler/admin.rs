@@ -25,8 +25,8 @@ const APPEND_TIMEOUT_MILLIS: i64 = 1_500;
 /// Registers a request whose response must pass through [`hold_response`].
 ///
 /// # Errors
-/// [`Error::Busy`] if messages may be in flight but this master cannot cancel their delivery now. That is the case
-/// while the master is pre-online, or while Controller mode forbids it to write (it is fenced).
+/// [`Error::Busy`] if there may be popped, unacknowledged messages whose redelivery this master cannot cancel
+/// now. That is the case while the master is pre-online, or while Controller mode forbids it to write (it is fenced).
 pub fn register_admin_request(core: &mut Core, request_id: RequestId) -> Result<(), Error> {
     if !core.ha.performs_master_duties(&core.turn) {
         if !core.turn.is_slave()

@@ -266,16 +266,16 @@ impl Actor {
         // The actor keeps this timer across turns and resets it only after it has fired or when the deadline moves
         // earlier. If the deadline moves later, the timer fires too early, but that spurious wake-up costs less than a
         // reset.
-        let mut alarm = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
+        let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         // These futures are reused too, to avoid registering with the watch channels in every turn.
         let mut members_changed = std::pin::pin!(wait_for_change(self.host.resources.members.clone()));
         let mut local_links_changed = std::pin::pin!(wait_for_change(self.host.resources.local_links.clone()));
-        let (mut alarm_deadline, mut stop_waiter) = (None, None);
+        let (mut timer_deadline, mut stop_waiter) = (None, None);
         loop {
             let deadline = self.machine.next_deadline();
-            if alarm_deadline.is_none_or(|at| at > deadline) {
-                alarm_deadline = Some(deadline);
-                alarm.set(tokio::time::sleep(self.host.time_until(deadline)));
+            if timer_deadline.is_none_or(|at| at > deadline) {
+                timer_deadline = Some(deadline);
+                timer.set(tokio::time::sleep(self.host.time_until(deadline)));
             }
             let InputBuffers { requests, results, link_events, raft_events } = &mut buffers;
             let resources = &mut self.host.resources;
@@ -301,7 +301,7 @@ impl Actor {
                     local_links_changed.set(wait_for_change(receiver));
                     self.host.refresh_upstream(&self.machine.core);
                 }
-                () = &mut alarm => alarm_deadline = None,
+                () = &mut timer => timer_deadline = None,
             }
             if !buffers.requests.is_empty()
                 && (self.host.should_yield_to_batch() || self.host.time_slice.is_exhausted())

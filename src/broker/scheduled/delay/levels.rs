@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! SCHEDULE_TOPIC_XXXX, queue level-1:  | delivered and flushed | delivered | being delivered | not due yet |
-//!                                                              ^ durable (saved offset)      ^ next
+//!                                                              ^ durable_offset              ^ next
 //! ```
 //!
 //! The queue id of a level is its number minus 1. A message is delivered by appending a copy to its real topic. The
@@ -39,6 +39,9 @@ const CLOCK_SAMPLES_MAX: usize = 64;
 /// The highest level whose queue is checked for messages, including levels that are no longer configured.
 const LEVELS_MAX: usize = 256;
 
+/// A due time on both the wall clock and the steady clock.
+type DueTime = Now;
+
 /// The relation between the wall clock and the steady clock when a series of consecutive messages arrived.
 #[derive(Clone, Copy, Debug)]
 struct ClockSample {
@@ -61,16 +64,16 @@ struct Level {
     /// The queue's max offset, cached because it is needed after every batch of events.
     max_offset: QueueOffset,
     /// The offset to save in the file. All earlier messages are delivered, and their copies survive a crash.
-    durable: QueueOffset,
+    durable_offset: QueueOffset,
     /// The first message that is missing locally and that another replica may have.
     first_missing: Option<QueueOffset>,
-    /// The deliveries from `durable` on, in queue order. Each entry has the message's queue offset and the commit log
-    /// offset at which its copy ends, or `None` while the delivery is running. An entry stays until its copy is
-    /// flushed.
+    /// The deliveries from `durable_offset` on, in queue order. Each entry has the message's queue offset and the
+    /// commit log offset at which its copy ends, or `None` while the delivery is running. An entry stays until its copy
+    /// is flushed.
     pending_deliveries: VecDeque<(QueueOffset, Option<PhysicalOffset>)>,
-    /// When `next` comes due, as far as known. The type `Now` holds any time on both clocks, not only the present.
-    due: Now,
-    /// Clock samples in offset order; never empty. The first sample also applies to all messages before it.
+    /// When the level must read its queue again: normally the due time of the message at `next`.
+    due: DueTime,
+    /// Clock samples in offset order; never empty. Messages older than the first sample fall back to that sample.
     clock_samples: VecDeque<ClockSample>,
     /// Whether a read of the level's queue is in progress.
     is_reading: bool,
@@ -97,13 +100,13 @@ impl Level {
     }
 
     /// Converts a message's stored wall-clock due time to a due time on both the wall clock and the steady clock.
-    fn due_on_both_clocks(&self, offset: QueueOffset, due: Millis) -> Now {
+    fn due_on_both_clocks(&self, offset: QueueOffset, due: Millis) -> DueTime {
         let to_steady = |sample: &ClockSample| Moment(due.0.saturating_sub(sample.wall_ahead_millis));
         let from_sample = self.clock_samples.iter().rfind(|sample| sample.first_offset <= offset).map(to_steady);
         // A message older than the first sample has been waiting at least since that sample was taken.
         let fallback =
             self.clock_samples.front().map(|first| to_steady(first).min(first.sampled_at.plus(self.max_wait_millis())));
-        Now { wall: due, steady: from_sample.or(fallback).unwrap_or_default() }
+        DueTime { wall: due, steady: from_sample.or(fallback).unwrap_or_default() }
     }
 
     /// Returns the longest time that a message of this level waits.
@@ -114,7 +117,8 @@ impl Level {
     /// Records a clock sample for an arriving message if the wall clock was adjusted since the previous message or
     /// since this one was stored.
     fn sample_clocks(&mut self, now: Now, offset: QueueOffset, due: Millis) {
-        // The message was stored in the past, so a store time in the future means that the storing clock was ahead.
+        // If the store time is in the future, the clock that timestamped the message was ahead of the local wall clock,
+        // so the store time is the better estimate of that clock.
         let stored_at = Millis(due.0.saturating_sub(self.max_wait_millis()));
         let wall_ahead_millis = now.wall.max(stored_at).0.saturating_sub(now.steady.0);
         // Drop samples beyond this offset, which exist only if the queue was truncated.
@@ -129,15 +133,15 @@ impl Level {
         }
         self.clock_samples.push_back(ClockSample { first_offset: offset, wall_ahead_millis, sampled_at: now.steady });
         while self.clock_samples.len() > CLOCK_SAMPLES_MAX
-            || self.clock_samples.get(1).is_some_and(|next| next.first_offset <= self.durable)
+            || self.clock_samples.get(1).is_some_and(|next| next.first_offset <= self.durable_offset)
         {
             self.clock_samples.pop_front();
         }
     }
 
-    /// Advances `durable` to `offset`, but not past a missing message.
+    /// Advances `durable_offset` to `offset`, but not past a missing message.
     fn advance_durable(&mut self, offset: QueueOffset) {
-        self.durable = self.first_missing.map_or(offset, |first_missing| first_missing.min(offset));
+        self.durable_offset = self.first_missing.map_or(offset, |first_missing| first_missing.min(offset));
     }
 
     /// Counts one delivery as finished. Once none is in flight, rewinds `next` to the first failed delivery, if any.
@@ -187,14 +191,13 @@ struct DelayFile {
     offset_table: BTreeMap<String, i64>,
 }
 
-/// When the first waiting message of a level is to be delivered. (The type `Now` holds a time on both clocks, which
-/// need not be the present.)
+/// When the first waiting message of a level is to be delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
     /// Deliver it now.
     Now,
     /// Not before this time.
-    At(Now),
+    At(DueTime),
 }
 
 impl Delays {
@@ -233,9 +236,10 @@ impl Delays {
             let (min, max) = range(queue_of(index + 1));
             level.next = QueueOffset(saved_offset).clamp(min, max.max(min));
             // Messages that expired locally do not count as delivered, because another broker may have them.
-            level.durable = QueueOffset(saved_offset).min(level.next);
+            level.durable_offset = QueueOffset(saved_offset).min(level.next);
             level.max_offset = max;
-            // The arrival times of the existing messages are unknown, so the startup sample begins after them.
+            // The arrival times of the existing messages are unknown, so the clock sample taken at startup gets the
+            // offset of the first new message.
             level.clock_samples.iter_mut().for_each(|sample| sample.first_offset = max);
         }
         Ok(())
@@ -250,8 +254,8 @@ impl Delays {
         let file: DelayFile = json::from_java(content)?;
         for (index, level) in self.levels.iter_mut().enumerate() {
             let Some(saved_offset) = file.offset_table.get(&(index + 1).to_string()) else { continue };
-            self.changes.record_change_if(level.durable != QueueOffset(*saved_offset));
-            (level.next, level.durable, level.first_missing) = (QueueOffset(*saved_offset), QueueOffset(*saved_offset), None);
+            self.changes.record_change_if(level.durable_offset != QueueOffset(*saved_offset));
+            (level.next, level.durable_offset, level.first_missing) = (QueueOffset(*saved_offset), QueueOffset(*saved_offset), None);
         }
         self.changes.record_change_if(self.version != file.data_version);
         self.version = file.data_version;
@@ -268,7 +272,7 @@ impl Delays {
         for (index, level) in self.levels.iter_mut().enumerate() {
             let saved_offset = file.offset_table.get(&(index + 1).to_string()).copied().unwrap_or(0);
             if level.next.0 < saved_offset {
-                (level.next, level.durable) = (QueueOffset(saved_offset), QueueOffset(saved_offset));
+                (level.next, level.durable_offset) = (QueueOffset(saved_offset), QueueOffset(saved_offset));
                 self.changes.record_change();
             }
         }
@@ -287,9 +291,9 @@ impl Delays {
         for (index, level) in self.levels.iter_mut().enumerate() {
             let (min, max) = range(queue_of(index + 1));
             level.next = level.next.clamp(min, max.max(min));
-            level.durable = level.durable.min(level.next);
-            let has_expired_messages = level.pending_deliveries.is_empty() && level.durable < level.next;
-            let first_expired = has_expired_messages.then_some(level.durable);
+            level.durable_offset = level.durable_offset.min(level.next);
+            let has_expired_messages = level.pending_deliveries.is_empty() && level.durable_offset < level.next;
+            let first_expired = has_expired_messages.then_some(level.durable_offset);
             level.first_missing = first_expired.or(level.first_missing).filter(|_| others_may_have_more_messages);
             level.max_offset = max;
             level.due = now;
@@ -303,7 +307,7 @@ impl Delays {
         for level in &mut self.levels {
             level.pending_deliveries.clear();
             if level.is_idle() {
-                level.next = level.durable;
+                level.next = level.durable_offset;
             }
         }
     }
@@ -330,10 +334,10 @@ impl Delays {
     /// Serializes the durable offsets as `delayOffset.json`.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
-        let table = self.levels.iter().enumerate().filter(|(_, level)| level.durable.0 > 0);
+        let table = self.levels.iter().enumerate().filter(|(_, level)| level.durable_offset.0 > 0);
         json::to_java(&DelayFile {
             data_version: self.version,
-            offset_table: table.map(|(index, level)| ((index + 1).to_string(), level.durable.0)).collect(),
+            offset_table: table.map(|(index, level)| ((index + 1).to_string(), level.durable_offset.0)).collect(),
         })
     }
 
@@ -369,7 +373,7 @@ impl Delays {
 
     /// Returns each level's queue with the offset of the first message that is not durably delivered.
     pub fn durable_offsets(&self) -> impl Iterator<Item = (QueueId, QueueOffset)> {
-        self.levels.iter().enumerate().map(|(index, level)| (queue_of(index + 1), level.durable))
+        self.levels.iter().enumerate().map(|(index, level)| (queue_of(index + 1), level.durable_offset))
     }
 
     /// Makes all waiting levels read again when retention selects another file for deletion, since that file may hold
@@ -423,7 +427,7 @@ impl Delays {
 
     /// Completes a read. Each message below `next` is either listed in `offsets_in_delivery` or was skipped. `due` is
     /// the due time of the message at `next`.
-    pub fn on_read_done(&mut self, level: usize, next: QueueOffset, offsets_in_delivery: &[QueueOffset], due: Option<Now>) {
+    pub fn on_read_done(&mut self, level: usize, next: QueueOffset, offsets_in_delivery: &[QueueOffset], due: Option<DueTime>) {
         let Some(level) = self.level_mut(level) else { return };
         assert!(level.is_reading, "a read finished while the level was not reading");
         level.is_reading = false;
@@ -431,7 +435,7 @@ impl Delays {
         level.deliveries_in_flight += offsets_in_delivery.len();
         level.pending_deliveries.extend(offsets_in_delivery.iter().map(|offset| (*offset, None)));
         level.due = due.unwrap_or_default();
-        if level.deliveries_in_flight == 0 && level.pending_deliveries.is_empty() && level.durable < next {
+        if level.deliveries_in_flight == 0 && level.pending_deliveries.is_empty() && level.durable_offset < next {
             // Entries without a readable record were skipped, so there is no flush to wait for.
             level.advance_durable(next);
             self.changes.record_change();
@@ -476,7 +480,7 @@ impl Delays {
 }
 
 /// Returns whether either clock has reached the due time.
-fn is_due(due: Now, now: Now) -> bool {
+fn is_due(due: DueTime, now: Now) -> bool {
     due.wall <= now.wall || due.steady <= now.steady
 }
 
@@ -513,7 +517,7 @@ mod tests {
 
     /// Returns the durable offset of each level.
     fn durable(delays: &Delays) -> Vec<i64> {
-        delays.levels.iter().map(|level| level.durable.0).collect()
+        delays.levels.iter().map(|level| level.durable_offset.0).collect()
     }
 
     #[test]
@@ -574,7 +578,7 @@ mod tests {
                 } else {
                     delays.on_delivery_failed(at(5), 1, offset)
                 }
-                delays.levels[0].durable.0
+                delays.levels[0].durable_offset.0
             };
             assert_eq!(completions.iter().map(complete).collect::<Vec<_>>(), expected, "{completions:?}");
         };
@@ -591,7 +595,7 @@ mod tests {
         let due = |now: i64, due: i64| delays.due(at(now), 1, QueueOffset(0), Millis(due));
         assert_eq!([99, 100, 101].map(|time| due(100, time)), [Due::Now, Due::Now, Due::At(at(101))]);
         // The wall clock was an hour ahead when the message was stored.
-        let capped = Now { wall: Millis(3_600_000), steady: Moment(1_000) };
+        let capped = DueTime { wall: Millis(3_600_000), steady: Moment(1_000) };
         assert_eq!([100, 999, 1_000].map(|now| due(now, 3_600_000)), [Due::At(capped), Due::At(capped), Due::Now]);
     }
 

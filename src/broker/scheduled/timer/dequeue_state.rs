@@ -5,8 +5,8 @@
 //! calls an *escape*.
 //!
 //! One batch is in progress at a time. The timer wheel may choose the next only once it knows that the previous one was
-//! delivered. That is when the batch's progress record has been dispatched (added to its consume queue), or when all
-//! its messages have escaped.
+//! delivered. It knows this once the batch's progress record has been dispatched (added to its consume queue), or once
+//! all its messages have escaped.
 
 use super::recent_recalls::RecentRecalls;
 use crate::broker::engine::context::Turn;
@@ -30,7 +30,7 @@ pub struct TimerDelivery {
     /// The commit log offset that dispatch must reach before the next batch. The log below it may contain progress
     /// records from this broker or the previous leader. Until the wheel has seen them, it would deliver the same timers
     /// again.
-    awaited_dispatch: PhysicalOffset,
+    awaited_dispatch_offset: PhysicalOffset,
     paused_until: Option<Moment>,
     /// When this leader began to wait for a member with an intact log to take over (`SUCCESSOR_WAIT_MILLIS`).
     successor_wait_start: Option<Moment>,
@@ -57,17 +57,17 @@ impl TimerDelivery {
     pub fn set_mode_and_check_ready(&mut self, turn: &Turn, mode: Option<DeliveryMode>) -> Option<DeliveryMode> {
         let end = turn.view.log_range().1;
         if mode != self.mode {
-            (self.mode, self.awaited_dispatch, self.progress_after_escape, self.unsent_messages) = (mode, end, None, Vec::new());
+            (self.mode, self.awaited_dispatch_offset, self.progress_after_escape, self.unsent_messages) = (mode, end, None, Vec::new());
             self.recalls = RecentRecalls::default();
         }
         let is_idle =
             self.paused_until.is_none() && self.progress_after_escape.is_none() && self.escapes_in_flight == 0;
-        mode.filter(|_| is_idle && turn.view.dispatched() >= self.awaited_dispatch.min(end))
+        mode.filter(|_| is_idle && turn.view.dispatched() >= self.awaited_dispatch_offset.min(end))
     }
 
     /// Records that the appended part of a batch ends at commit log offset `end`.
     pub fn on_appended(&mut self, end: PhysicalOffset) {
-        self.awaited_dispatch = end;
+        self.awaited_dispatch_offset = end;
     }
 
     /// Pauses delivery briefly because a batch cannot be delivered now.
@@ -119,7 +119,7 @@ impl TimerDelivery {
         }
     }
 
-    /// Returns whether no message is being forwarded and the timer wheel knows about all completed batches.
+    /// Returns whether no message is being forwarded and all queued progress is in the timer wheel's checkpoint.
     #[must_use]
     pub fn is_all_progress_saved(&self) -> bool {
         self.escapes_in_flight == 0 && self.pending_progress.is_empty() && !self.has_unsaved_wheel_progress

@@ -25,9 +25,9 @@ use crate::protocol::headers::lease::{ReplicaGreeting, ReplicaReport};
 use crate::protocol::ids::{Moment, Now, PhysicalOffset, millis};
 use crate::protocol::raft::{LogEnd, Term};
 
-/// How long a slave without a link waits before it requests the HA address again, if the master is still being
-/// promoted. `MASTER_QUERY_RETRY_MILLIS` applies in all other cases.
+/// Replaces `MASTER_QUERY_RETRY_MILLIS` while the elected master responds but is still being promoted.
 const PROMOTING_RETRY_MILLIS: i64 = 20;
+/// How long a slave without a link waits before it requests the master's HA address again.
 const MASTER_QUERY_RETRY_MILLIS: i64 = 250;
 
 /// How long a master that is shutting down waits for its slaves and for the Controller.
@@ -83,7 +83,8 @@ pub struct Replica {
     /// The latest assignment from the Controller.
     assignment: Option<Assignment>,
     role_state: RoleState,
-    /// Whether this incarnation has been a slave or a leading master. Until then, the broker is still starting.
+    /// Whether this incarnation has been a slave, or a master in `Phase::Leading`. Until then, the broker is still
+    /// starting.
     has_had_role: bool,
     /// This replica will not lead in this epoch or any earlier one. The value is reported to the Controller.
     last_unusable_epoch: Term,
@@ -172,7 +173,8 @@ impl Replica {
 
     fn prepare_heartbeat(&mut self, broker_state: &BrokerState<'_>, is_disk_unhealthy: bool) -> Heartbeat {
         let (Term(epoch), is_master) = (self.term(), self.as_master().is_some());
-        // A master can still use its current epoch. Any other replica gives up every epoch that it knows.
+        // A master can still use its current epoch. Any other replica may lead only in an epoch newer than all that it
+        // knows.
         self.last_unusable_epoch = self.last_unusable_epoch.max(if is_master {
             Term(epoch - 1)
         } else {
@@ -348,8 +350,8 @@ impl Replica {
                 Some((id, _)) if self.accepts_election(&assignment) => {
                     // `slave_patience` is `haMaxTimeSlaveNotCatchup`.
                     let slave_lag_max_millis = millis(self.mode.slave_patience);
-                    let set = SyncStateTracker::new(*id, slave_lag_max_millis, self.min_in_sync);
-                    RoleState::Master(Box::new(Master::new(*id, epoch, set)))
+                    let sync_state = SyncStateTracker::new(*id, slave_lag_max_millis, self.min_in_sync);
+                    RoleState::Master(Box::new(Master::new(*id, epoch, sync_state)))
                 }
                 _ => RoleState::Waiting,
             };
@@ -367,13 +369,13 @@ impl Replica {
     fn accepts_election(&self, assignment: &Assignment) -> bool {
         // The Java Controller does not track incarnations. The first assignment that it reports may predate this run,
         // so only a later election counts.
-        let is_this_incarnation = match self.session.is_java_controller() {
+        let is_this_incarnation_elected = match self.session.is_java_controller() {
             true => self.assignment.is_some(),
             false => {
                 assignment.master_incarnation == Some(self.incarnation) && assignment.epoch > self.last_unusable_epoch
             }
         };
-        is_this_incarnation && self.shutdown_deadline.is_none()
+        is_this_incarnation_elected && self.shutdown_deadline.is_none()
     }
 
     fn enter_role(&mut self, role_state: RoleState, effects: &mut Vec<Effect>) {

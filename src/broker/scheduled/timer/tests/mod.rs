@@ -86,7 +86,7 @@ fn slave_steps_down_once_its_checkpoint_covers_all_deliveries() {
     // Hold back the store's jobs, so that the timer wheel cannot record the delivery.
     slave.store_jobs_enabled = false;
     slave.handle_event(Event::Escaped { then, result: Ok(()) });
-    assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 2, "the timer wheel has not received the progress yet");
+    assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 2, "the timer wheel has not saved the progress yet");
     slave.store_jobs_enabled = true;
     slave.advance_millis(0);
     assert_eq!(slave.call(own::STEP_DOWN, &[], "").code, 0);
