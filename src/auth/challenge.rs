@@ -38,8 +38,8 @@ pub struct Transcript {
     /// The acceptor's nonce.
     pub acceptor_nonce: Nonce,
     /// A value that both ends derive from their connection, so that a proof cannot be relayed to another connection.
-    /// Controllers use a constant instead. The constant does not prevent relaying between Controller connections, but
-    /// makes their proofs invalid on replication and DLedger links.
+    /// Controllers use a constant instead. A Controller's proof can therefore be relayed to another Controller
+    /// connection, but is invalid on replication and DLedger links.
     pub channel_binding: [u8; 32],
 }
 

@@ -6,12 +6,12 @@
 //! the last known master, from a NameServer or from the master itself (906) ---/
 //! ```
 //!
-//! The first source that has a master wins, and `haMasterAddress` always overrides the replication address. Request 906
-//! is EXCHANGE_BROKER_HA_INFO.
+//! The three sources are listed in order of priority, and `haMasterAddress` always overrides the replication address.
+//! Request 906 is EXCHANGE_BROKER_HA_INFO.
 //!
 //! A local link is an in-process channel that replaces the TCP replication connection between two brokers of one
-//! process. A slave does not choose a local master by name while that master is pre-online (still catching up before it
-//! serves). But if the slave gets that master's address from one of the other sources, it does use the local link.
+//! process. A local master that is pre-online (still catching up before it serves) is chosen only if the second or
+//! third source has its address. The slave then still connects through the local link.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -65,7 +65,7 @@ impl LocalMasters {
     /// Adds or updates a master when it begins to accept replication links, and again when it comes online. Brokers
     /// other than masters are ignored.
     pub(crate) fn register(&self, broker: &config::Broker, bind_ip: IpAddr, local_link: &LocalLink, is_online: bool) {
-        if is_master(broker) {
+        if is_configured_master(broker) {
             let master = LocalMaster {
                 upstream: local_upstream(broker, bind_ip, local_link),
                 advertised: [broker.client_endpoint(), broker.ha_endpoint()],
@@ -77,7 +77,7 @@ impl LocalMasters {
 
     /// Removes a broker that has stopped.
     pub(crate) fn unregister(&self, broker: &config::Broker) {
-        if is_master(broker) {
+        if is_configured_master(broker) {
             self.by_name.send_modify(|masters| drop(masters.remove(&group_key(&broker.identity))));
         }
     }
@@ -121,7 +121,7 @@ pub(crate) fn upstream_for_broker(
     reported: Option<Upstream>,
     current: Upstream,
 ) -> Upstream {
-    if is_master(broker) || broker.uses_elections() {
+    if is_configured_master(broker) || broker.uses_elections() {
         return current;
     }
     let mut upstream = choose_upstream(local_master, reported, current, broker.group.acting_master);
@@ -162,7 +162,7 @@ fn choose_upstream(
 
 /// Returns whether the broker is configured as a master. Brokers whose role is elected do not count: members of DLedger
 /// groups find their leader by themselves, and Java's container does not count them as masters either.
-fn is_master(broker: &config::Broker) -> bool {
+fn is_configured_master(broker: &config::Broker) -> bool {
     broker.identity.id == BrokerId::MASTER && !broker.uses_elections()
 }
 

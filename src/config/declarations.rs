@@ -37,7 +37,7 @@ pub(super) struct BrokerDeclarations {
 /// The declaration of one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BrokerDeclaration {
-    /// Location of the broker's table, or of the key that lists its file.
+    /// Location of the broker's `[[broker]]` table, or of the key that lists its file.
     pub location: SourceLocation,
     /// The broker's `.conf` file, if it has one.
     pub conf: Option<PathBuf>,

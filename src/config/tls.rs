@@ -34,7 +34,7 @@ pub struct Tls {
     pub ha_mode: TlsMode,
     /// `http.mode`.
     pub http_mode: TlsMode,
-    /// `enable`: whether outgoing remoting connections use TLS.
+    /// `enable`: whether outgoing remoting connections use TLS. Listening ports follow `mode` instead.
     pub is_enabled: bool,
     /// `ha.enable`: whether connections to HA and DLedger ports use TLS.
     pub is_ha_enabled: bool,
@@ -145,7 +145,7 @@ pub(super) fn build(
     let values = resolve(Section::Tls, &table.location, entries, computed_default, diagnostics)?;
     let values = secrets::load(values, host_env, diagnostics)?;
     let tls = from_values(&values, &mut diagnostics.errors);
-    check(&tls, &values, diagnostics);
+    check_consistency(&tls, &values, diagnostics);
     Some(tls)
 }
 
@@ -243,8 +243,8 @@ fn missing_key_error(values: &Values, key: &str, required_key: &str) -> Error {
     Error::Contradiction { place: values.location(key), what: format!("tls.{key} also needs tls.{required_key}") }
 }
 
-/// Reports settings that protect less than they seem to.
-fn check(tls: &Tls, values: &Values, Diagnostics { errors, warnings }: &mut Diagnostics) {
+/// Reports settings that are ignored, incomplete or less secure than they appear.
+fn check_consistency(tls: &Tls, values: &Values, Diagnostics { errors, warnings }: &mut Diagnostics) {
     let mut warn = |key: &str, message| warnings.push(&values.location(key), &format!("{PREFIX}{key}"), message);
     if values.bool(TEST_MODE_KEY) {
         for key in CERTIFICATE_FILE_KEYS.into_iter().filter(|key| values.is_set(key)) {

@@ -2,9 +2,10 @@
 //! entries.
 //!
 //! Each entry is a full snapshot that supersedes all earlier entries. A leader's newest entry belongs to its own term,
-//! so a follower that replaces its state with that entry gets the same result as Raft's compare, truncate and append.
-//! The Raft code works with byte offsets and each entry counts as one byte, so an entry's index is a `PhysicalOffset`.
-//! A `LogEnd` is an entry's position: its term (`epoch`) and its index (`end`).
+//! so a follower that replaces its state with that entry gets the same result as in standard Raft, where it would
+//! compare logs, truncate conflicting entries and append the leader's. The Raft code works with byte offsets and each
+//! entry counts as one byte, so an entry's index is a `PhysicalOffset`. A `LogEnd` is an entry's position: its term
+//! (`epoch`) and its index (`end`).
 //!
 //! The leader grants leases to master brokers: periods during which a master may accept writes and no other master is
 //! elected. A lease stays valid after a change of leader, so a new leader needs an upper bound on the start times of
@@ -43,7 +44,8 @@ struct FollowerProgress {
 /// One Controller's replica of the log.
 #[derive(Debug)]
 pub(super) struct Log {
-    /// The state as of the newest entry, which may be uncommitted. A leader modifies it and calls [`Log::append`].
+    /// The state of all broker groups as of the newest entry, which may be uncommitted. A leader modifies it and calls
+    /// [`Log::append`].
     pub(super) groups: Groups,
     /// Messages waiting to be sent to other Controllers.
     pub(super) outbox: Vec<(MemberId, PeerMessage)>,
@@ -66,8 +68,8 @@ pub(super) struct Log {
     followers: BTreeMap<MemberId, FollowerProgress>,
     /// Index and append time of each uncommitted entry that this Controller appended.
     uncommitted: Vec<(PhysicalOffset, Moment)>,
-    /// When this Controller last had contact with a leader or was the leader. Initially the start time, because the
-    /// previous process may have had contact until then.
+    /// When this Controller last had contact with a leader or was the leader. Initially the start time, because this
+    /// Controller may have had contact until just before it restarted.
     last_leader_contact: Moment,
     /// The latest `last_leader_contact` that another Controller has reported.
     peers_last_leader_contact: Moment,

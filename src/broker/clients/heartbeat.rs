@@ -19,7 +19,7 @@ use crate::protocol::json;
 #[derive(Debug)]
 pub(super) struct Heartbeat {
     pub(super) client_id: Arc<str>,
-    /// The client's hash of its heartbeat data, or 0 in a version 1 heartbeat.
+    /// The client's hash of its heartbeat data, or 0 if the client does not use heartbeat V2 (Java: `useHeartbeatV2`).
     pub(super) fingerprint: i32,
     pub(super) consumer_groups: Vec<GroupHeartbeat>,
     pub(super) producer_groups: Vec<ProducerData>,

@@ -175,11 +175,11 @@ fn a_queue_lock_is_held_by_one_client_at_a_time() {
 fn check_client_config_validates_the_filter_expression() {
     // The arguments are the broker's configuration, the expression type, the expression, and the expected response code
     // with a part of the remark.
-    let check = |lines: &str, kind: &str, expression: &str, expected: (i32, &str)| {
+    let check = |config: &str, kind: &str, expression: &str, expected: (i32, &str)| {
         let subscription = format!(r#"{{"topic":"t","expressionType":"{kind}","subString":"{expression}"}}"#);
         let body = format!(r#"{{"clientId":"a","group":"g","subscriptionData":{subscription}}}"#);
-        let (code, remark, _) = response_parts(&TestBroker::with_config(lines).call(CHECK_CLIENT_CONFIG, &[], &body));
-        assert!(code == expected.0 && remark.contains(expected.1), "{lines} {kind} {expression}: {code} {remark}");
+        let (code, remark, _) = response_parts(&TestBroker::with_config(config).call(CHECK_CLIENT_CONFIG, &[], &body));
+        assert!(code == expected.0 && remark.contains(expected.1), "{config} {kind} {expression}: {code} {remark}");
     };
     check("", "TAG", "a || b", (0, ""));
     check("", "SQL92", "a = 1", (1, "filter message by SQL92: its enablePropertyFilter is false"));

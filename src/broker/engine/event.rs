@@ -42,8 +42,8 @@ pub enum Event {
     HeartbeatDecoded(Box<DecodedHeartbeat>),
     /// A connection has ended.
     ConnectionClosed(ConnectionId),
-    /// A connection that had too many unsent responses can take more again, or has closed. A scan for it had been
-    /// postponed.
+    /// A connection that had too many unsent responses can take more again, or has closed. The store read (scan) that
+    /// was postponed because of the congestion can now be retried.
     CongestionCleared(ConnectionId),
     /// A reader responded to a pull with messages.
     PullCompleted(PullCompleted),
@@ -152,14 +152,14 @@ pub enum Event {
     MembersUpdated(Members),
     /// A request to another broker of the group finished.
     CallCompleted {
-        /// The purpose of the request.
+        /// The operation that continues with the response.
         then: AfterCall,
         /// The response, or the error.
         response: Result<Command, String>,
     },
     /// An attempt to store a message on another master finished.
     Escaped {
-        /// The purpose of the message.
+        /// The operation that continues with the result.
         then: AfterEscape,
         /// Success, or the error text.
         result: Result<(), String>,
@@ -196,9 +196,9 @@ pub struct DelayedEntry {
     pub record: Option<Bytes>,
     /// Whether the record is missing although it has not expired. Another replica may still have it.
     pub is_corrupt: bool,
-    /// Whether a copy of the message is already on disk. Before retention deletes the commit log file of a waiting
-    /// message, the broker "copies it forward" by appending it again as a timer message. `None` means that the reader
-    /// did not check, because the file was not about to be deleted.
+    /// Whether the message has been copied forward and the copy is on disk. To copy a waiting message forward is to
+    /// append it again as a timer message, so that retention can delete its commit log file. `None` means that the
+    /// reader did not check, because the file was not about to be deleted.
     pub is_copied_forward: Option<bool>,
 }
 

@@ -41,10 +41,10 @@ pub struct Topics {
     is_registered: bool,
     /// Whether the version comes from the master, in which case local changes do not advance it. The flag has no effect
     /// while the undo log is enabled (DLedger mode), because each member then advances its own version.
-    follows_master: bool,
+    uses_master_version: bool,
     /// The revision of the last change that concerned all topics, such as a change of role.
     table_wide_revision: u64,
-    /// The revision that the file on disk is known to contain.
+    /// The revision up to which all changes are known to be saved in `topics.json`.
     saved_revision: u64,
 }
 
@@ -71,9 +71,9 @@ impl Topics {
     /// The content is not JSON of the expected shape.
     pub fn load(content: Option<&[u8]>, config: &Broker, now: Millis) -> Result<Topics, json::JsonError> {
         let file: TopicsFile = content.map(json::from_java).transpose()?.unwrap_or_default();
-        let follows_master = config.role == Role::Slave || config.dledger.is_some();
+        let uses_master_version = config.role == Role::Slave || config.dledger.is_some();
         let mut topics =
-            Topics { versioning: VersionState::with_version(file.data_version), follows_master, ..Topics::default() };
+            Topics { versioning: VersionState::with_version(file.data_version), uses_master_version, ..Topics::default() };
         for (name, mut topic) in file.topic_config_table {
             topic.topic_name.clone_from(&name);
             topics.table.insert(name.into(), Arc::new(topic), 0);
@@ -292,8 +292,8 @@ impl Topics {
         if topic_config_table.is_empty() {
             return Vec::new();
         }
-        // Skip the version check in a DLedger group. There, the caller has already compared the commit log offsets up
-        // to which the two tables are committed, and the version's counter and timestamp are local to each member.
+        // Skip the version check in a DLedger group, where each member has its own version counter and timestamp. The
+        // caller has instead compared the commit log offsets up to which the two tables are committed.
         let is_older = !self.versioning.undo_log.is_enabled() && *data_version < self.versioning.version;
         let mut removed = Vec::new();
         for name in self.snapshot().differing_names(topic_config_table, differences) {
@@ -325,13 +325,13 @@ impl Topics {
     /// Records that this broker has become master in `epoch`. The epoch becomes the `state_version`, so NameServers
     /// prefer this broker's registration to that of an earlier master.
     pub fn become_master(&mut self, now: Millis, epoch: i64) {
-        (self.follows_master, self.versioning.version.state_version) = (false, epoch);
+        (self.uses_master_version, self.versioning.version.state_version) = (false, epoch);
         self.bump_version(now);
     }
 
     /// Makes the table's version follow the master's again.
     pub fn become_slave(&mut self) {
-        self.follows_master = true;
+        self.uses_master_version = true;
     }
 
     /// Advances the version without changing a topic, so that the table is registered and synced again. Used, for
@@ -368,7 +368,7 @@ impl Table for Topics {
 
     fn mark_changed(&mut self, now: Millis) {
         let has_undo_log = self.versioning.undo_log.is_enabled();
-        if !self.follows_master || has_undo_log {
+        if !self.uses_master_version || has_undo_log {
             self.versioning.version.next(now, self.versioning.version.state_version);
         }
         // The file holds only committed changes, so with an undo log it becomes dirty at commit time instead.

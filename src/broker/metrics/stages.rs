@@ -17,7 +17,7 @@ pub struct Histogram {
     sum: AtomicU64,
 }
 
-/// The stages of one broker's requests.
+/// The stage durations and batch sizes of one broker's requests, and the timestamps that reveal a stalled broker.
 #[derive(Debug, Default)]
 pub struct StageMetrics {
     /// Time from the arrival of a request until the actor takes it.

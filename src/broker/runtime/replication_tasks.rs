@@ -43,7 +43,7 @@ pub(crate) struct ReplicationTasks<'a> {
 
 impl ReplicationTasks<'_> {
     /// On a slave, spawns the task that syncs metadata from the current master. In Controller mode, `users_synced_with`
-    /// names the master whose access control users this slave already has.
+    /// names the master from which this slave has already copied the ACL users.
     pub(super) fn spawn_slave_sync(
         &self,
         client: Client,

@@ -52,13 +52,13 @@ pub(crate) struct EscapeContext {
 }
 
 /// Starts a broker's escape bridge and returns its mailbox. The task ends with the broker or with `tasks`; messages in
-/// flight are then dropped without a result. No task is started for a broker without `enableSlaveActingMaster`. `owner`
-/// is the broker's name in logs and task accounting.
+/// flight are then dropped without a result. No task is started for a broker without `enableSlaveActingMaster`.
+/// `broker_label` identifies the broker in logs and task accounting.
 pub(crate) fn start(
     context: impl FnOnce() -> EscapeContext,
     config: &config::Broker,
     tasks: &Tasks,
-    owner: &Arc<str>,
+    broker_label: &Arc<str>,
 ) -> Sender<EscapeRequest> {
     let (sender, receiver) = mailbox::bounded(QUEUED_MAX);
     let may_act_as_master = config.group.acting_master;
@@ -70,11 +70,11 @@ pub(crate) fn start(
             round_robin_counter: AtomicUsize::new(0),
             routes: Mutex::default(),
         });
-        let (task_group, task_owner) = (tasks.clone(), Arc::clone(owner));
-        drop(tasks.spawn(TaskKind::Escape, owner, async move {
+        let (task_group, task_label) = (tasks.clone(), Arc::clone(broker_label));
+        drop(tasks.spawn(TaskKind::Escape, broker_label, async move {
             tokio::select! {
                 () = task_group.cancelled() => {}
-                () = bridge.run(receiver, &task_group, &task_owner) => {}
+                () = bridge.run(receiver, &task_group, &task_label) => {}
             }
         }));
     }
@@ -104,11 +104,11 @@ struct Attempts {
 }
 
 impl Bridge {
-    async fn run(self: Arc<Self>, mut receiver: Receiver<EscapeRequest>, tasks: &Tasks, owner: &Arc<str>) {
+    async fn run(self: Arc<Self>, mut receiver: Receiver<EscapeRequest>, tasks: &Tasks, broker_label: &Arc<str>) {
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
         while let (Ok(permit), Some(request)) = (Arc::clone(&permits).acquire_owned().await, receiver.recv().await) {
             let (bridge, task_group) = (Arc::clone(&self), tasks.clone());
-            drop(tasks.spawn(TaskKind::Escape, owner, async move {
+            drop(tasks.spawn(TaskKind::Escape, broker_label, async move {
                 tokio::select! {
                     () = task_group.cancelled() => {}
                     () = bridge.handle_message(request) => {}

@@ -25,7 +25,7 @@ impl NameServerNames {
         self.0.retain(|name, _| names.contains(name));
         for name in names {
             let found = tokio::time::timeout(LOOKUP_TIMEOUT, lookup_host(name)).await.ok().and_then(Result::ok);
-            let found = one_per_server(found.into_iter().flatten().collect());
+            let found = prefer_ipv4(found.into_iter().flatten().collect());
             let known = self.0.entry(name.clone()).or_default();
             if !found.is_empty() && found != *known {
                 tracing::info!(name, addresses = ?found, "the NameServers behind this name have changed");
@@ -51,7 +51,7 @@ impl NameServerNames {
 }
 
 /// Drops the IPv6 addresses if there are IPv4 addresses, because a dual-stack server is listed in both families.
-fn one_per_server(addresses: BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
+fn prefer_ipv4(addresses: BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
     let has_ipv4 = addresses.iter().any(SocketAddr::is_ipv4);
     addresses.into_iter().filter(|address| address.is_ipv4() == has_ipv4).take(ADDRESSES_MAX).collect()
 }

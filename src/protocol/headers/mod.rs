@@ -10,8 +10,8 @@
 //!
 //! No Java release enforces `@CFNotNull`: a missing field stays null, or zero if its type is primitive. A field is
 //! therefore required here only if Java cannot serve the request without it, and all others have a default. A missing
-//! required field and a malformed number are errors that name the field. Java instead ignores a malformed number, so
-//! that, for example, an offset reset with a malformed queue id applies to all queues.
+//! required field and a malformed number are errors that name the field. Java instead ignores a malformed number, which
+//! can do harm: an offset reset with a malformed queue id then applies to all queues.
 
 pub mod access;
 pub mod broker_admin;

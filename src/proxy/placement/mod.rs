@@ -43,8 +43,8 @@ const DELETION_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 /// resume soon after the broker returns.
 const ROUTE_MAX_AGE_WHILE_ABSENT: Duration = Duration::from_millis(200);
 
-/// The maximum number of topics that are updated in the background while one of their brokers is absent. Further topics
-/// are updated only by sends.
+/// The maximum number of topics whose layout is updated in the background while one of their brokers is absent. The
+/// layouts of further topics are updated only by sends.
 const WATCHED_TOPICS_MAX: usize = 20_000;
 
 /// The queue layouts of the topics to which this Proxy has sent messages with an ordering key. `watched` lists the
@@ -134,10 +134,10 @@ async fn brokers_without_topic(shared: &Shared, topic: &str, masters: &[Master],
     brokers_to_remove
 }
 
-/// Checks the brokers that this Proxy is about to mark as absent, and returns those that no longer have the topic.
-/// There can be such brokers when `stored`, the NameServers' layout, belongs to a deleted topic of the same name. They
-/// must be removed before the layout is used. If [`watch_absent_brokers`] removed them later, keys that already have
-/// messages would hash to other queues and lose their ordering.
+/// Checks the brokers that this Proxy is about to mark as absent, and returns those that no longer have the topic. This
+/// happens if a topic was deleted and recreated on other brokers, while `stored`, the NameServers' layout, still lists
+/// the old ones. They must be removed from the layout before it is used. If [`watch_absent_brokers`] removed them
+/// later, keys that already have messages would hash to other queues and lose their ordering.
 async fn newly_absent_brokers_without_topic(shared: &Shared, topic: &str, route: &Route, stored: &QueueLayout) -> Vec<String> {
     let cached = shared.placements.layouts.peek(topic);
     let max_wait = if cached.is_some() { DELETION_CHECK_TIMEOUT } else { SHORT_TIMEOUT };

@@ -12,13 +12,15 @@ use crate::proxy::grpc::{Call, Caller, GrpcFailure, Responses};
 use crate::proxy::receipts::VisibilityChange;
 use crate::proxy::session::{self, Session};
 
-/// How long the telemetry stream stays open after its session has ended or access control has refused it. The delay
-/// lets a terminating client close the stream itself. If the Proxy closed it first, the client would open a new one.
+/// How long the telemetry stream stays open after its session has ended or access control has refused the client. The
+/// delay lets a terminating client close the stream itself. If the Proxy closed it first, the client would open a new
+/// one.
 const STREAM_CLOSE_DELAY: Duration = Duration::from_secs(5);
 
-/// How long, and at what interval, the Proxy retries the handling of a client's settings while brokers are starting.
+/// How long the Proxy retries the handling of a client's settings while brokers are starting.
 /// The Proxy must retry by itself, because some clients send their settings only once.
-const BROKER_STARTUP_WAIT: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(500));
+const SETTINGS_RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long the unacknowledged messages of a terminating consumer stay invisible. As in Java, they are not released at
 /// once, because the consumer's last acks may still be in transit.
@@ -109,14 +111,13 @@ async fn on_client_command(
     };
     caller.requester = requester;
     let shared = caller.shared();
-    let (max_wait, retry_interval) = BROKER_STARTUP_WAIT;
-    let deadline = shared.monotonic_now() + max_wait;
+    let deadline = shared.monotonic_now() + SETTINGS_RETRY_TIMEOUT;
     let may_retry = || shared.monotonic_now() < deadline && !shared.env.tasks.is_cancelled();
     // A client's profile is the group and topics that its settings name.
     session.set_profile(loop {
         match settings::complete_settings(shared, &caller.requester, settings).await {
             // The codes from `TooManyRequests` upwards mean overload or a server error, which may be temporary.
-            Err(error) if error.code() >= Code::TooManyRequests && may_retry() => tokio::time::sleep(retry_interval).await,
+            Err(error) if error.code() >= Code::TooManyRequests && may_retry() => tokio::time::sleep(SETTINGS_RETRY_INTERVAL).await,
             outcome => break outcome.map_err(settings_error)?,
         }
     });

@@ -36,7 +36,7 @@ pub(super) struct Lease {
     /// renewing. A Java broker ignores that request and applies a long invisible time, which is not renewed.
     needs_renewal: bool,
     /// Whether a renewal or other visibility change is in progress.
-    is_changing: bool,
+    is_changing_visibility: bool,
     /// The remote address of the connection that carried the message.
     delivered_via: SocketAddr,
     /// Whether the consumer may never have received the message. Renewing it would then hide it from all consumers.
@@ -48,7 +48,7 @@ pub(super) struct Lease {
 
 impl Lease {
     pub(super) fn is_renewable(&self) -> bool {
-        self.needs_renewal && !self.is_changing && !self.may_be_lost
+        self.needs_renewal && !self.is_changing_visibility && !self.may_be_lost
     }
 
     /// Returns whether the lease is renewable and started less than `max_age` ago.
@@ -82,7 +82,7 @@ impl Leases {
             receipt: receipt.to_string(),
             requester: delivery.requester.clone(),
             needs_renewal: receipt.is_auto_renewed,
-            is_changing: false,
+            is_changing_visibility: false,
             delivered_via,
             may_be_lost: false,
             started_at: now,
@@ -102,8 +102,8 @@ impl Leases {
     ///
     /// A message counts as received only if its connection still worked `TRANSIT_TIME_MAX` after it was sent. The
     /// broken connection, from `peer`, is known to have worked until `last_call_at`, the start of its last call. The
-    /// client's other connections are treated as broken at `now` too. A load balancer may spread one connection from
-    /// the client over several connections to the Proxy, so the same failure may have affected them all.
+    /// client's other connections count as working only until `now`, because the same failure may have affected them: a
+    /// load balancer may spread one connection from the client over several connections to the Proxy.
     pub(super) fn on_connection_lost(&mut self, peer: SocketAddr, last_call_at: Duration, now: Duration) {
         for lease in self.0.values_mut() {
             let alive_until = if lease.delivered_via == peer { last_call_at } else { now };
@@ -118,7 +118,7 @@ impl Leases {
     }
 
     /// Drops expired leases, and returns those due for renewal, grouped by broker. A lease is due when at most half of
-    /// `lease_time` remains, unless it is older than `max_age`.
+    /// `lease_time` remains before it expires, unless the lease is older than `max_age`.
     pub(super) fn begin_due_renewals(
         &mut self,
         now: Duration,
@@ -137,7 +137,7 @@ impl Leases {
     pub(super) fn begin_visibility_changes(&mut self, is_chosen: &dyn Fn(&Lease) -> bool) -> Vec<Vec<Lease>> {
         let mut by_broker: HashMap<&str, Vec<Lease>> = HashMap::new();
         for ((broker, _), lease) in self.0.iter_mut().filter(|(_, lease)| is_chosen(lease)) {
-            lease.is_changing = true;
+            lease.is_changing_visibility = true;
             by_broker.entry(broker).or_default().push(lease.clone());
         }
         by_broker.into_values().collect()
@@ -155,7 +155,7 @@ impl Leases {
         if let Some(current) =
             self.0.get_mut(&lease_key(receipt)).filter(|current| current.started_at == lease.started_at)
         {
-            (current.receipt, current.expires_at, current.is_changing) =
+            (current.receipt, current.expires_at, current.is_changing_visibility) =
                 (receipt.to_string(), expires_at.unwrap_or(lease.expires_at), false);
         }
     }

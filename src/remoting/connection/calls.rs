@@ -44,7 +44,7 @@ impl Connection {
         command.flag = FLAG_ONEWAY;
         self.set_version_and_language(&mut command);
         let mut outbox = self.outbox();
-        self.check_capacity(&outbox, &command)?;
+        self.check_can_enqueue(&outbox, &command)?;
         command.opaque = outbox.next_opaque();
         self.enqueue(&mut outbox, Outgoing::Built(command), false);
         wake_to_write(outbox);
@@ -75,7 +75,7 @@ impl Connection {
         command.flag = self.call_flag();
         self.set_version_and_language(&mut command);
         let (sender, receiver) = oneshot::channel();
-        let guard = CallGuard { connection: self, opaque: self.send_request(command, sender)? };
+        let guard = CallGuard { connection: self, opaque: self.enqueue_call(command, sender)? };
         Ok(async move {
             let _guard = guard;
             match tokio::time::timeout(timeout, receiver).await {
@@ -107,13 +107,13 @@ impl Connection {
     }
 
     /// Queues the request of a call and returns its opaque. The response will be passed to `sender`.
-    fn send_request(
+    fn enqueue_call(
         &self,
         mut command: Command,
         sender: oneshot::Sender<Result<Command, CallError>>,
     ) -> Result<i32, CallError> {
         let mut outbox = self.outbox();
-        self.check_capacity(&outbox, &command)?;
+        self.check_can_enqueue(&outbox, &command)?;
         let limit = self.shared.transport.limits().calls_per_connection;
         if outbox.calls.len() >= limit && !self.has_unlimited_calls() {
             return Err(CallError::TooManyCalls { remote: self.remote(), limit });
@@ -130,7 +130,7 @@ impl Connection {
     }
 
     /// Checks that the connection is open, that `command` fits in a frame and that the outbox has room.
-    fn check_capacity(&self, outbox: &Outbox, command: &Command) -> Result<(), PushError> {
+    fn check_can_enqueue(&self, outbox: &Outbox, command: &Command) -> Result<(), PushError> {
         let limits = self.shared.transport.limits();
         if outbox.closed {
             return Err(PushError::Closed(outbox.closing.unwrap_or(CloseReason::Peer)));
@@ -143,8 +143,8 @@ impl Connection {
             return Err(PushError::TooLong { length });
         }
         let has_too_many_frames = outbox.commands.len() >= limits.outbox_frames && !self.has_unlimited_calls();
-        // `unthrottled_bytes` excludes responses that carry messages from the store. Their reads are throttled to the
-        // speed of the peer, so they cannot pile up.
+        // `unthrottled_bytes` excludes responses that carry messages from the store. Those responses cannot pile up,
+        // because the store is read only as fast as the peer receives them.
         if has_too_many_frames || outbox.unthrottled_bytes >= limits.outbox_bytes {
             return Err(PushError::Full { remote: self.remote(), frames: outbox.commands.len(), bytes: outbox.bytes });
         }

@@ -1,7 +1,8 @@
 //! Recovery of a timer batch that is only partly in the log, after a power loss, a full disk, or a failover to a leader
 //! that had not replicated all of it.
 //!
-//! A batch of delivered messages is enclosed by two progress records, which say which timers have been delivered:
+//! A due timer is delivered by appending its message to the commit log. Each batch of such messages is enclosed by two
+//! progress records, which say which timers have been delivered:
 //!
 //! ```text
 //! previous progress, with BATCH_START_FLAG | message | message | ... | new progress

@@ -14,8 +14,8 @@ use crate::protocol::ids::{BrokerId, Millis};
 
 /// How long the master may hold a watch request.
 pub(super) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay before retrying a master that does not support watches. Another broker may have taken over its address by
-/// then.
+/// The delay before retrying a master that does not support watches. Retrying is worthwhile because a broker that
+/// supports them may take over that address.
 const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The delay after a failed watch request.
 const FAILURE_RETRY_DELAY: Duration = Duration::from_secs(1);

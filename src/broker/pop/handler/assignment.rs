@@ -51,12 +51,12 @@ enum AllocationRule {
     EveryQueue,
     /// One entry per broker, with the queue id `ALL_QUEUES`.
     EveryBroker,
-    /// The queues of member `member_index` out of `members`, plus those of the next `neighbours` members (Java:
+    /// The queues of member `member_index` out of `member_count`, plus those of the next `neighbours` members (Java:
     /// `popShareQueueNum`).
     Subset {
         strategy: Strategy,
         member_index: usize,
-        members: usize,
+        member_count: usize,
         neighbours: usize,
     },
 }
@@ -70,11 +70,11 @@ enum Strategy {
 }
 
 impl Strategy {
-    /// Returns the index of the member that gets queue `index` out of `queues`.
-    fn owner_index(self, index: usize, queues: usize, members: usize) -> usize {
-        let (per_member, remainder) = (queues / members, queues % members);
+    /// Returns the index of the member that gets queue `index` out of `queue_count`.
+    fn owner_index(self, index: usize, queue_count: usize, member_count: usize) -> usize {
+        let (per_member, remainder) = (queue_count / member_count, queue_count % member_count);
         match self {
-            Strategy::AverageByCircle => index % members,
+            Strategy::AverageByCircle => index % member_count,
             Strategy::Average if index < remainder * (per_member + 1) => index / (per_member + 1),
             Strategy::Average => (index - remainder) / per_member,
         }
@@ -121,12 +121,12 @@ impl AllocationRule {
                 queues.into_iter().map(|(broker, _)| (broker, ALL_QUEUES)).collect()
             }
             // Every POP consumer gets a queue, even if there are more consumers than queues.
-            AllocationRule::Subset { member_index, members, neighbours: 1.., .. } if members > queue_count => {
+            AllocationRule::Subset { member_index, member_count, neighbours: 1.., .. } if member_count > queue_count => {
                 vec![queues[member_index.checked_rem(queue_count)?]]
             }
-            AllocationRule::Subset { strategy, member_index, members, neighbours } => {
+            AllocationRule::Subset { strategy, member_index, member_count, neighbours } => {
                 let is_assigned = |index| {
-                    (strategy.owner_index(index, queue_count, members) + members - member_index) % members <= neighbours
+                    (strategy.owner_index(index, queue_count, member_count) + member_count - member_index) % member_count <= neighbours
                 };
                 (0..queue_count).filter(|index| is_assigned(*index)).map(|index| queues[index]).collect()
             }
@@ -163,7 +163,7 @@ pub(crate) fn query_assignment(
     // `balances_load` is `serverLoadBalancerEnable`.
     let rule = match query.message_model == MessageModel::Broadcasting || !options.balances_load {
         true => AllocationRule::EveryQueue,
-        false => subset_rule(
+        false => clustering_rule(
             clients,
             &query,
             (mode == MessageRequestMode::Pop).then(|| usize::try_from(share_queue_num).unwrap_or(0)),
@@ -174,22 +174,22 @@ pub(crate) fn query_assignment(
 
 /// Returns the allocation rule for a clustering consumer. `share_queue_num` is the number of other members whose queues
 /// a POP client also reads, where 0 means all. It is `None` for a client in pull mode.
-fn subset_rule(clients: &Clients, query: &QueryAssignmentRequest, share_queue_num: Option<usize>) -> AllocationRule {
+fn clustering_rule(clients: &Clients, query: &QueryAssignmentRequest, share_queue_num: Option<usize>) -> AllocationRule {
     let strategy = match &*query.strategy_name {
         "AVG" => Strategy::Average,
         "AVG_BY_CIRCLE" => Strategy::AverageByCircle,
         _ => return AllocationRule::KeepCurrent,
     };
     let Some(group) = clients.consumers.get(&query.consumer_group) else { return AllocationRule::KeepCurrent };
-    let members = group.client_ids.distinct_count();
-    if share_queue_num.is_some_and(|neighbours| neighbours == 0 || neighbours + 1 >= members) {
+    let member_count = group.client_ids.distinct_count();
+    if share_queue_num.is_some_and(|neighbours| neighbours == 0 || neighbours + 1 >= member_count) {
         return AllocationRule::EveryBroker;
     }
     let member_index = group.client_ids.index_of(&query.client_id);
     member_index.map_or(AllocationRule::NoQueues, |member_index| AllocationRule::Subset {
         strategy,
         member_index,
-        members,
+        member_count,
         neighbours: share_queue_num.unwrap_or(0),
     })
 }
