@@ -83,7 +83,7 @@ impl Message {
 
 /// What a broker knows about how a group consumes.
 #[derive(Default)]
-struct GroupUsage {
+struct GroupConsumption {
     /// The topics in which the group has offsets or to which it subscribes.
     topics: BTreeSet<String>,
     /// Whether the connected consumers use POP.
@@ -94,7 +94,7 @@ struct GroupUsage {
     has_retry_queues: bool,
 }
 
-impl GroupUsage {
+impl GroupConsumption {
     /// Infers how the group consumes `topic`. `stored_in` is the topic that held the message when it became a dead
     /// letter.
     fn infer_mode(&self, group: &str, topic: &str, stored_in: Option<&str>) -> Option<ConsumeMode> {
@@ -134,7 +134,7 @@ pub struct Resender {
     /// The read position in each dead letter queue that is not finished. The first one is being read.
     cursors: VecDeque<Cursor>,
     /// How the group consumes, by broker name.
-    usage: BTreeMap<String, GroupUsage>,
+    consumption: BTreeMap<String, GroupConsumption>,
     /// A broker accepts a send to `%RETRY%name` only if it has a group `name`, so a send to the POP retry topic
     /// `%RETRY%group_topic` needs a placeholder group `group_topic`. The keys are the brokers and placeholder groups
     /// used so far. A value is true if this resender created the group and must delete it again.
@@ -202,7 +202,7 @@ impl AdminClient {
         let source = &Source::new(self, &topic, None, filter);
         let records_progress = from.is_none() && id.is_none();
         let open_cursors = |broker| async move {
-            let usage = self.group_usage(broker, group).await?;
+            let consumption = self.group_consumption(broker, group).await?;
             let mut cursors = Vec::new();
             for queue in 0..self.topic_config(broker, &source.topic).await?.read_queue_nums {
                 let mut cursor =
@@ -213,19 +213,19 @@ impl AdminClient {
                 }
                 cursors.push(cursor);
             }
-            Ok(((broker.name.clone(), usage), cursors))
+            Ok(((broker.name.clone(), consumption), cursors))
         };
         let results = concurrently(brokers.iter().filter(|broker| broker.is_master()).map(open_cursors).collect()).await;
-        let (usage, cursors): (_, Vec<_>) = successes(results, &mut errors).into_iter().unzip();
+        let (consumption, cursors): (_, Vec<_>) = successes(results, &mut errors).into_iter().unzip();
         let (admin, group, cursors) = (self.clone(), group.to_owned(), cursors.into_iter().flatten().collect());
         let placeholder_groups = BTreeMap::new();
         Ok(Partial {
-            value: Resender { admin, group, mode, records_progress, cursors, usage, placeholder_groups },
+            value: Resender { admin, group, mode, records_progress, cursors, consumption, placeholder_groups },
             errors,
         })
     }
 
-    async fn group_usage(&self, broker: &Broker, group: &str) -> Result<GroupUsage, Error> {
+    async fn group_consumption(&self, broker: &Broker, group: &str) -> Result<GroupConsumption, Error> {
         let config = self.group_config(broker, group).await?;
         let config =
             config.ok_or_else(|| Error::Invalid(format!("group {group} does not exist on {}", broker.name)))?;
@@ -235,7 +235,7 @@ impl AdminClient {
         let subscriptions = consumers.unwrap_or_default().subscription_table;
         let is_pulling_retries = subscriptions.contains_key(&topic_name::retry_topic(group));
         topics.extend(subscriptions.into_keys());
-        Ok(GroupUsage { topics, is_popping, is_pulling_retries, has_retry_queues: config.retry_queue_nums > 0 })
+        Ok(GroupConsumption { topics, is_popping, is_pulling_retries, has_retry_queues: config.retry_queue_nums > 0 })
     }
 }
 
@@ -269,18 +269,18 @@ impl Resender {
     /// # Errors
     /// The group would not receive the message, or it is unknown how the group consumes.
     pub fn retry_topic(&self, dead_letter: &Message) -> Result<String, Error> {
-        let (group, usage) = (&self.group, self.usage.get(&dead_letter.broker));
+        let (group, consumption) = (&self.group, self.consumption.get(&dead_letter.broker));
         let cannot_resend =
             |reason: &str| Error::Invalid(format!("cannot resend message {}: {reason}", dead_letter.id));
         let topic =
             dead_letter.original_topic(group).ok_or_else(|| cannot_resend("it does not name its original topic"))?;
-        let inferred = usage.and_then(|usage| usage.infer_mode(group, topic, dead_letter.property(key::RETRY_TOPIC)));
-        if let Some(reason) = self.mode.and_then(|given| usage?.mode_conflict_reason(given, inferred)) {
+        let inferred = consumption.and_then(|consumption| consumption.infer_mode(group, topic, dead_letter.property(key::RETRY_TOPIC)));
+        if let Some(reason) = self.mode.and_then(|given| consumption?.mode_conflict_reason(given, inferred)) {
             return Err(cannot_resend(reason));
         }
         match self.mode.or(inferred) {
             Some(ConsumeMode::Pop) => Ok(PopSource::RetryV1.topic(topic, group).into_owned()),
-            Some(ConsumeMode::Pull) if usage.is_some_and(|usage| usage.has_retry_queues) => {
+            Some(ConsumeMode::Pull) if consumption.is_some_and(|consumption| consumption.has_retry_queues) => {
                 Ok(topic_name::retry_topic(group))
             }
             Some(ConsumeMode::Pull) => Err(cannot_resend("the group has no retry queues")),
@@ -388,7 +388,7 @@ mod tests {
     fn the_consume_mode_is_inferred_from_the_retry_topics_in_use() {
         let mode = |topics: &[&str], stored_in| {
             let topics = topics.iter().map(|topic| (*topic).to_owned()).collect();
-            GroupUsage { topics, ..GroupUsage::default() }.infer_mode("g", "t", Some(stored_in))
+            GroupConsumption { topics, ..GroupConsumption::default() }.infer_mode("g", "t", Some(stored_in))
         };
         assert_eq!(mode(&["t", "%RETRY%g"], "t"), Some(ConsumeMode::Pull));
         assert_eq!(mode(&["t", "%RETRY%g"], "%RETRY%g_t"), Some(ConsumeMode::Pop));

@@ -38,8 +38,8 @@ pub fn is_standalone(document: &Document) -> bool {
         && document.brokers.is_empty()
 }
 
-/// Builds the document for what Java's `mqproxy` would run with this file: a Proxy and, if `proxyMode` is `local`, a
-/// broker in the same process.
+/// Builds a document from a Proxy's JSON file. As with Java's `mqproxy`, the process runs a Proxy and, if `proxyMode`
+/// is `local`, a broker.
 pub fn document(file: &Arc<Path>, text: &str, host_env: &HostEnv, errors: &mut Errors) -> Option<Document> {
     let table = read_json(file, text, errors)?;
     let mut document = Document::default();

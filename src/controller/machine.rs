@@ -33,8 +33,9 @@ const WAITING_RESPONSES_MAX: usize = 4_096;
 /// It corresponds to about 10,000 groups of three.
 pub(super) const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// A longer gap between two turns of the leader counts as a stall, meaning that its process was paused. A leader
-/// normally runs five turns a second. Heartbeats that it missed during a stall do not show that a master has failed.
+/// If two turns of the leader are further apart than this, its process has stalled, because a leader normally runs five
+/// turns a second. The leader cannot receive heartbeats during a stall, so their absence does not show that a master
+/// has failed.
 const STALL_MILLIS: i64 = 1_000;
 
 /// Identifies one [`Output::Probe`].
@@ -249,7 +250,7 @@ impl<R> Machine<R> {
             Input::Request { command, reply, .. } if command.code == request::UPDATE_CONTROLLER_CONFIG => {
                 outputs.push(self.reconfigure(&String::from_utf8_lossy(&command.body.to_bytes()), reply));
             }
-            Input::Request { connection, command, reply } => match self.handle_locally(connection, &command) {
+            Input::Request { connection, command, reply } => match self.handle_in_any_role(connection, &command) {
                 Ok(None) => self.leader_requests.push((command, reply)),
                 Ok(Some(command)) => outputs.push(Output::Respond { reply, command }),
                 Err(error) => outputs.push(Output::Respond { reply, command: error.to_response() }),
@@ -278,7 +279,7 @@ impl<R> Machine<R> {
     }
 
     /// Handles a request that any Controller can serve. Returns `None` if the request needs the leader.
-    fn handle_locally(&mut self, connection: u64, command: &Command) -> Result<Option<Command>, Error> {
+    fn handle_in_any_role(&mut self, connection: u64, command: &Command) -> Result<Option<Command>, Error> {
         let mut response = Command::default();
         match command.code {
             own::CONTROLLER_PEER => {
@@ -292,7 +293,7 @@ impl<R> Machine<R> {
                 // Only mqcontainer brokers add a `ReplicaReport` to a heartbeat. They expect their role and lease in
                 // the response, so the leader must handle their heartbeats.
                 if ReplicaReport::decode(&command.ext).is_ok() {
-                    return self.defer_to_leader();
+                    return self.defer_to_leader_turn();
                 }
             }
             request::CONTROLLER_GET_METADATA_INFO => response = self.metadata(),
@@ -300,7 +301,7 @@ impl<R> Machine<R> {
                 response.body = config::properties_text(&self.config.effective()).into_bytes().into()
             }
             // All other request codes that a Controller supports need the leader.
-            code if Port::Controller.policy(code).is_some() => return self.defer_to_leader(),
+            code if Port::Controller.policy(code).is_some() => return self.defer_to_leader_turn(),
             code => return Err(Error::Unsupported(code)),
         }
         Ok(Some(response))
@@ -323,7 +324,7 @@ impl<R> Machine<R> {
 
     /// Returns `Ok(None)`, which makes `handle_input` queue the request in `leader_requests`, or an error if too many
     /// requests are waiting.
-    fn defer_to_leader(&self) -> Result<Option<Command>, Error> {
+    fn defer_to_leader_turn(&self) -> Result<Option<Command>, Error> {
         if self.leader_requests.len() + self.awaiting_commit.len() < WAITING_RESPONSES_MAX {
             Ok(None)
         } else {

@@ -153,7 +153,8 @@ fn a_sole_voter_leads_at_once() {
     let mut raft = Raft::new(Options::default(), MemberId(0), hard_state.clone(), PhysicalOffset(0), Moment(50), 1);
     let mut actions = Vec::new();
     raft.tick(raft.next_deadline(), LOG, &mut actions);
-    // The log has epochs up to 2 from before the group existed, so the first term is 3.
+    // The log was written before the Raft group existed and ends in epoch 2. A new term must be higher, so the first
+    // term is 3.
     let elected = HardState { term: Term(3), voted_for: Some(MemberId(0)), ..hard_state };
     let follow = Action::Follow { term: Term(3), leader: None };
     assert_eq!(actions, [follow, Action::Save { hard_state: elected.clone() }]);
@@ -255,8 +256,8 @@ fn member_with_log_loss(log_loss: SuspectedLogLoss) -> Raft {
 /// A member that may have lost data casts a conditional vote. It saves the vote and gives no other in that term, but
 /// the candidate counts it only if all voters agree.
 ///
-/// A conditional pre-vote is encoded as a `PreVoteAnswer` with `asked` set to 0, and a conditional vote as a
-/// `PreVoteAnswer` with `asked` equal to `term`.
+/// Conditional votes have no message type of their own, and are sent as a `PreVoteAnswer` with a special value in
+/// `asked`: 0 for a conditional pre-vote, and the value of `term` for a conditional vote.
 #[test]
 fn a_member_with_suspected_log_loss_votes_conditionally() {
     let check = |log_loss: SuspectedLogLoss, at: i64, is_trusted: bool| {

@@ -58,7 +58,7 @@ pub(super) struct Driver {
     /// output. The task releases these bytes when it next takes work from the outbox or parks.
     written_bytes: usize,
     close_reason: CloseReason,
-    _registration: OpenConnectionGuard,
+    _open_guard: OpenConnectionGuard,
     _permit: Permit,
 }
 
@@ -88,7 +88,7 @@ impl Driver {
         add(&counters.accepted, 1);
         add(&counters.active, 1);
         Ok(Driver {
-            _registration: OpenConnectionGuard::new(open_connections, &connection),
+            _open_guard: OpenConnectionGuard::new(open_connections, &connection),
             _permit: permit,
             socket: Some(Box::new(BufferedSocket { stream, outbound: Outbound::default() })),
             connection,
@@ -116,8 +116,9 @@ impl Driver {
         loop {
             let mut work = self.connection.take_work(std::mem::take(&mut self.written_bytes), &mut self.socket);
             for grant in work.granted_reads.drain(..) {
-                // Each grant starts a store read that `backpressure.rs` has held back. Sending it fails only if the
-                // waiting task has ended because the process is stopping.
+                // Backpressure delays store reads for this connection until the peer has received earlier responses.
+                // Each grant lets one such read begin. The send fails only if the waiting task has ended because the
+                // process is stopping.
                 let _send_result = grant.send(());
             }
             if let Some(reason) = work.closing.or(work.drained.then_some(CloseReason::Stopped)) {

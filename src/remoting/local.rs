@@ -2,8 +2,9 @@
 //! its queue of commands to send.
 //!
 //! ```text
-//!   caller's outbox ──> port's service, as requests
-//!   caller's calls and service <── port's outbox: responses, one-way requests
+//!   client's outbox ── requests ──────────> server's service
+//!   server's outbox ── responses ─────────> client's waiting calls
+//!   server's outbox ── one-way requests ──> client's service
 //! ```
 //!
 //! Both endpoints are ordinary [`Connection`]s, so the same limits, budgets, timeouts and close handling apply as for
@@ -45,23 +46,23 @@ pub(super) struct Endpoint {
     is_serving: bool,
     /// The memory that this end must reserve before it receives a large command from the other end.
     reservation: ReservationState,
-    _registration: OpenConnectionGuard,
+    _open_guard: OpenConnectionGuard,
 }
 
 /// The task of a local connection.
 struct LocalConnection {
-    caller: Endpoint,
-    port: Endpoint,
+    client: Endpoint,
+    server: Endpoint,
     _permit: Permit,
 }
 
-/// Connects `caller` to a port and returns the caller's connection.
-pub(super) fn connect(caller: Endpoint, port: &Port, permit: Permit) -> Connection {
-    let connection = caller.connection.clone();
+/// Connects `client` to a port and returns the client's connection.
+pub(super) fn connect(client: Endpoint, port: &Port, permit: Permit) -> Connection {
+    let connection = client.connection.clone();
     let server_side = Connection::new(connection.local(), connection.remote(), &port.transport, &port.counters);
     let link = LocalConnection {
-        caller,
-        port: Endpoint::new(server_side, &port.service, &port.open_connections),
+        client,
+        server: Endpoint::new(server_side, &port.service, &port.open_connections),
         _permit: permit,
     };
     // Spawn in the port's task group, so that the port waits for the task when it closes, and the task's CPU time
@@ -76,13 +77,13 @@ impl LocalConnection {
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let LocalConnection { caller, port, .. } = self;
+        let LocalConnection { client, server, .. } = self;
         for _ in 0..ROUNDS_MAX {
-            if !(caller.poll_outbox(context) && port.poll_outbox(context)) {
+            if !(client.poll_outbox(context) && server.poll_outbox(context)) {
                 return Poll::Ready(());
             }
-            let (has_delivered_to_port, has_delivered_to_caller) = (port.receive_from(caller, context), caller.receive_from(port, context));
-            if !has_delivered_to_port && !has_delivered_to_caller {
+            let (has_delivered_to_server, has_delivered_to_client) = (server.receive_from(client, context), client.receive_from(server, context));
+            if !has_delivered_to_server && !has_delivered_to_client {
                 return Poll::Pending;
             }
         }
@@ -101,7 +102,7 @@ impl Endpoint {
         add(&counters.accepted, 1);
         add(&counters.active, 1);
         Endpoint {
-            _registration: OpenConnectionGuard::new(open_connections, &connection),
+            _open_guard: OpenConnectionGuard::new(open_connections, &connection),
             service: Arc::clone(service),
             connection,
             pending: VecDeque::new(),

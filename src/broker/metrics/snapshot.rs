@@ -27,8 +27,9 @@ pub use super::stats::{
 pub use crate::broker::metadata::creation_latency::{CREATION_MILLIS_BOUNDS, CreationHistogram, CreationKind};
 use crate::broker::offsets::TopicGroup;
 
-/// The topic and group label of counts that have no series of their own. It keeps the /metrics response from growing
-/// with the number of topics ([`TOPIC_SERIES_MAX`], [`PAIR_SERIES_MAX`]). It is not a valid topic name.
+/// The value of the topic and group labels under which counts are summed once the number of series has reached its
+/// limit ([`TOPIC_SERIES_MAX`], [`PAIR_SERIES_MAX`]). This keeps the /metrics response from growing with the number of
+/// topics. It is not a valid topic name.
 pub const OTHERS: &str = "(others)";
 
 /// All metrics and status values of one broker.
@@ -188,7 +189,8 @@ pub enum SnapshotCursor {
         /// Whether the topic table has changed since the last snapshot. If not, `NewTopics` is skipped.
         has_table_changed: bool,
     },
-    /// The topics, from this name on, that have no counters yet. Their series are created with the value 0.
+    /// The topics that have no counters yet, in name order starting at this name. Their series are created with the
+    /// value 0.
     NewTopics(Arc<str>),
     /// The consumption progress (offsets) of the topic-group pairs after this one.
     Offsets(Option<TopicGroup>),

@@ -1,5 +1,6 @@
-//! Tests of requests that identify a message by its commit log offset. Access control *binds* such a request to the
-//! topic that it names (`bind_to_named_topic`), and the broker must then reject it if the message is in another topic.
+//! Tests of requests that identify a message by its commit log offset. Access control can check only the topic that
+//! such a request names, which need not be the message's topic. It therefore *binds* the request to the named topic
+//! (`bind_to_named_topic`), which makes the broker reject it if the message is in another topic.
 //!
 //! Response code 0 is SUCCESS.
 

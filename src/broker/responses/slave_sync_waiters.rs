@@ -117,7 +117,8 @@ impl<K: Copy, T> SlaveSyncWaiters<K, T> {
         if self.slaves.len() < WATCHES_MAX || self.slaves.contains_key(&slave) {
             return true;
         }
-        // A watch can outlast the expiry, and it would get no response without its slave's entry.
+        // Keep an expired slave that still has a pending watch. Otherwise `take_due_watches` would drop that watch
+        // without a response.
         let watches = &self.watches;
         self.slaves.retain(|id, progress| {
             now.since(progress.last_contact) < SLAVE_EXPIRY_MILLIS || watches.iter().any(|watch| watch.slave == *id)

@@ -263,8 +263,8 @@ fn start_user_service(
         members: resources.members.clone(),
         is_following: resources.is_following.subscribe(),
     };
-    let tasks = (env.clone(), Arc::clone(&resources.broker_label));
-    UserService::start((Arc::clone(config), context), tasks, storage, (&resources.client, control.clone()), sources)
+    let env_and_label = (env.clone(), Arc::clone(&resources.broker_label));
+    UserService::start((Arc::clone(config), context), env_and_label, storage, (&resources.client, control.clone()), sources)
 }
 
 /// Spawns the tasks that replicate the commit log and the metadata, in the task group of `env`. Returns the link on
@@ -337,11 +337,12 @@ pub fn open(
     progress: &Progress,
 ) -> Result<(Store, Core), StartError> {
     let is_slave = initial_role(config).0 == Role::Slave;
-    let membership_file =
+    let election_state_file =
         config.controller_mode.as_ref().map_or_else(|| raft_state_file(config), |mode| mode.identity_file.clone());
-    // With elections, the store tracks the offset up to which the group has committed the log. The store's checkpoint
-    // has that offset only if the broker has run in this mode before, in which case `membership_file` exists.
-    let commit_offset_source = config.uses_elections().then(|| match disk.exists(&membership_file) {
+    // In DLedger and Controller mode, the store tracks the offset up to which the group has committed the log. The
+    // store's checkpoint has that offset only if the broker has run in this mode before, in which case
+    // `election_state_file` exists.
+    let commit_offset_source = config.uses_elections().then(|| match disk.exists(&election_state_file) {
         true => CommitOffsetSource::InCheckpoint,
         false => CommitOffsetSource::Unknown,
     });

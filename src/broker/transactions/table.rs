@@ -30,8 +30,8 @@ pub(super) struct OpenHalf {
     pub(super) op_search_start: QueueOffset,
     /// The earliest time for a check-back. The periodic transaction check skips the half message until then.
     pub(super) check_back_due: Moment,
-    /// The hash that all copies of the half message share. It is always set if the half message was read from the
-    /// commit log, and may otherwise be `None`.
+    /// The hash that all copies of the half message share. It is set for a copy and for a half message that was
+    /// recovered from the commit log, and may be `None` for one that a producer has just sent.
     pub(super) fingerprint: Option<Fingerprint>,
     /// Whether the broker wrote this half message as a copy of an earlier one.
     pub(super) is_copy: bool,

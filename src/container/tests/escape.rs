@@ -1,6 +1,6 @@
 //! Tests of message escape: an acting master forwards messages that it may not store to a real master.
 //!
-//! The helper `message` addresses its message to queue 2.
+//! Messages built by `message()` have queue id 2, so the tests check the max offset of that queue.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -6,13 +6,15 @@
 //!
 //! Invariant: the blocked thread holds no other task, and another worker polls the sockets and timers. Before it
 //! blocks, the thread therefore hands its tasks over by letting the other workers steal them ([`try_hand_over_tasks`]).
-//! Tokio keeps a task that has yielded in a list from which other workers cannot steal, so the hand-over could miss it.
-//! Server code therefore never calls `yield_now`.
 //!
-//! Tokio also puts a task into that list when the task has exhausted its cooperative budget (the number of operations
-//! allowed in one poll). The hand-over wakes such tasks, which moves them to the run queue. The hand-over cannot wake a
-//! nested future that has its own waker, as in `FuturesUnordered`, so that future's waker would stay in the list.
-//! Server code therefore wraps such futures in tokio's `unconstrained`, which disables the budget.
+//! Each tokio worker also has a list of deferred wakers, from which other workers cannot steal. Three kinds of work
+//! could get stuck in that list:
+//!
+//! - A task that has called `yield_now`. Server code therefore never calls it.
+//! - A task that has exhausted its cooperative budget (the number of operations allowed in one poll). The hand-over
+//!   wakes such tasks, which moves them to the run queue.
+//! - A nested future that has exhausted the budget and has its own waker, as in `FuturesUnordered`. The hand-over
+//!   cannot wake it, so server code wraps such futures in tokio's `unconstrained`, which disables the budget.
 
 #![expect(clippy::disallowed_methods, reason = "these tasks have no owner and end with the runtime")]
 

@@ -8,8 +8,9 @@ use super::codec::Reader;
 use super::{MemberId, Message, MessageError};
 
 /// The magic number that starts a stream of Raft messages. The stream shares the HA port with replication, so the
-/// number must differ from the first bytes that a slave sends. A Java slave first sends an offset, so this number is
-/// negative. An mqcontainer slave first sends another magic number, [`crate::protocol::ha::GREETING`].
+/// number must differ from the first bytes that a slave sends. It is negative so that it cannot be mistaken for the
+/// offset that a Java slave sends first. An mqcontainer slave first sends another magic number,
+/// [`crate::protocol::ha::GREETING`].
 pub const GREETING: i32 = i32::from_be_bytes([0x8D, b'Q', b'M', b'B']);
 
 /// The protocol version, which covers the handshake, the frames and the messages.

@@ -36,7 +36,7 @@ use exemptions::Exemptions;
 pub(crate) use read_permit::{OutboundCharge, ReadPermit};
 
 /// Maximum number of additional outbox slots to preallocate for responses.
-const RESPONSES_RESERVED_MAX: usize = 63;
+const PREALLOCATED_SLOTS_MAX: usize = 63;
 
 /// Identity of a connection, unique while the process lives; it is not reused after the connection has closed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Ord, PartialOrd, Debug)]
@@ -72,8 +72,9 @@ struct Outbox {
     commands: VecDeque<Outgoing>,
     /// Bytes of `commands`, plus those of commands that the task has taken but not yet written.
     bytes: usize,
-    /// Upper bound on the queued bytes that bypassed [`ReadThrottle`]. Only these bytes count when deciding whether to
-    /// disconnect a slow peer. Throttled responses cannot pile up, because their store reads wait for the peer.
+    /// An estimate, never too low, of how many of the queued bytes bypassed [`ReadThrottle`]. A slow peer is
+    /// disconnected when this exceeds the `outbox_bytes` limit. Throttled responses do not count: they cannot pile up,
+    /// because their store reads wait for the peer.
     unthrottled_bytes: usize,
     /// The reason why the connection is closing. It is set at most once, and makes the task end.
     closing: Option<CloseReason>,
@@ -187,8 +188,8 @@ impl Connection {
         self.shared.inflight.load(Ordering::SeqCst) as usize
     }
 
-    /// Returns the bytes of requests that one lane (a class of a broker's requests that share an admission limit) may
-    /// hold now. See [`Transport::set_lane_count`].
+    /// Returns the current limit on the total size of one lane's requests. A lane is a class of a broker's requests
+    /// that share an admission limit. See [`Transport::set_lane_count`].
     #[must_use]
     pub fn lane_byte_limit(&self) -> usize {
         self.shared.transport.lane_byte_limit(0)
@@ -225,7 +226,7 @@ impl Connection {
         self.shared.transport.outbound_budget.acquire(bytes);
         if outbox.commands.capacity() == 0 {
             // The responses of a batch arrive together, so preallocate to avoid repeated reallocation.
-            outbox.commands.reserve(1 + self.in_flight().min(RESPONSES_RESERVED_MAX));
+            outbox.commands.reserve(1 + self.in_flight().min(PREALLOCATED_SLOTS_MAX));
         }
         outbox.commands.push_back(command);
     }

@@ -30,7 +30,7 @@ use crate::store::read::view::View;
 use crate::store::retention::reserve;
 use crate::store::store::Store;
 
-/// The first line of the file if it may be incomplete, that is, may lack queues that this replica has never seen.
+/// A first line that marks the file as possibly incomplete: it may lack queues that this replica has never seen.
 const PARTIAL_HEADER: &str = "partial\n";
 
 /// The in-memory state of the `queueEnds` file.
@@ -62,8 +62,8 @@ impl QueueEndsFile {
         }
     }
 
-    /// Schedules a save if, in one of `queues`, all messages have expired and the max offset differs from the reported
-    /// one.
+    /// Schedules a save if one of `queues` has an expired end that the file may lack: all of the queue's messages have
+    /// expired, and its max offset differs from its reported end.
     pub(crate) fn mark_expired_for_save(&self, queues: &[Arc<Queue>]) {
         if queues.iter().any(|queue| queue.has_unreported_end()) {
             self.is_used.store(true, Ordering::Release);

@@ -108,9 +108,9 @@ struct State {
     tail: Tail,
     /// Queue offset at which the oldest file starts, or `None` if there is no file yet.
     first_file_start: Option<i64>,
-    /// The offset for the next message that is appended to the log. It is normally at or above the max offset. It can
-    /// be lower after a failover, until the former master's records that restart the queue at a lower offset are
-    /// dispatched.
+    /// The offset for the next message that is appended to the log. It is normally at or above the max offset. After a
+    /// failover, it is lower if the former master restarted the queue at a lower offset and those records are not
+    /// dispatched yet.
     next_offset: i64,
     /// Whether `assign_from` set `next_offset`, so that it already accounts for records that are not dispatched yet.
     /// The value comes from the log scan that runs when this store becomes master, or from the deleted queue that this
@@ -128,9 +128,8 @@ struct State {
     is_on_dirty_list: bool,
     /// Whether the queue is on the list of queues with long tails.
     is_on_long_list: bool,
-    /// Whether the queue has high traffic: it was last written because its tail was long, rather than in a write of all
-    /// tails. The tail of such a queue gets its own allocation instead of a part of a slab, the memory block that small
-    /// tails share.
+    /// Whether the queue's last write was caused by its long tail, rather than by a write of all tails. Such a queue's
+    /// tail gets its own allocation, whereas small tails share memory blocks (slabs).
     has_high_traffic: bool,
 }
 
@@ -271,10 +270,11 @@ impl Queue {
         QueueOffset(self.lock().next_offset)
     }
 
-    /// Called when a record that deletes this queue is dispatched; `offset_source` is that record's origin. Messages
-    /// later in the log may already have their queue offsets, which must not be assigned twice. In that case, returns
-    /// the next offset for the new queue that replaces this one. Otherwise returns `None`, and the new queue starts at
-    /// 0.
+    /// Returns the next offset for the queue that replaces this one after a topic deletion, or `None` if that queue
+    /// starts at 0. `offset_source` is the origin of the deleting record, which is being dispatched.
+    ///
+    /// Messages later in the log may already have their queue offsets. The new queue must then continue after them, so
+    /// that no offset is assigned twice.
     pub(super) fn next_offset_for_replacement(&self, offset_source: OffsetSource) -> Option<QueueOffset> {
         let state = self.lock();
         let may_have_later_messages = match offset_source {
@@ -363,9 +363,9 @@ impl Queue {
         self.max_offset_if_all_expired().is_some_and(|end| end != self.lock().reported_end)
     }
 
-    /// On a leader (master), makes a queue without local data continue at the max offset that another broker reported.
-    /// On a follower, undoes this by resetting the queue to 0: the messages below that offset may still be replicated,
-    /// and must not appear expired.
+    /// Updates the offsets of a queue without local data for the store's role. On a leader (master), the queue
+    /// continues at the max offset that another broker reported. On a follower, it goes back to 0, because the messages
+    /// below that offset may still arrive through replication and must not appear expired.
     pub(crate) fn adopt_reported_end(&self, is_leader: bool) {
         let mut state = self.lock();
         if !state.has_no_data() || state.is_next_offset_preset {

@@ -109,9 +109,9 @@ async fn client_ips(
         Err(admin::Error::NotFound { .. }) => Vec::new(),
         result => out.warn_and_take_value(result?).queues,
     };
-    let holders = queues.into_iter().filter_map(|lag| {
-        let ip = lag.client_id?.split('@').next()?.to_owned();
-        Some((MessageQueue { broker_name: lag.broker, queue_id: lag.queue, topic: lag.topic }, ip))
+    let holders = queues.into_iter().filter_map(|queue_lag| {
+        let ip = queue_lag.client_id?.split('@').next()?.to_owned();
+        Some((MessageQueue { broker_name: queue_lag.broker, queue_id: queue_lag.queue, topic: queue_lag.topic }, ip))
     });
     Ok(holders.collect())
 }

@@ -37,11 +37,10 @@ fn split_core<'a>(core: &'a mut Core, actions: &'a mut Vec<Action>) -> (&'a mut 
     (pop, Context { turn, catalogue, offsets, filters, stats, effects: actions })
 }
 
-/// Accepts the POP request with the id `to`. Its response is produced by `run_maintenance`, in this turn or a later
-/// one.
+/// Accepts a POP request. Its response is produced by `run_maintenance`, in this turn or a later one.
 pub fn handle_request(
     core: &mut Core,
-    to: RequestId,
+    request_id: RequestId,
     client: &Client,
     command: &mut Command,
     actions: &mut Vec<Action>,
@@ -55,13 +54,13 @@ pub fn handle_request(
             // An acting master may already have handed its POP state over to the returning master. This request may
             // change that state, so the handover no longer counts as complete.
             service.is_handed_over = false;
-            service.handle_request(to, client, command, &mut cx)
+            service.handle_request(request_id, client, command, &mut cx)
         }
         _ if pop.deferred_requests.len() >= DEFERRED_REQUESTS_MAX => Err(not_loaded_error()),
         _ => {
             let deadline = cx.turn.time.steady.plus(DEFERRED_TIMEOUT_MILLIS);
             pop.deferred_requests.push_back(DeferredRequest {
-                request_id: to,
+                request_id,
                 client: client.clone(),
                 command: std::mem::take(command),
                 deadline,

@@ -53,8 +53,8 @@ impl DeploymentKind {
     }
 }
 
-/// The ports that successive deployments reuse. To claim a port is to reserve it against other processes with a lock
-/// file, which stays open until this process exits. Reusing the ports limits the number of these open files.
+/// The ports that successive deployments reuse. Each port is claimed with a lock file, so that other processes do not
+/// pick it. The lock files stay open until this process exits, so reusing the ports saves file descriptors.
 #[derive(Default)]
 pub(super) struct Ports(RefCell<Vec<u16>>);
 

@@ -36,7 +36,7 @@ pub(in crate::tools::commands) struct BrokerFacts {
     pub broker: Broker,
     /// The broker's runtime statistics.
     pub runtime: RuntimeInfo,
-    /// The broker's configuration. A Java broker reports it with its secrets.
+    /// The broker's configuration. It can contain secrets, because a Java broker does not redact them.
     pub config: BTreeMap<String, String>,
     /// The reason why the statistics or the configuration are missing.
     pub error: Option<admin::Error>,

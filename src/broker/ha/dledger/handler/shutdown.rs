@@ -12,8 +12,8 @@ use crate::broker::ha::HaState;
 use crate::broker::ha::dledger::PendingShutdown;
 use crate::protocol::ids::{Now, PhysicalOffset};
 
-/// The longest that a DLedger member delays its shutdown. The other members may be down, or the leader may not be
-/// stopping at all.
+/// The longest that a DLedger member delays its shutdown. Without a limit, a leader could wait forever for members that
+/// are down, and a follower for a leader that is not stopping.
 const MEMBER_SHUTDOWN_TIMEOUT_MILLIS: i64 = 500;
 
 /// The longest that a stopping master waits for its in-sync slaves to catch up.
