@@ -1,4 +1,4 @@
-//! A progress bar on stderr for work that turns out to be long.
+//! A progress bar on stderr that appears only once the work has run for a while.
 
 use std::time::Duration;
 

@@ -143,9 +143,9 @@ pub enum Action {
     PushReply {
         /// The client's connection.
         to: ConnectionId,
-        /// The request.
+        /// The request that carries the reply message to the client.
         command: Command,
-        /// The reply.
+        /// The reply message, whose handling continues after the push.
         reply: Box<PendingReply>,
     },
     /// Queries several clients for their consumer offsets and merges their reports into one response
@@ -401,7 +401,8 @@ pub enum AfterAppend {
         /// The responses to send once the change is committed.
         responses: Vec<(RequestId, Command)>,
     },
-    /// A POP checkpoint, a POP ack, or the copy of a popped message.
+    /// A POP checkpoint, a POP ack, or a popped message that is copied for a retry or because its commit log file is
+    /// about to expire.
     Pop(crate::broker::pop::PopAppendTag),
     /// Consumer offsets of a DLedger group.
     Offsets {
@@ -423,7 +424,7 @@ pub enum AfterCall {
         /// The query that was sent.
         request: PreOnlineQuery,
     },
-    /// A client's request to lock queues on a majority of the group's brokers.
+    /// A request for another broker's vote on a client's queue lock, which a majority of the group must grant.
     Lock {
         /// The request to respond to.
         to: RequestId,

@@ -69,10 +69,10 @@ impl Delivery {
     fn new(
         context: &LiteContext<'_>,
         group: &LiteGroup<'_>,
-        (topic, name): (&str, Option<&str>),
+        (parent_topic, lite_topic): (&str, Option<&str>),
         (offset, handle): (QueueOffset, &str),
     ) -> Result<Delivery, Error> {
-        let topic = attributes::lmq_name(topic, name.unwrap_or_default())?;
+        let topic = attributes::lmq_name(parent_topic, lite_topic.unwrap_or_default())?;
         if offset >= context.turn.view.queue_range(&topic, LMQ_QUEUE_ID).max {
             return Err(Error::NoMessage { reason: format!("the lite topic has no message {offset}") });
         }

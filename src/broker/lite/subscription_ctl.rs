@@ -109,7 +109,7 @@ impl Lite {
         let consumer = LiteConsumer { group: change.group.as_str().into(), client: change.client_id.as_str().into() };
         if change.action == LiteAction::CompleteRemove {
             self.subscriptions.remove_all(&consumer);
-            // The predicate selects the evictions to keep, so this ends all of the client's evictions.
+            // The predicate selects the evictions to keep, so this forgets all of the client's evictions.
             self.evictions.retain_for_client(&consumer, |_| false);
             return Ok(());
         }
@@ -142,7 +142,7 @@ impl Lite {
             self.evictions.retain_for_client(&consumer, |queue| queues.contains(queue));
             queues.retain(|queue| !self.subscriptions.is_subscribed(&consumer, queue));
             if group.is_exclusive() {
-                queues.retain(|queue| self.may_take_over_from_list(context, connection, &consumer, queue));
+                queues.retain(|queue| self.admit_listed_subscription(context, connection, &consumer, queue));
             }
         }
         let new_subscriptions =
@@ -174,7 +174,7 @@ impl Lite {
     /// Some client libraries subscribe only through that list, so the client may replace a current subscriber that also
     /// subscribed through its list. It never replaces one that subscribed explicitly (PARTIAL_ADD), because an explicit
     /// subscription is known to be recent, whereas the list may only repeat an old one.
-    fn may_take_over_from_list(
+    fn admit_listed_subscription(
         &self,
         context: &mut LiteContext<'_>,
         connection: ConnectionId,

@@ -147,7 +147,8 @@ fn first_timer_outside_wheel(disk: &dyn Disk, turn: &Turn) -> Option<QueueOffset
         TimerCheckpoint::decode(&bytes).filter(|(_, rest)| rest.iter().all(|byte| *byte == 0))?;
     let next_to_enqueue = QueueOffset(java_checkpoint.master_queue_offset).max(range.min);
     let stored_at = turn.view.store_time(topic_name::WHEEL_TIMER, QueueId(0), next_to_enqueue, ReadMode::Blocking).ok()??;
-    (java_checkpoint.last_read.since(stored_at) > JAVA_WHEEL_LAG_MAX_MILLIS).then_some(next_to_enqueue)
+    let delivered_until = java_checkpoint.last_read;
+    (delivered_until.since(stored_at) > JAVA_WHEEL_LAG_MAX_MILLIS).then_some(next_to_enqueue)
 }
 
 fn static_topics(static_topics_json: &[u8]) -> Option<Vec<String>> {

@@ -18,7 +18,7 @@ pub struct Security {
     /// `namesrv`: the embedded NameServer's port.
     pub namesrv: PortAccess,
     /// `namesrv.close_routes`: whether route and cluster queries, which are otherwise open to all, need credentials
-    /// too. Implies `namesrv.is_required`.
+    /// too. It can be set only together with `namesrv.require_credentials`.
     pub routes_require_credentials: bool,
     /// `controller`: the embedded Controller's port.
     pub controller: PortAccess,

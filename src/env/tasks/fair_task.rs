@@ -51,7 +51,8 @@ thread_local! {
     /// Address of the `WakeTracker` of the task that this thread woke last, or 0 once that task has run.
     static LAST_WOKEN: Cell<usize> = const { Cell::new(0) };
     /// Wakers of the tasks on this thread that exhausted tokio's cooperative budget, the number of operations allowed
-    /// in one poll. Tokio keeps such tasks where no other thread can steal them until this thread polls the sockets.
+    /// in one poll. Tokio reschedules such tasks only when this thread next polls the sockets. Until then, no other
+    /// thread can steal them.
     static OUT_OF_BUDGET: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
 }
 
@@ -214,7 +215,7 @@ mod tests {
     use super::super::{TaskKind, Tasks};
     use super::*;
 
-    /// Two shares compete for one thread: one with weight 1 and forty busy tasks, the other with weight 4 and four.
+    /// Two shares compete for one thread. One has weight 1 and 40 busy tasks, the other weight 4 and 4 busy tasks.
     #[tokio::test]
     async fn busy_tasks_share_a_thread_by_weight() {
         let (tasks, owner) = (Tasks::new(), Arc::from("test"));

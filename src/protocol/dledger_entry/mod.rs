@@ -209,9 +209,9 @@ fn check_header(
     if stated_position != position.0 {
         return Err(EntryCorruption::Position(stated_position));
     }
-    let body = read_i32(bytes, 44).unwrap_or(-1);
-    if usize::try_from(body) != Ok(bytes.len() - HEADER_BYTES) {
-        return Err(EntryCorruption::Body { size, body });
+    let body_size = read_i32(bytes, 44).unwrap_or(-1);
+    if usize::try_from(body_size) != Ok(bytes.len() - HEADER_BYTES) {
+        return Err(EntryCorruption::Body { size, body: body_size });
     }
     if let Some(last) = last
         && (last.index.checked_add(1) != Some(id.index) || id.term < last.term)
@@ -240,7 +240,7 @@ pub(crate) fn looks_like_later_entry(bytes: &[u8], position: PhysicalOffset, las
         && read_i64(bytes, 24) == Some(position.0)
         && read_i32(bytes, 4)
             .zip(read_i32(bytes, 44))
-            .is_some_and(|(size, body)| body >= 0 && size == body.saturating_add(48))
+            .is_some_and(|(size, body_size)| body_size >= 0 && size == body_size.saturating_add(48))
         && read_i64(bytes, 8).is_some_and(|index| index > last.map_or(-1, |last| last.index))
 }
 
@@ -328,9 +328,9 @@ mod tests {
         // The record starts at byte 48. It has its magic at byte 4, its commit log offset at 28 and its body at 88.
         check_corruption(overwrite(48 + 28, &POSITION.0.to_be_bytes()), EntryCorruption::RecordPosition(POSITION));
         check_corruption(overwrite(48 + 4, &7i32.to_be_bytes()), EntryCorruption::Record(RecordError::BadMagic { magic: 7 }));
-        let body = 48 + 88;
+        let body_start = 48 + 88;
         let mut bytes = sample();
-        bytes[body] ^= 1;
+        bytes[body_start] ^= 1;
         let found = parse(&bytes, POSITION, 1000, Some(PREVIOUS_ENTRY));
         assert!(
             matches!(found, ParsedEntry::Corrupt(EntryCorruption::Record(RecordError::BadCrc { .. }))),

@@ -58,7 +58,7 @@ pub(super) use requester::Requester;
 /// The Proxy's name in the audit log.
 const AUDIT_NAME: &str = "proxy";
 
-/// A user lookup queries the masters in a cached list, which may be at most this old.
+/// The maximum age of the cached list of masters from which the Proxy fetches users.
 const MASTERS_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// The Proxy's access control.

@@ -2,9 +2,9 @@
 //!
 //! Timers, delayed messages and half messages wait in system topics, so they survive the deletion of their topic's
 //! queues. The deletion therefore appends a tombstone: a message of [`TOPIC_TOMBSTONES`] whose body is the topic's
-//! name. A waiting message that precedes a tombstone of its topic is dropped. It is neither delivered nor, as other
-//! waiting messages are, copied to the end of the log before retention deletes its file. Tombstones are replicated with
-//! the log, and retention deletes a tombstone only after all records before it.
+//! name. A waiting message that precedes a tombstone of its topic is never delivered, and is not copied to the end of
+//! the log when its file expires. Tombstones are replicated with the log, and retention deletes a tombstone only after
+//! all records before it.
 //!
 //! A replica also deletes the topic's queues when it dispatches the tombstone (processes it to build the consume
 //! queues). It cannot rely on its copy of the topic table to notice the deletion: a topic that is deleted and recreated

@@ -88,7 +88,7 @@ impl Checkpoint {
         bytes
     }
 
-    /// Parses a checkpoint. Missing bytes read as zeros, and a negative queue position reads as 0 (unknown).
+    /// Parses a checkpoint. Missing bytes read as zeros, and a negative `queues_flushed_up_to` reads as 0 (unknown).
     pub(crate) fn from_bytes(bytes: &[u8]) -> Checkpoint {
         let read_i64 = |at: usize| bytes.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |c| i64::from_be_bytes(*c));
         let position = read_i64(40).max(0);

@@ -191,7 +191,7 @@ impl Recovery<'_> {
         }
         let mut search = plan::file_search(self.disk_state, &plan);
         loop {
-            self.load(&plan, search)?;
+            self.load_queues_and_index(&plan, search)?;
             let queues_complete = self.are_queues_complete(&plan);
             // `FileSearch::AssumeSingleFile` may have overlooked queue files. Load again with a full search before
             // concluding that the queues must be rebuilt.
@@ -237,7 +237,7 @@ impl Recovery<'_> {
     }
 
     /// Loads the consume queue and index entries of the records before `plan.start`, where the replay begins.
-    fn load(&mut self, plan: &Plan, search: FileSearch) -> Result<(), Error> {
+    fn load_queues_and_index(&mut self, plan: &Plan, search: FileSearch) -> Result<(), Error> {
         let log_start = PhysicalOffset(self.disk_state.log_start);
         self.stale_entries = self.shared.queues.load(self.disk, &(log_start..plan.start), search)?;
         self.queues_to_trim.clear();
@@ -260,18 +260,19 @@ impl Recovery<'_> {
     }
 
     /// Reads and dispatches the log from `start` to its end, repairing corrupt records on the way. If an intact
-    /// record's queue offset is higher than its queue expects, the queue has a gap. With `fill_gaps`, the queue
+    /// record's queue offset is higher than its queue expects, the queue has a gap. With `accept_gaps`, the queue
     /// continues at the record's offset. Without it, the scan stops and reports the gap.
     ///
     /// `window` holds the bytes read from `position` on. It is emptied after a repair, so that the repaired record is
     /// read again.
-    fn replay_log(&mut self, start: PhysicalOffset, fill_gaps: bool) -> Result<ScanEnd, Error> {
+    fn replay_log(&mut self, start: PhysicalOffset, accept_gaps: bool) -> Result<ScanEnd, Error> {
         let files_end = PhysicalOffset(self.disk_state.files_end);
         let crc = if self.shared.options.store.check_crc_on_recover { BodyCrc::Check } else { BodyCrc::Trust };
         let (mut position, mut newest_time, mut record_count) = (start, None, 0);
         let (mut window, mut expected_offsets) = (bytes::Bytes::new(), ExpectedOffsets::new());
         self.progress.begin_scan(files_end - start);
-        // In a DLedger group, dispatch only the committed records. That restores any entries that the queues have lost.
+        // In a DLedger group, dispatch only the records known to be committed, which restores any entries that the
+        // queues have lost. Later records are only validated here, and are dispatched after recovery.
         let dispatch_until = self.committed.map_or(files_end, |committed| committed.max(start));
         self.dispatched = start;
         while position < files_end {
@@ -299,7 +300,7 @@ impl Recovery<'_> {
                                 window = bytes::Bytes::new();
                                 continue;
                             }
-                            OffsetCheck::Valid if fill_gaps || gap.found.0 < gap.expected => {
+                            OffsetCheck::Valid if accept_gaps || gap.found.0 < gap.expected => {
                                 // Accept the offset stored in the record, as a slave does.
                                 if let Err(gap) = self.dispatch(&record, OffsetSource::Replicated)? {
                                     return Ok(ScanEnd::Gap(gap));
@@ -547,7 +548,7 @@ impl Recovery<'_> {
     }
 }
 
-/// Deletes the queues of topics that were deleted at log position `start` or later. After a crash shortly after a
+/// Deletes the queues of topics that were deleted at log position `start` or later. If the broker crashed soon after a
 /// deletion, such queues may still exist, whole or in part. If a topic was recreated, the log replay restores its newer
 /// messages.
 fn delete_queues_of_deleted_topics(

@@ -41,9 +41,9 @@ const FOLLOWER_HEADROOM_DIVISOR: u64 = 4;
 /// A new queue needs a directory for its topic, one for itself, and a file.
 const INODES_PER_QUEUE: u64 = 3;
 
-/// A new queue gets its files some time after its first message. Until then, other brokers on the disk count the inodes
-/// that the queue will need as free. To bound this overestimate, the outstanding files are created as soon as they
-/// would need 1/100 of the disk's inodes.
+/// The files of new queues are created as soon as they would need 1/100 of the disk's inodes. A queue gets its files
+/// only some time after its first message. Until then, other brokers on the disk count the inodes that the queue will
+/// need as free, and this limit bounds their error.
 const INODE_BATCH_DIVISOR: u64 = 100;
 
 /// The priority of an append, which determines how full the disk may be for it.
@@ -90,7 +90,8 @@ pub(crate) enum PendingWork {
     /// Pending work is written until only the headroom is free.
     Proceeds,
     /// Copying the pending messages of all files forward has freed too little, so space can be freed only by finishing
-    /// the pending work. That work may use half of the remaining space, but must leave enough to copy one file forward.
+    /// the pending work. That work may therefore also use the headroom, until half of the currently free space is used.
+    /// It must still leave enough to copy one file forward.
     MustProceed,
 }
 

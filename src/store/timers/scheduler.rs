@@ -47,7 +47,7 @@ pub(in crate::store) struct TimerScheduler {
     retry_at: Moment,
 }
 
-/// The wheel's upcoming work and the part of the log that retention must keep for it, as of its last step.
+/// The wheel's state after its last step: when it next has work, and which part of the commit log it still needs.
 #[derive(Clone, Copy, Default)]
 struct WheelStatus {
     next_maintenance: Option<Moment>,
@@ -121,11 +121,11 @@ impl TimerStep {
         wheel.save_and_publish_if_due(disk, self.now)?;
         // Newly due timers cannot be delivered while timer records wait to be flushed or committed. In that case,
         // postpone `next_due` briefly, because the next step would otherwise start at once and find nothing to do.
-        let earliest_due =
+        let next_due_min =
             if wheel.awaits_confirmation() { self.now.wall.plus(INDEXING_DELAY_MILLIS) } else { Millis(i64::MIN) };
         let status = WheelStatus {
             next_maintenance: if has_more_work { Some(self.now.steady) } else { wheel.next_maintenance(self.now) },
-            next_due: wheel.next_due().map(|due| due.max(earliest_due)),
+            next_due: wheel.next_due().map(|due| due.max(next_due_min)),
             has_unlogged_progress: wheel.has_unlogged_progress(),
             oldest_pending_record_offset: wheel.oldest_pending_record_offset(),
             pin: wheel.pin,
@@ -175,9 +175,9 @@ impl Store {
     /// Returns the commit log offset from which retention must keep the log for the wheel. Returns `None` if the wheel
     /// needed no record at its last step and the timer topic has not grown since.
     pub(in crate::store) fn timer_retention_pin(&self) -> Option<PhysicalOffset> {
-        let TimerRetentionPin { from, max_offset_when_idle } = self.timers.status.pin;
+        let TimerRetentionPin { from: keep_from, max_offset_when_idle } = self.timers.status.pin;
         (self.timers.is_active && max_offset_when_idle != Some(self.view().queue_range(WHEEL_TIMER, QueueId(0)).max))
-            .then_some(from)
+            .then_some(keep_from)
     }
 
     /// Returns when the next step must start, or `None` if a step is running or there is no work.

@@ -40,9 +40,9 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
     let master = &mut broker("", &["a"]);
     assert_eq!(bodies_with_retry_marks(&pop(master, &[])), "a");
     wait(master, INVISIBLE_MILLIS + 500);
-    // The commit log holds the message, its checkpoint, and the three records of the revive: a marker, the message's
-    // copy in the retry topic, and the ack of the original. If the log ends after the copy, the marker counts as the
-    // ack. A new master takes over with only the first `record_count` of these five.
+    // The commit log holds the message, its checkpoint, and the three records of the revive: a marker that announces
+    // the copy, the message's copy in the retry topic, and the ack of the original. If the log ends after the copy, the
+    // marker counts as the ack. A new master takes over with only the first `record_count` of these five.
     for record_count in 2..=5 {
         let (new_master, mut log_end) = (&mut broker("", &[]), PhysicalOffset(0));
         new_master.machine.core.metadata.topics.get_or_create(new_master.now.wall, "%RETRY%g_t", 1, false, 0);

@@ -41,7 +41,7 @@ use crate::broker::pull::handler::on_master_online;
 
 /// The error of a resyncing master whose slave has no commit log to replicate. `give-way` is the file that requests a
 /// resync, and `set-aside` is the directory that the discarded data is moved to.
-const EMPTY_RESYNC_SOURCE: &str = "the slave has no commit log to replicate. If give-way was created on both brokers: stop the one whose data you \
+const EMPTY_RESYNC_SOURCE_ERROR: &str = "the slave has no commit log to replicate. If give-way was created on both brokers: stop the one whose data you \
      want to keep, empty its storePathRootDir except for set-aside, move the contents of the newest directory in \
      set-aside back into storePathRootDir, and start it";
 
@@ -245,7 +245,7 @@ impl HaState {
     }
 
     /// Records in the `slaves` file which slave a resyncing master replicates from. This happens as soon as the first
-    /// bytes arrive, so that the master still waits for that slave's whole log after a restart.
+    /// bytes arrive, so that a master that restarts during the resync still waits for that slave's whole log.
     fn record_resync_source(&mut self) {
         if let Some(source) = self.group.pre_online.as_ref().and_then(PreOnline::resync_source)
             && !self.group.has_own_epoch
@@ -266,7 +266,7 @@ impl HaState {
         let Some(ha_address) =
             EpochCacheResponse::decode(&response.ext).ok().and_then(|header| header.ha_server_address)
         else {
-            return if needs_source_log { Err(EMPTY_RESYNC_SOURCE.to_owned()) } else { Ok(None) };
+            return if needs_source_log { Err(EMPTY_RESYNC_SOURCE_ERROR.to_owned()) } else { Ok(None) };
         };
         let cache: EpochEntryCache = json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
         let to_epoch = |entry: &EpochEntry| Epoch { number: entry.epoch, start: PhysicalOffset(entry.start_offset) };
@@ -274,7 +274,7 @@ impl HaState {
         let (local_epochs, end, member_end) =
             (self.log.epoch_log.epochs(), turn.view.log_range().1, PhysicalOffset(cache.max_offset));
         if needs_source_log && member_end.0 == 0 {
-            return Err(EMPTY_RESYNC_SOURCE.to_owned());
+            return Err(EMPTY_RESYNC_SOURCE_ERROR.to_owned());
         }
         let newest_epoch_number = |epochs: &Epochs| epochs.newest().map_or(0, |epoch| epoch.number);
         if (newest_epoch_number(&member_epochs), member_end) <= (newest_epoch_number(local_epochs), end) {
@@ -438,8 +438,8 @@ impl HaState {
     /// Returns whether the master is believed to be up, so that a consumer that finds no messages on this slave can
     /// pull from the master instead.
     pub(crate) fn is_master_available(&self, turn: &Turn) -> bool {
-        // `acting_master` is the setting `enableSlaveActingMaster`, not this broker's current role.
-        match turn.config.group.acting_master {
+        let is_acting_master_enabled = turn.config.group.acting_master;
+        match is_acting_master_enabled {
             true => self.group.has_master(),
             false => self.links.leader_address.is_some(),
         }

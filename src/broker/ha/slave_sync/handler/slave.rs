@@ -82,7 +82,7 @@ impl Core {
         for topic in removed {
             // In Controller mode, the master may lack a topic because it was elected before it learned of that topic.
             // The master's commit log then still has the topic's messages, so this slave keeps them as well and removes
-            // only the topic.
+            // only the topic's metadata.
             if keeps_messages {
                 tracing::info!(broker = %self.turn.identity, %topic, "removed a topic that the master does not have; its messages are kept");
                 self.clear_topic_state(&topic, None, actions);
