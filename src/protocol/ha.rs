@@ -71,8 +71,7 @@ pub const BODY_BYTES_MAX: usize = 16 << 20;
 pub enum Dialect {
     /// Java's DefaultHA.
     Java,
-    /// mqcontainer's native protocol, in which replicas identify themselves and frames carry epochs. `Ours` stands for
-    /// mqcontainer, as opposed to Java.
+    /// mqcontainer's own protocol, in which replicas identify themselves and frames carry epochs.
     Ours,
 }
 
@@ -118,9 +117,9 @@ pub struct Epoch {
 pub struct Hello {
     /// The slave's broker id.
     pub broker: BrokerId,
-    /// In a handshake with a term, the max offset of the slave's commit log. Without a term, a slightly lower offset,
-    /// because the master may then be a Java broker. A Java master sends no epochs and starts sending at this offset,
-    /// so the slave detects divergence by comparing the bytes that it receives again with its own log.
+    /// The max offset of the slave's commit log, or a slightly lower offset if the handshake has no term. Without a
+    /// term, the master may be a Java broker, which sends no epochs. The lower offset makes it resend bytes that the
+    /// slave already has, and the slave compares them with its own log to detect divergence.
     pub end: PhysicalOffset,
     /// The slave's remoting port; 0 if the slave does not report it.
     pub port: u16,

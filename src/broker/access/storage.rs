@@ -169,7 +169,8 @@ impl Storage {
         Ok(self.update(|_, _| ()).await?.1)
     }
 
-    /// Runs a read on the I/O pool, because it may take too long for an async runtime thread.
+    /// Runs `read` on the in-memory access table. It uses the I/O pool, because it may take too long for an async
+    /// runtime thread.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&AccessTable) -> T + Send + 'static,

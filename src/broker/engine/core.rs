@@ -159,8 +159,8 @@ impl Core {
         let mut offsets = offsets.map_err(error_in_file(ConfigFile::offsets(&config.store)))?.unwrap_or_default();
         offsets.set_separate_lmq_table(config.store.lmq);
         if config.dledger.is_none() {
-            // Only a DLedger member tracks up to which commit log position its consumer offsets are current. The file
-            // may still hold such a position if the store once belonged to a member.
+            // Only a DLedger member saves a commit log position with its consumer offsets, which says how much of the
+            // log they reflect. The file may still hold one if the store once belonged to a member.
             offsets.set_log_position(None);
         }
         let modes = RequestModes::load(loaded.request_modes.as_deref()).map_err(error_in_file(ConfigFile::RequestModes))?;
@@ -300,7 +300,8 @@ impl Core {
     ) {
         let now = self.set_time(now);
         let first_new_action = actions.len();
-        // A member appends the term marker before it counts as the leader, so the marker skips the leadership check.
+        // The term marker is the first record of a newly elected leader. The broker counts as the leader only after
+        // this append, so the marker skips the leadership check.
         let result = match then {
             AfterAppend::TermMarker { .. } => result.map_err(Error::Append),
             _ => self.ha.check_still_leader(&self.turn, result),

@@ -44,11 +44,11 @@ const LATE_WARNING_INTERVAL_MILLIS: i64 = 60_000;
 const ATTEMPT_ID_BYTES_MAX: usize = 128;
 
 /// The soft limit of checkpoints, that is, of pops that are not fully acknowledged. Once a broker has this many, it
-/// rejects the polls of groups with more than [`GROUP_INVISIBLE_MAX`] invisible messages in the topic. At twice this
-/// number it rejects all polls.
-const CHECKPOINTS_MAX: usize = 1_000_000;
-/// How many invisible messages a group may have in a topic once the broker has reached `CHECKPOINTS_MAX`.
-const GROUP_INVISIBLE_MAX: usize = 1_024;
+/// rejects the polls of groups with more than [`GROUP_INVISIBLE_MESSAGES_MAX`] invisible messages in the topic. At
+/// twice this number it rejects all polls.
+const CHECKPOINTS_SOFT_LIMIT: usize = 1_000_000;
+/// How many invisible messages a group may have in a topic once the broker has reached `CHECKPOINTS_SOFT_LIMIT`.
+const GROUP_INVISIBLE_MESSAGES_MAX: usize = 1_024;
 
 impl PopService {
     /// Handles the POP request with the id `to`. `cx` holds the parts of the broker that POP borrows for the call.
@@ -147,12 +147,13 @@ impl PopService {
             });
         }
         let checkpoints = self.leases.checkpoints().len();
-        if checkpoints >= 2 * CHECKPOINTS_MAX
-            || checkpoints >= CHECKPOINTS_MAX && self.leases.invisible_count(topic_group) > GROUP_INVISIBLE_MAX
+        if checkpoints >= 2 * CHECKPOINTS_SOFT_LIMIT
+            || checkpoints >= CHECKPOINTS_SOFT_LIMIT
+                && self.leases.invisible_count(topic_group) > GROUP_INVISIBLE_MESSAGES_MAX
         {
             let reason = format!(
-                "{CHECKPOINTS_MAX} pops are not acknowledged; the metric rocketmq_consumer_inflight_messages shows \
-                 the groups that hold them"
+                "{CHECKPOINTS_SOFT_LIMIT} pops are not acknowledged; the metric rocketmq_consumer_inflight_messages \
+                 shows the groups that hold them"
             );
             return Err(Error::Busy { reason });
         }

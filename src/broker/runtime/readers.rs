@@ -55,7 +55,7 @@ const INLINE_READ_MESSAGES_MAX: i64 = 4;
 
 /// The result of trying to read a pull inline.
 pub(crate) enum InlineRead {
-    /// Messages were found. Holds the response and, in `completion`, the statistics for the Core.
+    /// Messages were found. `completion` holds the statistics for the Core.
     Found { slot: ReplySlot, response: Command, completion: PullCompleted },
     /// No messages were found. Holds the report for the Core.
     Empty(Inbound),
@@ -331,8 +331,8 @@ impl Readers {
         });
     }
 
-    /// Reads messages of a queue for `recipient`. Returns `None` if earlier reads have meanwhile used up the memory for
-    /// responses.
+    /// Reads the messages of a pull. Returns `None` without reading if other reads have used up the memory for
+    /// responses since `recipient`, the consumer's connection, granted the read permit.
     async fn read_pull_batch(&self, pull: &Pull, recipient: Option<&Connection>) -> Result<Option<ReadBatch>, Error> {
         let read = |view: &View, pull: &Pull, recipient: Option<&Connection>, read_mode| {
             let has_memory = !recipient.is_some_and(Connection::is_outbound_overcommitted);
@@ -425,8 +425,8 @@ fn read_matching_subscription(view: &View, pull: &Pull, read_mode: ReadMode) -> 
 /// Reads the next entries of a delay level, including those whose record is missing, so that a corrupt record cannot
 /// block the level.
 ///
-/// For a message in a commit log file that is about to expire, also checks whether it has been copied forward, that is,
-/// appended to the log again.
+/// Before retention deletes a commit log file, its undelivered messages are *copied forward*, that is, appended to the
+/// log again. For a message in such a file, the entry says whether that copy exists.
 ///
 /// # Errors
 /// [`ReadError`].

@@ -68,7 +68,7 @@ pub struct Broker {
     /// Path of the broker's `.conf` file (from `include`, `brokerConfigPaths` or ADD_BROKER), or `None` if the broker
     /// is configured entirely in the TOML file.
     pub origin: Option<PathBuf>,
-    /// A `listenPort` that was set at run time. The broker advertises this port but keeps listening on `ports`.
+    /// The new `listenPort`, if it was changed at run time. The broker advertises it but keeps listening on `ports`.
     pub(in crate::config) advertised_port: Option<u16>,
     /// Whether the process was started with this broker's own `.conf` file, and so hosts no other broker.
     pub(in crate::config) is_standalone: bool,

@@ -9,8 +9,8 @@ use crate::config::{BUILT_IN, Config, summary};
 const BROKER_CONF: &str =
     "brokerClusterName=DefaultCluster\nbrokerName=broker-b\nlistenPort=20911\nbrokerIP1=10.0.0.1\n";
 
-/// Loads `content` as the main file and asserts that its errors or warnings are `expected`. If there are none,
-/// `expected` must be the lines of the configuration summary.
+/// Loads `content` as the main configuration file and compares its errors or warnings with `expected`. If it loads
+/// without any, the lines of the configuration summary are compared instead.
 fn check(content: &[u8], expected: &[&str]) {
     let host_env =
         fake_host(&[("broker-b.conf", BROKER_CONF), ("broker-c.conf", "brokerName=c\n")], &[("HOME", "/home/mq")]);

@@ -19,7 +19,8 @@ use crate::store::dispatch::dispatcher::DispatchDigest;
 /// `PreparedMessage` values would take more memory than the request itself.
 const MESSAGES_MAX: usize = 4096;
 
-/// Inline capacity for the properties that standard clients and the broker add to every message.
+/// Properties up to this size need no heap allocation. It suffices for those that standard clients and the broker add
+/// to every message.
 const USUAL_PROPERTIES_BYTES: usize = 256;
 
 /// One message or a client's batch, without the record fields that all its messages share, such as the topic, the queue
@@ -36,7 +37,9 @@ pub struct PreparedMessages {
 #[derive(Debug)]
 pub(crate) struct PreparedMessage {
     flag: i32,
+    /// The position of the body in `PreparedMessages::bytes`.
     body: Range<usize>,
+    /// The position of the properties in `PreparedMessages::bytes`. Only a batch uses it.
     properties: Range<usize>,
     pub(crate) crc: u32,
     /// The tags code and index key hashes.

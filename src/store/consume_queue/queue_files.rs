@@ -44,10 +44,9 @@ pub(crate) struct StaleEntries {
 }
 
 impl StaleEntries {
-    /// Returns whether the queue has since received new entries at all these offsets. The next write of the queue then
-    /// overwrites the stale ones, so they need not be erased. The caller must not rely on this after a power loss:
-    /// `end` may then only mark the start of a page that never reached the disk, and more stale entries may follow that
-    /// page.
+    /// Returns whether the queue has grown over all its stale entries since it was loaded. The next write of the queue
+    /// then overwrites them, so they need not be erased. The caller must not rely on this after a power loss: `end` may
+    /// then only mark the start of a page that never reached the disk, and more stale entries may follow that page.
     pub(crate) fn are_superseded(&self) -> bool {
         self.queue.truncations() == 0 && self.queue.range().max.0 >= self.end
     }
@@ -92,8 +91,8 @@ impl<'a> UnitPageReader<'a> {
         partition_point_near(file_start, file_end, |at| Ok(self.read_unit(at)?.is_written()))
     }
 
-    /// Finds the point in `offsets` at which `is_before` changes from true to false. Returns the range of blanks at
-    /// that point, which is usually empty.
+    /// Finds the point in `offsets` at which `is_before` changes from true to false. Blanks at that point belong to
+    /// neither side, so the result is their range. Usually there are none, and it is the empty range at that point.
     fn boundary(&mut self, offsets: Range<i64>, is_before: impl Fn(Unit) -> bool) -> Result<Range<i64>, Error> {
         Search::Exponential.boundary(offsets, |at| self.read_unit(at).map(Some), |unit| Ok(is_before(unit)))
     }
@@ -106,9 +105,9 @@ impl<'a> UnitPageReader<'a> {
         for (index, &file_start) in file_starts.iter().enumerate().rev() {
             let file_end = file_start + self.queues.units_per_file;
             let blanks = self.boundary(file_start..file_end, |unit| unit.is_written() && unit.physical < log_end)?;
-            // The files are visited newest first, so `end` may lie after leading blanks of the next newer file. That
-            // `end` stands only if the newer file directly follows this one, and this file is valid up to its last
-            // entry.
+            // If a newer file was visited, it had no valid message, but it may begin with blanks, and `end` then points
+            // after them. Those blanks belong to the queue only if this file is valid up to its last entry and the
+            // newer file directly follows it.
             let continues_in_next_file = end > file_end && blanks.end == file_end && file_starts.get(index + 1) == Some(&file_end);
             if !continues_in_next_file {
                 end = if blanks.end > file_start { blanks.end } else { 0 };

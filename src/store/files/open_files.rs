@@ -32,7 +32,7 @@ pub(crate) struct OpenFiles {
 struct Table {
     files: HashMap<FileId, CachedFile>,
     /// Logical clock that advances on each use. The file with the smallest `last_used` is the least recently used.
-    use_count: u64,
+    lru_clock: u64,
     /// Counts calls of `close`, so that `get_or_open` can detect a deletion that happened while it opened a file.
     close_count: u64,
 }
@@ -62,10 +62,10 @@ impl OpenFiles {
     /// Returns the file if it is already open.
     pub(crate) fn cached(&self, id: FileId) -> Option<Arc<dyn File>> {
         let mut table = self.lock();
-        table.use_count += 1;
-        let use_count = table.use_count;
+        table.lru_clock += 1;
+        let lru_clock = table.lru_clock;
         let cached = table.files.get_mut(&id)?;
-        cached.last_used = use_count;
+        cached.last_used = lru_clock;
         Some(Arc::clone(&cached.file))
     }
 
@@ -84,8 +84,8 @@ impl OpenFiles {
             // a new file of the same name.
             return Ok(file);
         }
-        table.use_count += 1;
-        let last_used = table.use_count;
+        table.lru_clock += 1;
+        let last_used = table.lru_clock;
         table.files.insert(id, CachedFile { file: Arc::clone(&file), last_used });
         if table.files.len() > self.limit {
             table.close_least_recently_used(self.limit);

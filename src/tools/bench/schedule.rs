@@ -25,7 +25,7 @@ pub(super) struct Schedule {
     broker_index: u64,
     broker_count: u64,
     /// The number of requests that this broker's slots have taken.
-    next_local_index: AtomicU64,
+    next_per_broker_index: AtomicU64,
 }
 
 /// Requests that were due but not sent, because all slots were waiting for responses.
@@ -43,20 +43,20 @@ impl Schedule {
             rate: requests_per_second,
             broker_index: broker as u64,
             broker_count: brokers as u64,
-            next_local_index: AtomicU64::new(0),
+            next_per_broker_index: AtomicU64::new(0),
         }
     }
 
     /// Takes the next request from the schedule, and returns its number and its due time since the start. In a closed
     /// loop the time is `None`, and the request is sent immediately.
     fn take(&self) -> (u64, Option<Duration>) {
-        let request_number = self.request_number(self.next_local_index.fetch_add(1, Ordering::Relaxed));
+        let request_number = self.request_number(self.next_per_broker_index.fetch_add(1, Ordering::Relaxed));
         (request_number, self.rate.map(|rate| due_time(request_number, rate)))
     }
 
     /// Returns the requests that are due at `now` but that no slot has taken. Always `None` in a closed loop.
     pub(super) fn overdue(&self, now: Duration) -> Option<Overdue> {
-        let first = self.request_number(self.next_local_index.load(Ordering::Relaxed));
+        let first = self.request_number(self.next_per_broker_index.load(Ordering::Relaxed));
         let oldest_age = now.checked_sub(due_time(first, self.rate?)).filter(|age| !age.is_zero())?;
         #[expect(clippy::cast_precision_loss, reason = "the broker count is small")]
         let broker_rate = self.rate? / self.broker_count as f64;
@@ -65,8 +65,8 @@ impl Schedule {
         Some(Overdue { requests, oldest_age })
     }
 
-    fn request_number(&self, local_index: u64) -> u64 {
-        self.broker_index + local_index * self.broker_count
+    fn request_number(&self, per_broker_index: u64) -> u64 {
+        self.broker_index + per_broker_index * self.broker_count
     }
 }
 

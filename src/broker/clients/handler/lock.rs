@@ -39,8 +39,8 @@ pub(crate) fn lock_queues(
         &lock_request.client_id,
         &lock_request.mq_set,
     );
-    // A majority of `totalReplicas`.
-    let quorum = turn.config.replication.total as usize / 2 + 1;
+    let total_replicas = turn.config.replication.total as usize;
+    let quorum = total_replicas / 2 + 1;
     if !turn.config.group.strict_lock || lock_request.only_this_broker || quorum == 1 {
         actions.push(Action::Reply { to: request_id, response: ok_json(&LockResponse { locked: granted }) });
         return Ok(());

@@ -34,8 +34,8 @@ use super::member_group::{Members, Presence};
 use known_slaves::{KnownSlaves, SlavesFile};
 use pre_online::{AwaitedSlaves, PreOnline};
 
-/// Returns whether a broker with this configuration goes through the pre-online phase before it serves clients (Java:
-/// `BrokerController` starts it as isolated).
+/// Returns whether the configuration makes the broker go through the pre-online phase at every start (Java:
+/// `BrokerController` starts it as isolated). A master that must wait for its previous slaves does so regardless.
 #[must_use]
 pub fn has_pre_online_phase(config: &crate::config::Broker) -> bool {
     // `acting_master` is the setting `enableSlaveActingMaster`, and `total` is `totalReplicas`.

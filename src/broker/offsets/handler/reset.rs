@@ -54,7 +54,7 @@ impl Core {
             let (topic, client) = (topic.to_string(), client.remote.to_string());
             return Err(Error::QueueIllegal { queue, topic, queues: config.read_queue_nums, client });
         }
-        let search = ResetLookup {
+        let lookup = ResetLookup {
             request_id,
             group: group.clone(),
             topic: topic.clone(),
@@ -63,8 +63,8 @@ impl Core {
         };
         // Lite topics are lightweight subtopics of `topic`. Each has its own queue and offsets.
         if lite::handler::admin::consumes_lite_topics(&self.metadata, &group, &topic) {
-            lite::handler::admin::check_reset(&search, queue.is_some())?;
-            self.search_reset_offsets(search, actions);
+            lite::handler::admin::check_reset(&lookup, queue.is_some())?;
+            self.search_reset_offsets(lookup, actions);
             return Ok(Outcome::Deferred);
         }
         match (queue, header.offset.filter(|offset| offset.0 != -1)) {
@@ -75,10 +75,10 @@ impl Core {
                     let reason = format!("Target offset {offset} not in consume queue range [{min}-{max}]");
                     return Err(Error::Failed { reason });
                 }
-                self.apply_offset_reset(now, &search, ResetTarget::Offsets, &[(queue, offset)], actions);
+                self.apply_offset_reset(now, &lookup, ResetTarget::Offsets, &[(queue, offset)], actions);
             }
-            _ if search.queues.is_empty() => return Err(Error::Failed { reason: "No queues to reset.".to_owned() }),
-            _ => self.search_reset_offsets(search, actions),
+            _ if lookup.queues.is_empty() => return Err(Error::Failed { reason: "No queues to reset.".to_owned() }),
+            _ => self.search_reset_offsets(lookup, actions),
         }
         Ok(Outcome::Deferred)
     }
@@ -87,18 +87,18 @@ impl Core {
     pub(in crate::broker) fn on_reset_offsets_found(
         &mut self,
         now: Millis,
-        search: &ResetLookup,
+        lookup: &ResetLookup,
         offsets: Result<Vec<(QueueId, QueueOffset)>, String>,
         actions: &mut Vec<Action>,
     ) {
-        // The topic may have been deleted during the search. An offset that now lies beyond the end of its queue is
+        // The topic may have been deleted during the lookup. An offset that now lies beyond the end of its queue is
         // rejected, because it would skip messages of a new topic with the same name.
         let is_within_queue =
-            |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&search.topic, *queue).max;
+            |(queue, offset): &(QueueId, QueueOffset)| *offset <= self.turn.view.queue_range(&lookup.topic, *queue).max;
         let validated_offsets = offsets.map_err(|reason| Error::Read { reason }).and_then(|offsets| {
-            self.metadata.topic_or_lmq(&self.turn, &search.topic)?;
-            self.metadata.group_or_lmq_group(&self.turn, &search.group)?;
-            self.consumption.recent_changes.check_not_superseded(search)?;
+            self.metadata.topic_or_lmq(&self.turn, &lookup.topic)?;
+            self.metadata.group_or_lmq_group(&self.turn, &lookup.group)?;
+            self.consumption.recent_changes.check_not_superseded(lookup)?;
             match offsets.iter().all(is_within_queue) && !self.turn.is_slave() {
                 true => Ok(offsets),
                 false => {
@@ -106,10 +106,10 @@ impl Core {
                 }
             }
         });
-        let target = search.time.map_or(ResetTarget::End, ResetTarget::Time);
+        let target = lookup.time.map_or(ResetTarget::End, ResetTarget::Time);
         match validated_offsets {
-            Ok(offsets) => self.apply_offset_reset(now, search, target, &offsets, actions),
-            Err(error) => actions.push(Action::Reply { to: search.request_id, response: error.to_response() }),
+            Ok(offsets) => self.apply_offset_reset(now, lookup, target, &offsets, actions),
+            Err(error) => actions.push(Action::Reply { to: lookup.request_id, response: error.to_response() }),
         }
     }
 
@@ -118,16 +118,16 @@ impl Core {
     fn apply_offset_reset(
         &mut self,
         now: Millis,
-        search: &ResetLookup,
+        lookup: &ResetLookup,
         target: ResetTarget,
         offsets: &[(QueueId, QueueOffset)],
         actions: &mut Vec<Action>,
     ) {
-        let ResetLookup { request_id, group, topic, .. } = search;
+        let ResetLookup { request_id, group, topic, .. } = lookup;
         tracing::info!(broker = %self.turn.identity, %group, %topic, ?offsets, "consumer offsets reset by an administrator");
-        self.consumption.recent_changes.record_reset(search);
-        let pair = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
-        RetryTopics::new(self).before_offset_reset(&pair, target, offsets);
+        self.consumption.recent_changes.record_reset(lookup);
+        let topic_group = TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) };
+        RetryTopics::new(self).before_offset_reset(&topic_group, target, offsets);
         let mut table = BTreeMap::new();
         for (queue, offset) in offsets {
             self.consumption.offsets.reset(now, topic, group, *queue, *offset);

@@ -36,7 +36,7 @@ pub(crate) const CHECK_INTERVAL_MILLIS: i64 = 30_000;
 pub(crate) const ACTING_MASTER_CONFIG: &str =
     "brokerId = 1\nbrokerRole = \"SLAVE\"\nenableSlaveActingMaster = true\nskipPreOnline = true";
 
-/// The identifiers of a half message that its producer receives.
+/// The identifiers of a half message, as its producer receives them in the send response or in a check-back.
 #[derive(Clone, Debug)]
 pub(crate) struct HalfReceipt {
     pub(crate) id: String,
@@ -193,12 +193,12 @@ fn disabling_transactions_rejects_half_messages_but_not_retries() {
 
 #[test]
 fn commit_may_refer_to_the_half_message_or_any_check_back_copy() {
-    for first in 0..3 {
+    for first_committed_copy in 0..3 {
         let mut broker = broker_with_topic("");
         let mut copies = vec![prepare(&mut broker, "a", &[])];
         (0..2).for_each(|_| copies.extend(collect_checks(&mut broker, CHECK_INTERVAL_MILLIS)));
         assert_eq!(ids(&copies), "aaa");
-        copies.rotate_left(first);
+        copies.rotate_left(first_committed_copy);
         for copy in &copies {
             assert_eq!((end(&mut broker, copy, COMMIT), bodies(&broker, "t")), (0, "a".to_owned()));
         }

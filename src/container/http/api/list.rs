@@ -13,7 +13,8 @@ const DEFAULT_LIMIT: usize = 50;
 /// Maximum number of items in a page.
 const LIMIT_MAX: usize = 500;
 
-/// The name of a sort order, and the function whose value it sorts by, highest first.
+/// A value of the query parameter `sort`, and the function that returns an item's sort key. The highest key comes
+/// first.
 pub(super) type SortOrder<R> = (&'static str, fn(&R) -> f64);
 
 /// An item of a list.

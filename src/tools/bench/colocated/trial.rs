@@ -175,7 +175,7 @@ impl TrialRunner<'_> {
         record(Scenario::Saturated, metrics_from_report(&self.run_send_load(brokers, self.full_load()).await?));
         let heavy_load = Load {
             broker: Some("broker-1"),
-            duration: light_load.duration + self.pick_duration(NEIGHBOUR_OVERRUN),
+            duration: light_load.duration + self.normal_or_quick(NEIGHBOUR_OVERRUN),
             ..self.full_load()
         };
         let (light_report, heavy_report) =
@@ -189,12 +189,12 @@ impl TrialRunner<'_> {
 
     /// Returns a load that saturates the machine.
     fn full_load(&self) -> Load<'static> {
-        let (warmup, duration) = (Warmup::Time(self.pick_duration(WARMUP)), self.arguments.duration);
+        let (warmup, duration) = (Warmup::Time(self.normal_or_quick(WARMUP)), self.arguments.duration);
         Load { broker: None, rate: None, connections: 2, inflight: 16, warmup, duration }
     }
 
-    fn pick_duration(&self, (usual, quick): (Duration, Duration)) -> Duration {
-        if self.arguments.quick { quick } else { usual }
+    fn normal_or_quick(&self, (normal, quick): (Duration, Duration)) -> Duration {
+        if self.arguments.quick { quick } else { normal }
     }
 
     async fn run_send_load(&self, brokers: &Brokers, load: Load<'_>) -> Result<Report, Error> {

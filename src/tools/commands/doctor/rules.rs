@@ -19,7 +19,7 @@ const CLOCK_SKEW_MILLIS_MAX: i64 = 2_000;
 /// time.
 const RETENTION_PERCENT_MAX: i64 = 75;
 /// RocketMQ's default of `diskMaxUsedSpaceRatio`.
-const DISK_PERCENT_DEFAULT: f64 = 75.0;
+const DEFAULT_DISK_USED_PERCENT_MAX: f64 = 75.0;
 
 impl Report {
     fn add_finding(&mut self, check: Check, problem: String, next_step: impl Into<String>) {
@@ -44,7 +44,7 @@ pub(in crate::tools::commands) fn diagnose(facts: &Facts) -> Report {
             report.add_not_checked(Check::Health, format!("most checks need a response: {error}"), next_step);
             continue;
         }
-        check_machine(broker, &mut report);
+        check_files_and_inodes(broker, &mut report);
         check_disk(broker, &mut report);
         check_clock(broker, &mut report);
         if broker.accepts_unsigned {
@@ -90,7 +90,7 @@ fn check_address(facts: &BrokerFacts, is_local_cluster: bool, report: &mut Repor
 }
 
 /// Checks the open file limit and the inodes, which are known only for a broker on this machine.
-fn check_machine(BrokerFacts { broker, machine_resources, .. }: &BrokerFacts, report: &mut Report) {
+fn check_files_and_inodes(BrokerFacts { broker, machine_resources, .. }: &BrokerFacts, report: &mut Report) {
     let Some((files, inodes)) = machine_resources else {
         let next_step = "Run doctor on the broker's machine or in its container, as the broker's user.";
         report.add_not_checked(
@@ -129,7 +129,7 @@ fn check_disk(BrokerFacts { broker, runtime, config, .. }: &BrokerFacts, report:
     let limit = config.get("diskMaxUsedSpaceRatio").and_then(|percent| percent.parse().ok());
     let ratios = [runtime.disk_used_ratio(), runtime.get("consumeQueueDiskRatio")];
     let percent = 100.0 * ratios.into_iter().flatten().fold(0.0, f64::max);
-    if percent >= limit.unwrap_or(DISK_PERCENT_DEFAULT) {
+    if percent >= limit.unwrap_or(DEFAULT_DISK_USED_PERCENT_MAX) {
         let problem = format!("the disk of {broker} is {percent:.0}% full");
         let next_step =
             "Add space or lower fileReservedTime. A fuller disk makes the broker delete unexpired messages.";
@@ -255,7 +255,7 @@ mod tests {
         let machine_problems = |open_files, file_limit, free_inodes| {
             let files = FdUsage { count: open_files, limit: file_limit };
             let machine_resources = Some((files, Some(Inodes { total: 100, available: free_inodes })));
-            problems(check_machine, &BrokerFacts { machine_resources, ..broker(&[]) })
+            problems(check_files_and_inodes, &BrokerFacts { machine_resources, ..broker(&[]) })
         };
         assert_eq!(machine_problems(79_999, 100_000, 21), "");
         assert!(machine_problems(10, 1_024, 21).contains("only 1024 files"));

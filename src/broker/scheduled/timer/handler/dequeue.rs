@@ -52,9 +52,9 @@ impl Core {
         let messages: Vec<_> =
             due.timers.iter().map(|timer| timer_message(&self.metadata, &self.turn, timer)).collect();
         // Disk space is checked here for the whole batch, since its progress record must not be stored without its
-        // messages. A batch that only requeues timers is exempt while retention is waiting to delete a commit log file,
-        // because requeuing allows that deletion. The last timer is not counted, because an append only has to start
-        // within the available space.
+        // messages. A batch that only requeues timers needs no free space while retention is waiting to delete a commit
+        // log file, because requeuing allows that deletion. The size of the last timer is left out, because the store
+        // accepts any append that starts within the available space.
         let frees_file =
             self.turn.view.expiring_before().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
         let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
@@ -208,8 +208,7 @@ mod tests {
     use crate::quorum::testing::elected_leader;
 
     /// Sends two timers and corrupts the first. If `is_dledger_leader` is set, the broker then becomes the leader of
-    /// three DLedger members. Returns how many timers are delivered and whether a progress record was written. A
-    /// record's body starts at byte 88.
+    /// three DLedger members. Returns how many timers are delivered and whether a progress record was written.
     fn deliver_after_corruption(is_dledger_leader: bool) -> (i64, bool) {
         let mut broker = TestBroker::new();
         broker.create_topic("t");
@@ -218,7 +217,8 @@ mod tests {
         }
         broker.advance_millis(100);
         let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
-        File::options().write(true).open(file).unwrap().write_all_at(b"0", 88).unwrap();
+        let first_body_position = 88;
+        File::options().write(true).open(file).unwrap().write_all_at(b"0", first_body_position).unwrap();
         if is_dledger_leader {
             (broker.machine.core.ha.log, _) = elected_leader(broker.now.steady.plus(900), 3);
         }
