@@ -22,14 +22,14 @@ use super::{controller, proxy, tls};
 /// Shown in place of the file name in errors and warnings if the command was given no file.
 pub(super) const NO_FILE: &str = "command line";
 
-/// The environment variable that opens the HTTP endpoint of a process without a `container.toml`.
+/// The environment variable that sets the HTTP listen address of a process that has no `container.toml`.
 const HTTP_VARIABLE: &str = "MQCONTAINER_HTTP_LISTEN";
 /// Java's default of `metricsPromExporterPort`.
-const METRICS_PORT: &str = "5557";
+const DEFAULT_METRICS_PORT: &str = "5557";
 /// The `brokerName` in Java's stock `broker.conf`. The broker of a Proxy in local mode gets it if there is no broker
 /// file.
 const STOCK_BROKER_NAME: &str = "broker-a";
-const NAMESRV_ADDR: &str = "namesrvAddr";
+const NAMESRV_ADDR_KEY: &str = "namesrvAddr";
 
 /// A kind of server that has its own start command in Java.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,8 +114,8 @@ fn local_broker_document(
     // `namesrvAddr`, or else from the environment variable NAMESRV_ADDR.
     let from_environment = (host_env.var)("NAMESRV_ADDR").filter(|addresses| !addresses.trim().is_empty());
     let from_environment =
-        from_environment.map(|addresses| java_entry(NAMESRV_ADDR, &addresses, non_file_location("NAMESRV_ADDR")));
-    let from_proxy = proxy_table.entries.iter().find(|entry| entry.key == NAMESRV_ADDR).cloned();
+        from_environment.map(|addresses| java_entry(NAMESRV_ADDR_KEY, &addresses, non_file_location("NAMESRV_ADDR")));
+    let from_proxy = proxy_table.entries.iter().find(|entry| entry.key == NAMESRV_ADDR_KEY).cloned();
     table.entries.extend(from_proxy.or(from_environment));
     let default_name = if file.is_some() { options.host_name.as_str() } else { STOCK_BROKER_NAME };
     Some(broker_document(table, default_name, options))
@@ -182,7 +182,7 @@ fn take_exporter_address(table: &mut RawTable, bind: Option<&str>) -> Option<Raw
         other => Some(other.to_string()),
     };
     take("metricsExporterType");
-    let port = take("metricsPromExporterPort").unwrap_or_else(|| METRICS_PORT.to_owned());
+    let port = take("metricsPromExporterPort").unwrap_or_else(|| DEFAULT_METRICS_PORT.to_owned());
     let host = match take("metricsPromExporterHost").as_deref().or(bind) {
         None => Ipv4Addr::UNSPECIFIED.to_string(),
         Some("localhost") => Ipv4Addr::LOCALHOST.to_string(),

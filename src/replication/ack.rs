@@ -29,8 +29,8 @@ pub struct NotEnoughReplicas {
 
 /// Returns the number of followers (slaves) that must acknowledge a message, or 0 if the producer need not wait.
 ///
-/// `wait_store_ok` is the producer's `WAIT` message property. `replica_counts` is `None` without
-/// `enableSlaveActingMaster`. As in Java, no message is then rejected for a lack of replicas.
+/// `wait_store_ok` is the producer's `WAIT` message property. `replica_counts` is `None` if
+/// `enableSlaveActingMaster` is off. As in Java, no message is then rejected for a lack of replicas.
 ///
 /// # Errors
 /// Returns [`NotEnoughReplicas`] if the message must not be stored.

@@ -63,7 +63,7 @@ fn ipv4_range(text: &str) -> Option<RangeInclusive<IpAddr>> {
 
 /// Parses an IPv6 pattern: `prefix:*`, `prefix:1-ff` or `prefix:1-ff:*`, where the prefix may contain `::`.
 fn ipv6_range(text: &str) -> Option<RangeInclusive<IpAddr>> {
-    // A `:*` after a range becomes the last part of the lowest and of the highest address.
+    // `prefix:1-ff:*` covers the addresses from `prefix:1:0` to `prefix:ff:ffff`.
     let (rest, tail) = match text.strip_suffix(":*").filter(|rest| rest.contains('-')) {
         Some(rest) => (rest, [":0", ":ffff"]),
         None => (text, ["", ""]),

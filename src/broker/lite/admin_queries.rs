@@ -53,7 +53,7 @@ impl Lite {
     pub(super) fn handle_admin_query(
         &mut self,
         context: &mut LiteContext<'_>,
-        to: RequestId,
+        request_id: RequestId,
         command: &Command,
     ) -> Result<Option<Command>, Error> {
         let header = LiteInfoRequest::decode(&command.ext)?;
@@ -64,14 +64,14 @@ impl Lite {
             request::GET_LITE_TOPIC_INFO => self.lite_topic_info(context, &header)?,
             request::GET_LITE_GROUP_INFO => group_info(context, &header)?,
             _ => {
-                // TRIGGER_LITE_DISPATCH: check the group, then have its polls look for messages in all subscribed
-                // queues.
+                // TRIGGER_LITE_DISPATCH: check that the group consumes lite topics, then make its POP requests look for
+                // messages in all subscribed queues.
                 parent_topic_of_group(context, header.group)?;
                 self.subscriptions.mark_group_ready(header.group);
                 return Ok(Some(ok()));
             }
         };
-        context.effects.push(LiteEffect::Scan(Arc::new(AdminQueryScan { request_id: to, body, lookup })));
+        context.effects.push(LiteEffect::Scan(Arc::new(AdminQueryScan { request_id, body, lookup })));
         Ok(None)
     }
 

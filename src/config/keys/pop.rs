@@ -1,6 +1,7 @@
 //! Keys for POP consumption and broker-side load balancing (Java: `BrokerConfig`).
 //!
 //! Each entry has a name, a type, a default and a description. `reloadable` keys can be changed at run time.
+//! `Kind::Words` accepts one of the listed values.
 
 use super::{Key, Kind, int};
 

@@ -31,8 +31,8 @@ impl OffsetInfos {
         }
     }
 
-    /// Records how often each message of an ordered pop was delivered before. It also adds one count for the whole
-    /// queue, the minimum of those counts, because old clients read only that.
+    /// Records how often each message of an ordered pop was delivered before. Old clients read only one count per
+    /// queue, so the smallest of the counts is also recorded for the queue.
     pub fn add_order_counts(&mut self, source: Source, queue: QueueId, counts: &[(QueueOffset, i32)]) {
         for (offset, count) in counts.iter().filter(|(_, count)| *count > 0) {
             begin_entry(&mut self.order_counts, source, " qo", queue);

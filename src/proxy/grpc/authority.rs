@@ -32,7 +32,8 @@ pub struct AuthorityMask {
 /// The meaning of the next byte in an HPACK header block (RFC 7541, sections 5 and 6).
 ///
 /// `RestOfIndex` and `RestOfLength` are the continuation bytes of an integer. `Ignored` skips the rest of the frame.
-/// The pad length and priority fields before a header block are skipped as if they were another header's value.
+/// The pad length and priority fields before a header block have no state of their own: they are skipped as `Bytes` of
+/// the kind `OtherValue`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum HpackState {
     FieldStart,

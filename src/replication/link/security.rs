@@ -3,9 +3,9 @@
 //! The challenge is the handshake in which both ends prove that they have the container's credentials. A port is
 //! *protected* if it requires credentials, and otherwise *open*.
 //!
-//! The connecting side starts the challenge only if it would itself require credentials on an incoming link from that
-//! peer, or if the peer has asked for credentials before. Links between open ports therefore stay compatible with Java
-//! brokers and older releases, and the members of a cluster can start to require credentials one at a time.
+//! The connecting side starts the challenge in only two cases: its own port requires credentials from that peer, or the
+//! peer has asked for credentials before. Links between open ports therefore stay compatible with Java brokers and
+//! older releases, and the members of a cluster can start to require credentials one at a time.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -111,7 +111,8 @@ pub(crate) fn get_or_create_lmqs(
 }
 
 /// Returns whether a record changes the replicated metadata (such as topics or consumer offsets) of this log's DLedger
-/// group. A store whose log has no commit offset, as in master-slave mode, treats such records as ordinary messages.
+/// group. Outside DLedger and Controller mode there is no `commit_offset_source`, and the store treats such records as
+/// ordinary messages.
 pub(crate) fn is_metadata_change(shared: &Shared, record: &RecordView<'_>) -> bool {
     shared.options.commit_offset_source.is_some()
         && matches!(record.topic, topic_name::DLEDGER_TABLES | topic_name::DLEDGER_OFFSETS)

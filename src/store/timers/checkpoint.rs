@@ -41,13 +41,13 @@ pub struct ExternalProgress {
     pub(super) escaped: EscapedProgress,
     /// The Java checkpoint's data version; `None` for timers that this broker delivered itself.
     pub(super) version: Option<DataVersion>,
-    /// A Java broker has delivered all slots before this time.
+    /// The time before which a Java broker has delivered all slots.
     pub(super) last_read: Millis,
 }
 
 /// Delivery progress of an mqcontainer slave that was acting master. Such a slave skips the timers that only its master
-/// can deliver, namely those that POP consumption uses internally. The master therefore rescans all timers in this
-/// progress and delivers the skipped ones.
+/// can deliver, namely those that POP consumption uses internally, but still counts them as done. The master therefore
+/// rescans all timers that this progress covers, and delivers the skipped ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct EscapedProgress {
     progress: TimerProgress,
@@ -132,7 +132,7 @@ pub(super) struct TimerCheckpointFile {
     pub(super) external_progress: TimerProgress,
     /// The checksum of the snapshot of the wheel's slots (`config/timerslots`) that belongs to this timer log.
     pub(super) snapshot_checksum: u32,
-    /// The time ranges that the progress alone does not describe correctly, such as those with skipped timers.
+    /// The time ranges in which the progress is inaccurate, for example because it counts skipped timers as delivered.
     pub(super) exceptions: ProgressExceptions,
 }
 

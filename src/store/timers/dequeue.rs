@@ -35,7 +35,7 @@ const BATCH_BYTES_MAX: usize = 512 << 10;
 /// Maximum number of timers that a slave escapes (sends to other masters) at a time.
 const ESCAPE_BATCH_TIMERS_MAX: usize = 32;
 /// A slot with more units than this is a burst.
-const BURST_UNITS: i32 = 4_096;
+const BURST_THRESHOLD_UNITS: i32 = 4_096;
 /// Maximum number of unfinished burst ticks that later ticks may overtake. Each one leaves a gap in the progress, which
 /// makes the progress record longer.
 const BURSTS_MAX: usize = 16;
@@ -80,7 +80,7 @@ pub struct DueTimer {
 /// A [`DueBatch`] under construction.
 struct BatchBuilder {
     batch: DueBatch,
-    /// Whether any unit was consumed, even if it was only skipped.
+    /// Whether any unit was consumed, even if it was only skipped, or earlier progress still has to be recorded.
     has_progressed: bool,
     timers_left: usize,
     bytes_left: usize,
@@ -130,8 +130,8 @@ impl TickScan {
         }
     }
 
-    /// Takes a recall or a rolled timer, and notes what it cancels: the recalled timer, or the earlier records of the
-    /// rolled message.
+    /// Remembers which timers `record` cancels. A recall cancels the timer that it names, and a rolled timer cancels
+    /// the earlier records of the same message.
     fn track_cancellations(&mut self, record: &[u8]) {
         let Ok(record) = RecordView::parse(record, BodyCrc::Trust) else { return };
         let properties = timer::Properties::parse(record.properties);
@@ -146,7 +146,7 @@ impl TickScan {
     }
 
     /// Returns whether a timer was recalled or replaced by a rolled record.
-    fn cancels(&self, record: &[u8]) -> bool {
+    fn is_cancelled(&self, record: &[u8]) -> bool {
         if self.recalled_keys.is_empty() && self.newest_rolled_offsets.is_empty() {
             return false;
         }
@@ -224,7 +224,7 @@ impl Wheel {
             && let Some((tick, slot)) = slots::next_pending(&self.slots, finished_ticks.end, &self.done)
             && tick.due_time(self.options.precision_millis) <= now
         {
-            if slot.unit_count > BURST_UNITS {
+            if slot.unit_count > BURST_THRESHOLD_UNITS {
                 builder.batch.progress_after.mark_done_below(finished_ticks.start..tick, self.first_unindexed_offset);
                 finished_ticks = tick.next()..tick.next();
                 bursts.push((tick, slot));
@@ -267,7 +267,7 @@ impl Wheel {
                 } else {
                     self.deliverable_record(&unit, builder.batch.delivery)?
                 };
-                let record = record.filter(|record| unit.is_beyond_span || !scan.cancels(record));
+                let record = record.filter(|record| unit.is_beyond_span || !scan.is_cancelled(record));
                 builder.add(record.map(|record| DueTimer { record, should_requeue: unit.is_beyond_span }));
                 done_below = unit.offset + 1;
             }
@@ -361,7 +361,7 @@ impl Wheel {
                 {
                     if !is_marking_pass {
                         scan.track_cancellations(&record);
-                    } else if scan.cancels(&record) {
+                    } else if scan.is_cancelled(&record) {
                         self.timer_log.mark_done(position)?;
                     }
                 }
@@ -375,14 +375,14 @@ impl Wheel {
     /// that a slave has already escaped. A slave leaves the timers that POP consumption uses internally to its own
     /// master, because they refer to that master's queues.
     fn deliverable_record(&mut self, unit: &TimerUnit, delivery: DeliveryMode) -> Result<Option<Bytes>, Error> {
-        let is_local_only = |record: &[u8]| {
+        let is_pop_timer = |record: &[u8]| {
             let topic =
                 RecordView::parse(record, BodyCrc::Trust).ok().and_then(|record| record.property(key::REAL_TOPIC));
             topic.is_some_and(|topic| topic.starts_with(topic_name::REVIVE_LOG_PREFIX))
         };
         Ok(self.read_record(unit)?.filter(|record| match delivery {
-            DeliveryMode::Append => !self.escaped.covers(unit) || is_local_only(record),
-            DeliveryMode::Escape if is_local_only(record) => {
+            DeliveryMode::Append => !self.escaped.covers(unit) || is_pop_timer(record),
+            DeliveryMode::Escape if is_pop_timer(record) => {
                 self.mark_left_to_master(unit);
                 false
             }

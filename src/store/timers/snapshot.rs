@@ -45,8 +45,8 @@ impl Snapshot {
                 slot.first.0,
                 slot.last.0,
                 slot.unit_count.into(),
-                // A tick is one half of a slot's interval. For each tick, the slot stores the timer topic's queue
-                // offset after the tick's newest timer.
+                // A tick is one half of a slot's interval. A tick's end offset is the queue offset of its newest timer
+                // in the timer topic, plus one.
                 slot.tick_end_offsets[0].0,
                 slot.tick_end_offsets[1].0,
             ]

@@ -2,7 +2,8 @@
 //!
 //! A starting broker is pre-online until it has synchronized with the other members. To "escape" a message is to
 //! forward it to the master of another group. Bare response codes are 0 (SUCCESS), 1 (SYSTEM_ERROR) and 14
-//! (SERVICE_NOT_AVAILABLE). The lists of request codes use the values in `protocol::codes`.
+//! (SERVICE_NOT_AVAILABLE). The lists of request codes use the values in `protocol::codes`. The module `own` has the
+//! request codes that only mqcontainer uses, and `Dialect::Ours` is mqcontainer's replication protocol.
 
 use std::sync::Arc;
 
@@ -103,7 +104,7 @@ fn connect_slave(broker: &mut TestBroker, slave: i64) {
     broker.handle_event(Event::Replication(LinkEvent::FollowerOpened { session, info, traffic: Arc::default() }));
 }
 
-/// Completes an escape with the given result. `then` is the value from its `Action::Escape`.
+/// Completes an escape with the given result. `then`, taken from the `Action::Escape`, says what the broker does next.
 fn finish_escape(broker: &mut TestBroker, then: AfterEscape, result: Result<(), &str>) {
     broker.handle_event(Event::Escaped { then, result: result.map_err(str::to_owned) });
 }
@@ -319,8 +320,8 @@ fn a_table_that_arrives_after_the_master_is_online_is_ignored() {
 #[test]
 fn a_sync_flush_slave_has_caught_up_only_after_a_flush() {
     let mut broker = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1\nflushDiskType = \"SYNC_FLUSH\"");
-    let following = LinkEvent::LeaderConnected { leader: "h0".to_owned(), dialect: Dialect::Ours, leader_info: None };
-    broker.handle_event(Event::Replication(following));
+    let connected = LinkEvent::LeaderConnected { leader: "h0".to_owned(), dialect: Dialect::Ours, leader_info: None };
+    broker.handle_event(Event::Replication(connected));
     broker.store_jobs_enabled = false;
     replicate_delayed(&mut broker, "a");
     broker.handle_event(Event::MasterStatus(UpstreamStatus::EndsAt(broker.machine.core.turn.view.log_range().1)));
@@ -454,7 +455,8 @@ fn a_strict_lock_needs_more_than_half_of_the_group() {
             (locked, &take_actions(&mut broker)[..]),
             (expected.0, &expected.1.iter().map(|&want| want.to_owned()).collect::<Vec<_>>()[..])
         );
-        assert_eq!(broker.machine.core.clients.locks.has_active_lock(broker.now.steady, "g"), expected.0 > 0);
+        let monotonic_now = broker.now.steady;
+        assert_eq!(broker.machine.core.clients.locks.has_active_lock(monotonic_now, "g"), expected.0 > 0);
     };
     let granted = r#"{"lockOKMQSet":[{"brokerName":"b","queueId":0,"topic":"t"}]}"#;
     let strict = "lockInStrictMode = true";
@@ -515,9 +517,9 @@ fn a_master_is_not_ready_while_another_replica_may_have_a_longer_log() {
     check(&[(Members(&[0, 1]), true), longer_log(), (Members(&[0, 1]), true), (Follows(1), false)]);
     check(&[(Handshake(1, 0), false), (Handshake(1, 0), false), (Handshake(1, 0), true), (Follows(1), false)]);
     // Both slaves make two handshakes first, which is still tolerated.
-    let both = [1, 1, 2, 2].map(|slave| (Handshake(slave, 9), false));
+    let tolerated_handshakes = [1, 1, 2, 2].map(|slave| (Handshake(slave, 9), false));
     check(
-        &[&both[..], &[(Handshake(1, 9), true), (Handshake(2, 9), true), (Follows(1), true), (Follows(2), false)]]
+        &[&tolerated_handshakes[..], &[(Handshake(1, 9), true), (Handshake(2, 9), true), (Follows(1), true), (Follows(2), false)]]
             .concat(),
     );
 }

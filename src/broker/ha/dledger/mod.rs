@@ -4,8 +4,8 @@
 //! The broker passes Raft messages, replication progress, disk results and the time to [`crate::quorum`]. That module
 //! tells the broker when to write the `raftState` file, send a Raft message, or change its role.
 //!
-//! 1. When this member is elected, the store determines each queue's next offset. It also counts the records that are
-//!    not in the consume queues yet, so it need not wait for dispatch.
+//! 1. When this member is elected, the store determines each queue's next offset. To avoid waiting for dispatch, it
+//!    counts the records that are not in the consume queues yet.
 //! 2. The member appends a marker, the first record of its term. It is then the leader: a SYNC_MASTER with id 0.
 //! 3. When records are committed, the store makes them visible, and producers get their responses.
 //! 4. When the member steps down, waiting requests get a response and it becomes a SLAVE. Its log then accepts data

@@ -1,8 +1,10 @@
 //! The schedule of slave metadata sync: which table to request from the master, and when. This module does no I/O.
 //!
-//! A watch request is a long poll that an mqcontainer master completes when a table changes (`watch.rs`). While the
-//! watch works, each table is still fetched at least every `POLL_INTERVAL_MAX`. Otherwise, as with a Java master, the
-//! tables are polled at an interval that grows with their size. Points in time are `Duration`s of the monotonic clock.
+//! A watch request is a long poll that an mqcontainer master completes when a table changes (`watch.rs`). As long as
+//! these requests succeed, a table is fetched when it changes, and at least every `POLL_INTERVAL_MAX`. Otherwise, as
+//! with a Java master, the tables are polled at an interval that grows with their size.
+//!
+//! Points in time are `Duration`s of the monotonic clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +29,7 @@ use crate::protocol::json;
 
 /// The base interval at which a table is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The poll interval grows by one second for every this many bytes of the last response.
+/// The number of bytes in a table's last fetch that adds one second to its poll interval.
 const BYTES_PER_EXTRA_SECOND: usize = 64 << 10;
 /// The longest poll interval, which equals Java's fixed interval.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);

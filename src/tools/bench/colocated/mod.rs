@@ -93,7 +93,7 @@ pub(super) async fn run(arguments: &Arguments, env: &Env) -> Result<(), Error> {
     if let Some(dir) = &arguments.output {
         prepare_output_dir(env, dir)?;
     }
-    check_space(env, arguments.quick)?;
+    check_disk_space(env, arguments.quick)?;
     let class_path = arguments.java.as_deref().map(|dir| java_class_path(env, dir)).transpose()?;
     let program = std::env::current_exe().map_err(Error::Start)?;
     raise_file_limit();
@@ -167,7 +167,7 @@ fn prepare_output_dir(env: &Env, dir: &Path) -> Result<(), Error> {
     }
 }
 
-fn check_space(env: &Env, quick: bool) -> Result<(), Error> {
+fn check_disk_space(env: &Env, quick: bool) -> Result<(), Error> {
     let dir = std::env::temp_dir();
     let free = env.disk.space(&dir).map_err(Error::Start)?.available;
     let required = if quick { DISK_FREE_BYTES_MIN / 8 } else { DISK_FREE_BYTES_MIN };
