@@ -108,7 +108,7 @@ impl TopicSettings {
         }
     }
 
-    /// Describes the values of `config` that these settings would change.
+    /// Lists the current values in `config` that these settings would change, as in `read queues: 8, permission: 6`.
     fn differences(&self, config: &TopicConfig) -> String {
         let new = self.applied_to(config);
         let numbers = [
@@ -176,7 +176,7 @@ fn attribute_changes(old: &BTreeMap<String, String>, new: &BTreeMap<String, Stri
     Ok(changes.join(","))
 }
 
-fn new_topic(name: String, brokers: Vec<TopicOnBroker>) -> Topic {
+fn summarize_topic(name: String, brokers: Vec<TopicOnBroker>) -> Topic {
     let messages = brokers.iter().flat_map(|broker| &broker.queues).map(QueueRange::messages).sum();
     Topic { name, messages, brokers }
 }
@@ -195,7 +195,7 @@ impl AdminClient {
         for (name, on_broker) in successes_or_error(results.await, &mut errors)?.into_iter().flatten() {
             topics.entry(name).or_default().push(on_broker);
         }
-        Ok(Partial { value: topics.into_iter().map(|(name, brokers)| new_topic(name, brokers)).collect(), errors })
+        Ok(Partial { value: topics.into_iter().map(|(name, brokers)| summarize_topic(name, brokers)).collect(), errors })
     }
 
     async fn topics_on_broker(
@@ -221,7 +221,7 @@ impl AdminClient {
         let Partial { value: brokers, mut errors } = self.brokers_to_query_for(topic, &Scope::default()).await?;
         let describe = |broker| async move { self.describe_topic_on(broker, self.topic_config(broker, topic).await?).await };
         let brokers = successes(concurrently(brokers.iter().map(describe).collect()).await, &mut errors);
-        Ok(Partial { value: new_topic(topic.to_owned(), brokers), errors })
+        Ok(Partial { value: summarize_topic(topic.to_owned(), brokers), errors })
     }
 
     /// Returns the groups that subscribe to a topic or have consumer offsets in it, sorted by name.
@@ -423,8 +423,8 @@ impl AdminClient {
         Ok(())
     }
 
-    /// Deletes a topic with its messages from all masters. Its route is deleted only if no broker has failed, so that
-    /// the operation can be repeated.
+    /// Deletes a topic with its messages from all masters. If the deletion fails on any broker, the route is kept, so
+    /// that a second attempt can find that broker.
     ///
     /// # Errors
     /// The topic does not exist, no NameServer responds, or a NameServer does not accept the credentials.

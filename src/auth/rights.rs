@@ -96,9 +96,9 @@ pub fn required_rights<'a>(port: Port, command: &'a Command, cluster: &'a str) -
     Ok(resources.into_iter().map(|resource| Right { resource, actions }).collect())
 }
 
-/// Returns the rights needed to send to a topic. The timer topic and the POP revive topic also need Update on the
-/// cluster, because a record in them makes the broker deliver a message to any topic (a timer), or redeliver messages
-/// of any topic (a POP checkpoint).
+/// Returns the rights needed to send to a topic. Sending to the timer topic or the POP revive topic also needs Update
+/// on the cluster, because their records affect other topics: a timer can deliver a message to any topic, and a POP
+/// checkpoint can redeliver the messages of any topic.
 fn rights_to_send_to<'a>(topic: &'a str, cluster: &'a str) -> Rights<'a> {
     let mut rights: Rights<'_> = smallvec![Right::publish(topic)];
     if topic == topic_name::WHEEL_TIMER || topic.starts_with(topic_name::REVIVE_LOG_PREFIX) {

@@ -210,14 +210,14 @@ pub fn check_client_networks(values: &Values, errors: &mut Errors) {
 /// container listens only on loopback, or it advertises loopback because the host has no other address.
 pub fn warn_unreachable(container: &Container, brokers: &[Broker], warnings: &mut Warnings) {
     const WARNING: &str = "this address is advertised to remote clients, but bindAddress of [container] is loopback";
-    const NO_ADDRESS: &str = "this host has no address other than loopback, so only local clients can connect; set this \
+    const ONLY_LOOPBACK_WARNING: &str = "this host has no address other than loopback, so only local clients can connect; set this \
                               key, or start the broker after the network is up";
     for broker in brokers {
         let advertises_loopback = broker.values.host("brokerIP1").map_or_else(|name| name == "localhost", |ip| ip.is_loopback());
         if container.bind.is_loopback() && !advertises_loopback {
             warnings.push(&broker.values.location("brokerIP1"), "brokerIP1", WARNING);
         } else if advertises_loopback && !container.bind.is_loopback() && !broker.values.is_set("brokerIP1") {
-            warnings.push(&broker.values.location("brokerIP1"), "brokerIP1", NO_ADDRESS);
+            warnings.push(&broker.values.location("brokerIP1"), "brokerIP1", ONLY_LOOPBACK_WARNING);
         }
     }
 }

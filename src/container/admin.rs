@@ -149,10 +149,10 @@ impl AdminState {
         let broker = self.read_broker_config(PathBuf::from(path)).await?;
         let (name, store_root) = (display_name::display_name(&broker), broker.store.root.clone());
         let identity = self.supervisor.add(broker).await?;
-        let restart_note =
+        let persistence_note =
             self.config_at_next_start().await.describe_add_persistence(&identity, Path::new(path), &store_root);
-        tracing::warn!(broker = name, config_path = path, "broker added: {restart_note}");
-        Ok(success_with_remark(format!("{name} added: {restart_note}")))
+        tracing::warn!(broker = name, config_path = path, "broker added: {persistence_note}");
+        Ok(success_with_remark(format!("{name} added: {persistence_note}")))
     }
 
     /// Reads a broker's configuration from a `.conf` file on the I/O pool.
@@ -184,10 +184,10 @@ impl AdminState {
             id: header.broker_id,
         };
         let removed = self.supervisor.remove_matching(&identity).await?;
-        let restart_note =
+        let persistence_note =
             self.config_at_next_start().await.describe_remove_persistence(&removed.identity, &removed.store);
-        tracing::warn!(broker = removed.display_name(), id_asked_for = %identity.id, "broker removed: {restart_note}");
-        Ok(success_with_remark(format!("{} removed: {restart_note}", removed.display_name())))
+        tracing::warn!(broker = removed.display_name(), id_asked_for = %identity.id, "broker removed: {persistence_note}");
+        Ok(success_with_remark(format!("{} removed: {persistence_note}", removed.display_name())))
     }
 
     /// Returns the configuration that the next start would use, by re-reading the file, which an operator may have
@@ -270,7 +270,7 @@ fn success_with_remark(remark: String) -> Command {
 
 fn error_response(error: &Error) -> Command {
     let code = match error {
-        // `NotThatOne` means that brokers with the requested name exist, but none matches the rest of the identity.
+        // `NotThatOne` means that brokers with the requested name exist, but none has the requested cluster and id.
         Error::NotExist | Error::NotThatOne { .. } => response::BROKER_NOT_EXIST,
         Error::Busy { .. } => response::SYSTEM_BUSY,
         Error::Config(errors) if errors.is_black_listed() => response::NO_PERMISSION,

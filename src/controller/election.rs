@@ -32,8 +32,9 @@ const FIRST_ELECTION_WAIT_MILLIS: i64 = 3_000;
 /// How long an election waits for the slaves of a killed master to report their current log ends.
 const FRESH_HEARTBEAT_WAIT_MILLIS: i64 = 100;
 
-/// A replica may have used a higher epoch than the Controller knows, for example before it joined this Controller. An
-/// offline replica may then have used even higher ones, so the next epoch is the highest reported one plus this margin.
+/// How many epochs an election adds to the highest reported epoch if that is above the Controller's own. A replica may
+/// have used such an epoch before it joined this Controller, for example. The margin skips any even higher epochs that
+/// offline replicas may have used.
 const EPOCH_SAFETY_MARGIN: i32 = 1_000;
 
 /// Inputs of the leader's election decisions other than the group's own state.
@@ -151,7 +152,8 @@ impl Election<'_> {
         {
             return self.context.now;
         }
-        // Starting a handover notifies the mqcontainer replicas, which respond with a heartbeat.
+        // Setting `is_handing_over` is what requests the heartbeats: the mqcontainer replicas are notified of a
+        // handover, and each responds with a heartbeat.
         (self.liveness.master_state.heartbeats_requested_at, self.liveness.master_state.is_handing_over) =
             (Some(requested_at), true);
         requested_at.plus(FRESH_HEARTBEAT_WAIT_MILLIS)
@@ -297,7 +299,7 @@ impl Election<'_> {
             .map(|(id, _)| id)
     }
 
-    /// Returns the SyncStateSet member with the longest log, for the case that no member is known to have every
+    /// Returns the SyncStateSet member with the longest log, as a fallback when no member is known to have every
     /// acknowledged message. Returns `None` until all members are alive and know the current epoch, so that no log can
     /// still grow.
     fn in_sync_candidate_with_longest_log(&self) -> Option<i64> {

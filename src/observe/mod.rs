@@ -7,10 +7,11 @@
 //! logs: events on stderr
 //! ```
 //!
-//! The catalogue declares every time series. Series are recorded through the `metrics` crate and rendered by
-//! `metrics-exporter-prometheus`. A recorder is the object in which those crates store series. Brokers keep plain
-//! counters, which each scrape copies into new recorders. The series of a removed broker or topic are therefore absent
-//! from the next response, and the counters of a restarted broker begin at zero, as Prometheus expects.
+//! `catalogue` declares every time series, and `exposition` builds the response to a scrape. Series are recorded
+//! through the `metrics` crate and rendered by `metrics-exporter-prometheus`. A recorder is the object in which those
+//! crates store series. Brokers keep plain counters, which each scrape copies into new recorders. The series of a
+//! removed broker or topic are therefore absent from the next response, and the counters of a restarted broker begin at
+//! zero, as Prometheus expects.
 //!
 //! Invariants: only series in the catalogue can be written, docs/reference/metrics.md matches the catalogue, a response
 //! is bounded in size, and no recorder is global. This module must not depend on the components that it measures.

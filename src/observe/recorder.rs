@@ -87,7 +87,8 @@ impl ProcessMetrics {
             // The first use builds the recorder, whose clock calibration busy-waits, so it runs on the I/O pool. If the
             // pool is full, `recorder.handle()` below calibrates in this task instead.
             let recorder_to_build = Arc::clone(&recorder);
-            let _pool_result = pool.share(1, 1).run(move || drop(recorder_to_build.handle())).await;
+            let (weight, max_jobs) = (1, 1);
+            let _pool_result = pool.share(weight, max_jobs).run(move || drop(recorder_to_build.handle())).await;
             let handle = recorder.handle();
             loop {
                 handle.run_upkeep();

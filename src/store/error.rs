@@ -71,8 +71,8 @@ pub enum Error {
         /// from another broker.
         resync_marker: PathBuf,
     },
-    /// The quarantine directory holds too many logs, so an operator must review and remove some. The directory keeps
-    /// the log data that a replica has discarded in order to replicate from its master again.
+    /// The quarantine directory holds too many logs, so an operator must review and remove some. When a replica must
+    /// discard commit log data to match its master, it keeps a copy in that directory.
     #[error("{} holds {kept} quarantined logs: inspect them and remove those that are no longer needed", path.display())]
     QuarantineFull {
         /// The quarantine directory.

@@ -96,7 +96,7 @@ impl Account {
 
     /// Returns whether the account has a right. A named topic or group needs a matching Pub or Sub permission, except
     /// that every account may publish to the trace topic. A named cluster or namespace needs an administrator. A
-    /// resource without a name is not restricted.
+    /// resource without a name, which stands for all resources of its kind, is not restricted.
     fn has_right(&self, right: &Right<'_>) -> bool {
         let Some(name) = right.resource.name.as_deref().filter(|_| !self.is_unrestricted()) else { return true };
         let granted = match right.resource.kind {

@@ -61,13 +61,13 @@ pub(super) struct ReviveState {
     to_copy: Vec<MessageToCopy>,
     /// The lease table reflects all acks whose timers were due by this time.
     pub acks_complete_until: Millis,
-    /// A time by which all due timers had fired, and the ends of the revive topic's queues when that was observed. The
-    /// acks of those timers lie before these ends. Once the revive topic has been read up to the ends, the time becomes
-    /// the new `acks_complete_until`.
+    /// The next value of `acks_complete_until`, and the offsets up to which the revive topic's queues must be read
+    /// before it takes effect. They are the queues' max offsets, taken after all timers due by that time had fired, so
+    /// the acks of those timers lie below them.
     pending_advance: Option<(Millis, Vec<RevivePosition>)>,
     /// Checkpoints with messages in files that retention is about to delete.
-    near_retention: VecDeque<CheckpointId>,
-    /// The earliest time of the next search for checkpoints to add to `near_retention`.
+    in_expiring_files: VecDeque<CheckpointId>,
+    /// The earliest time of the next search for checkpoints to add to `in_expiring_files`.
     next_search_at: Moment,
 }
 
@@ -84,7 +84,7 @@ impl ReviveState {
     }
 
     pub fn next_deadline(&self, leases: &LeaseTable) -> Option<Moment> {
-        let has_work = leases.expired().next().is_some() || !self.near_retention.is_empty();
+        let has_work = leases.expired().next().is_some() || !self.in_expiring_files.is_empty();
         (has_work && !self.is_reading).then_some(self.next_read_at)
     }
 }
@@ -96,9 +96,9 @@ impl PopService {
         for _ in 0..EXPIRIES_MAX {
             let Some((_, id)) = self.leases.next_to_expire().filter(|(until, _)| *until <= now) else { break };
             let Some(Checkpoint { acks_due_by, key, .. }) = self.leases.get(id) else { break };
-            // The invisible time has ended on the monotonic clock, but ack timers fire by the wall clock, which may
-            // have been set back. Wait only for the acks that are due now, so that a clock change does not delay the
-            // expiry.
+            // Cap `acks_due_by` at the current wall-clock time. Ack timers fire by the wall clock, so setting that
+            // clock back would otherwise delay the expiry, although the invisible time has ended on the monotonic
+            // clock.
             let acks_due_by = acks_due_by.map(|until| until.min(cx.turn.time.wall));
             // A slave that acts as master cannot write to the commit log, so it cannot copy to a retry topic.
             let stays_in_queue = key.is_ordered || !self.can_write;
@@ -149,10 +149,10 @@ impl PopService {
         {
             return;
         }
-        let expiring_before = self.refresh_near_retention(cx.turn);
+        let expiring_before = self.find_checkpoints_in_expiring_files(cx.turn);
         let mut to_read = Vec::new();
-        let near_retention = self.revive_state.near_retention.iter().map(|id| (*id, false));
-        for (id, is_expired) in self.leases.expired().map(|id| (id, true)).take(COPIES_MAX / 2).chain(near_retention) {
+        let in_expiring_files = self.revive_state.in_expiring_files.iter().map(|id| (*id, false));
+        for (id, is_expired) in self.leases.expired().map(|id| (id, true)).take(COPIES_MAX / 2).chain(in_expiring_files) {
             let checkpoint =
                 self.leases.get(id).filter(|checkpoint| (checkpoint.phase == Phase::Expired) == is_expired);
             let Some(Checkpoint { key, leases, .. }) = checkpoint else { continue };
@@ -173,17 +173,17 @@ impl PopService {
         }
     }
 
-    /// Updates `near_retention`, and returns the commit log offset before which retention is about to delete files.
-    fn refresh_near_retention(&mut self, turn: &Turn) -> PhysicalOffset {
+    /// Updates `in_expiring_files`, and returns the commit log offset before which retention is about to delete files.
+    fn find_checkpoints_in_expiring_files(&mut self, turn: &Turn) -> PhysicalOffset {
         let expiring_before = turn.view.expiring_before().unwrap_or_default();
-        let is_near_retention = |id: &CheckpointId| {
+        let is_in_expiring_file = |id: &CheckpointId| {
             self.leases.get(*id).is_some_and(|checkpoint| checkpoint.min_physical_offset() < expiring_before)
         };
-        let ReviveState { near_retention, next_search_at, .. } = &mut self.revive_state;
-        while near_retention.pop_front_if(|id| !is_near_retention(id)).is_some() {}
-        if expiring_before.0 > 0 && near_retention.is_empty() && turn.time.steady >= *next_search_at {
+        let ReviveState { in_expiring_files, next_search_at, .. } = &mut self.revive_state;
+        while in_expiring_files.pop_front_if(|id| !is_in_expiring_file(id)).is_some() {}
+        if expiring_before.0 > 0 && in_expiring_files.is_empty() && turn.time.steady >= *next_search_at {
             *next_search_at = turn.time.steady.plus(RETRY_MILLIS);
-            near_retention.extend(self.leases.checkpoints().keys().copied().filter(is_near_retention));
+            in_expiring_files.extend(self.leases.checkpoints().keys().copied().filter(is_in_expiring_file));
         }
         expiring_before
     }
@@ -222,7 +222,8 @@ impl PopService {
         let attempts = lease.redeliveries.saturating_add((!checkpoint.skips_attempt_count).into());
         copy.reconsume_times = copy.reconsume_times.saturating_add(attempts);
         let (builder, topic) = (self.record_builder(cx.turn), Arc::clone(&copy.topic));
-        // If a crash loses the ack but not the copy, the marker counts as the ack, so the message is not revived twice.
+        // A crash may keep the copy but lose the ack that follows it. The marker record before the copy then counts as
+        // the ack, so that the message is not revived twice.
         let mut records: SmallVec<_> =
             smallvec![builder.revive_marker(key, lease.offset), copy, builder.ack(key, &[lease.offset])];
         // A checkpoint with a long invisible time was also written as a timer message, so its ack must be too.
@@ -245,8 +246,8 @@ impl PopService {
         let Some(queue) = self.leases.get(id).map(|checkpoint| checkpoint.key.queue.clone()) else { return };
         let Ok(appended) = result else { return self.make_visible(id) };
         // The append consists of the marker, the copy and the ack, so the copy ends where the ack starts.
-        let bytes = appended.physical.get(2).map_or(0, |ack| *ack - appended.physical[1]);
-        cx.stats.record_put(cx.turn.time.steady, topic, None, 1, bytes.unsigned_abs());
+        let copy_bytes = appended.physical.get(2).map_or(0, |ack| *ack - appended.physical[1]);
+        cx.stats.record_put(cx.turn.time.steady, topic, None, 1, copy_bytes.unsigned_abs());
         cx.stats.record_revive(&queue.topic_group);
         self.leases.release(&queue, lease.offset);
         // Keep retention from deleting the original until the copy is durable.

@@ -42,9 +42,9 @@ fn send_with_full_properties(
 }
 
 #[test]
-fn a_drained_broker_stores_dead_letters_and_refuses_retries() {
-    // A drained broker is one without write permission, and a permission of 4 means read-only. Such a broker rejects a
-    // send only if the topic is ordered and is not a retry topic.
+fn a_read_only_broker_stores_dead_letters_and_refuses_retries() {
+    // A permission of 4 means read-only. The sends below still succeed, because a read-only broker rejects a send only
+    // if the topic is ordered and is not a retry topic.
     let mut broker = broker_with_topic("brokerPermission = 4");
     send(&mut broker, "t", "a", &[]);
     assert_eq!(

@@ -128,8 +128,8 @@ impl Scraper {
         sources.extend(self.proxy.as_ref().map(proxy::ProxyMetrics::access_source));
         sources.push(self.non_broker_port_metrics());
         sources.push(self.name_server_metrics());
-        let proxy_files = self.proxy.iter().flat_map(proxy::ProxyMetrics::tls_files).collect();
-        sources.extend(self.tls.as_ref().map(|tls| tls.metrics(proxy_files)));
+        let proxy_tls_files = self.proxy.iter().flat_map(proxy::ProxyMetrics::tls_files).collect();
+        sources.extend(self.tls.as_ref().map(|tls| tls.metrics(proxy_tls_files)));
         self.record_shared_resources();
         self.record_dledger_transport();
         self.metrics.gauge(&series::AGGREGATED_SERIES, &[]).set(to_sample(aggregated_series as u64));
@@ -166,7 +166,7 @@ impl Scraper {
     }
 
     /// Returns the metrics for each NameServer. The list of NameServers can change between scrapes, and the long-lived
-    /// recorder cannot remove a series, so these metrics bypass it.
+    /// recorder cannot remove a series, so these metrics are added at scrape time instead.
     fn name_server_metrics(&self) -> Source {
         let servers = self.registrar.status();
         Box::new(move |out| {
@@ -351,7 +351,8 @@ fn add_admission_metrics(out: &mut Exposition, owner: &OwnerLabels, admission: &
             Lane::Fetch => ("pull", snapshot.map_or(0, |snapshot| snapshot.held_pulls)),
             Lane::Control => ("admin", 0),
         };
-        // Held pulls (suspended long polls) are in flight, but do not wait to be processed.
+        // The watermark is the number of requests that wait to be processed. Held pulls (suspended long polls) count as
+        // in flight but have been processed, so subtract them.
         let waiting = requests.saturating_sub(held_pulls);
         out.add(&series::PROCESSOR_WATERMARK, Some(owner), &[processor], to_sample(waiting as u64));
     }

@@ -21,9 +21,9 @@ use crate::store::{Phase, Progress};
 
 use super::display_name;
 
-/// A serving broker that completes no turn for this long is considered hung. Even an idle broker runs a turn every
+/// A serving broker that completes no turn for this long is considered stalled. Even an idle broker runs a turn every
 /// second.
-const HANG_THRESHOLD: Duration = Duration::from_secs(5);
+const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// A snapshot of one broker's status.
 #[derive(Clone)]
@@ -100,10 +100,10 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// Returns the time since the broker's last turn if it has reached `HANG_THRESHOLD`.
+    /// Returns the time since the broker's last turn if it has reached `STALL_THRESHOLD`.
     fn stall_duration(&self, now: Duration) -> Option<Duration> {
         Some(self.handle.stage_metrics().time_since_last_turn(now))
-            .filter(|stall_duration| *stall_duration >= HANG_THRESHOLD)
+            .filter(|stall_duration| *stall_duration >= STALL_THRESHOLD)
     }
 }
 
@@ -160,8 +160,8 @@ impl BrokerStatus {
     /// Returns whether the broker is ready. In a rolling restart, this means that the next broker may now be stopped or
     /// have its disk replaced.
     ///
-    /// A ready broker serves clients and is not hung. It has caught up with its master or leader, unless that broker is
-    /// unreachable. The ready broker's commit log has not diverged from that of its master or of a slave.
+    /// A ready broker serves clients and is not stalled. Its commit log has not diverged from that of its master or of
+    /// a slave. If it replicates from a reachable master or leader, it has caught up.
     #[must_use]
     pub fn is_ready(&self, now: Duration) -> bool {
         let lacks_messages = match (self.replication_progress(), self.replication_source()) {

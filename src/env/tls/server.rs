@@ -89,7 +89,7 @@ impl TlsServer {
     /// [`io::ErrorKind::InvalidData`] if the handshake fails, [`io::ErrorKind::TimedOut`] if it exceeds a limit,
     /// otherwise the socket's error.
     pub async fn accept(&self, stream: Stream) -> io::Result<Stream> {
-        let source = stream.remote().ip();
+        let peer_ip = stream.remote().ip();
         let handshake = async {
             let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
             // The response to the ClientHello contains the key exchange and the signature, which are the expensive
@@ -98,7 +98,7 @@ impl TlsServer {
             let rest_of_handshake = self.handshakes.compute(respond).await.map_err(io::Error::other)?;
             Ok(Stream::encrypted(rest_of_handshake.await?.into()))
         };
-        self.handshakes.run(source, handshake).await
+        self.handshakes.run(peer_ip, handshake).await
     }
 
     /// Returns the current configuration, building it on first use.

@@ -25,9 +25,10 @@ pub enum Message {
         term: Term,
         /// The term for which the pre-vote was requested.
         ///
-        /// Two special values instead mark a conditional grant, which the candidate counts only if all other voters
-        /// grant too. A member grants conditionally if it may have lost acknowledged data, because it then cannot
-        /// compare logs reliably. It sends such a grant as a `PreVoteAnswer` even for a real vote, and sets this field:
+        /// The field has a second use. A member that may have lost acknowledged data cannot compare logs reliably, so
+        /// it grants its vote conditionally: the vote counts only if all other voters grant theirs too. The member
+        /// always sends a conditional grant as a `PreVoteAnswer`, even for a real vote, and marks it by setting this
+        /// field:
         ///
         /// - to 0, if it responds to a pre-vote;
         /// - to its own term ([`Message::PreVoteAnswer::term`]), if it responds to a real vote.

@@ -50,12 +50,12 @@ struct SocketState {
     /// Whether flushes are deferred until the task's current poll ends, in the manner of `TCP_CORK`.
     is_corked: bool,
     /// Whether a write is incomplete: the socket has not accepted all output, or the TLS layer still buffers some.
-    is_stalled: bool,
+    has_unfinished_write: bool,
 }
 
 impl BufferedSocket {
     pub(super) fn new(stream: Stream) -> BufferedSocket {
-        let (authority_mask, pending_metadata, unread, unwritten, is_corked, is_stalled) = Default::default();
+        let (authority_mask, pending_metadata, unread, unwritten, is_corked, has_unfinished_write) = Default::default();
         BufferedSocket(Arc::new(Mutex::new(SocketState {
             stream,
             authority_mask,
@@ -63,7 +63,7 @@ impl BufferedSocket {
             unread,
             unwritten,
             is_corked,
-            is_stalled,
+            has_unfinished_write,
         })))
     }
 
@@ -79,9 +79,9 @@ impl BufferedSocket {
             let polled = Pin::new(&mut future).poll(context);
             let mut state = locked(&self.0);
             state.is_corked = false;
-            // Do not finish a stalled write here: `h2` may be waiting for the socket to become writable, and could miss
-            // that wake-up. `h2` flushes by itself whenever the socket wakes the task.
-            if !state.is_stalled {
+            // Do not resume an unfinished write here: `h2` may be waiting for the socket to become writable, and could
+            // miss that wake-up. `h2` flushes by itself whenever the socket wakes the task.
+            if !state.has_unfinished_write {
                 let _send_result = state.poll_send(context)?;
             }
             polled.map(Ok)
@@ -91,7 +91,7 @@ impl BufferedSocket {
 
 impl SocketState {
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.is_stalled |= !self.unwritten.is_empty();
+        self.has_unfinished_write |= !self.unwritten.is_empty();
         while !self.unwritten.is_empty() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &self.unwritten))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -99,10 +99,10 @@ impl SocketState {
                 written => self.unwritten.advance(written),
             }
         }
-        if self.is_stalled {
+        if self.has_unfinished_write {
             SPARE_WRITE_BUFFER.set(std::mem::take(&mut self.unwritten));
             ready!(Pin::new(&mut self.stream).poll_flush(context))?;
-            self.is_stalled = false;
+            self.has_unfinished_write = false;
         }
         Poll::Ready(Ok(()))
     }
@@ -131,7 +131,7 @@ impl AsyncRead for BufferedSocket {
 impl AsyncWrite for BufferedSocket {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let mut state = locked(&self.0);
-        if state.is_stalled || state.unwritten.len() >= BUFFER_BYTES {
+        if state.has_unfinished_write || state.unwritten.len() >= BUFFER_BYTES {
             ready!(state.poll_send(context))?;
         }
         let accepted_len = bytes.len().min(BUFFER_BYTES);
@@ -142,15 +142,16 @@ impl AsyncWrite for BufferedSocket {
         Poll::Ready(Ok(accepted_len))
     }
 
-    /// Returning `true` makes `h2` copy only the shortest messages into its own buffer. That keeps the buffer small,
-    /// which matters because an idle connection retains it.
+    /// Claims support for vectored writes, because `h2` then copies only very short payloads into its own write buffer
+    /// and passes longer ones on directly. That keeps its buffer small, which matters because an idle connection
+    /// retains it.
     fn is_write_vectored(&self) -> bool {
         true
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = locked(&self.0);
-        if state.is_corked && !state.is_stalled { Poll::Ready(Ok(())) } else { state.poll_send(context) }
+        if state.is_corked && !state.has_unfinished_write { Poll::Ready(Ok(())) } else { state.poll_send(context) }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

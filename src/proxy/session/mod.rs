@@ -125,7 +125,7 @@ impl Sessions {
         }
         let state = Mutex::new(State { last_contact: now, ..State::default() });
         let key: Arc<str> = key.into();
-        // A Java broker keeps lite subscriptions by client id alone, so the ids of different users must differ.
+        // A Java broker keys subscriptions to lite topics by client id alone, so different users must not share an id.
         let id = qualified_client_id(requester.user().map(|(user, _)| user), id);
         let session = Arc::new(Session { key, id, owner: requester.with_rights([]), remote, language, state });
         table.insert(Arc::clone(&session.key), Arc::clone(&session));
@@ -210,9 +210,9 @@ impl Session {
         !state.has_ended
     }
 
-    /// Marks the leased messages that may have been lost in transit when the connection from `peer` broke. `last_call`
-    /// is the start of that connection's last call. The Proxy calls this when a telemetry stream is aborted. Behind a
-    /// load balancer, that is how the Proxy learns that the client's own connection broke.
+    /// Handles a broken connection from `peer` by flagging the leases whose messages may not have reached the
+    /// client. `last_call` is the start of that connection's last call. The Proxy calls this when a telemetry stream is
+    /// aborted. Behind a load balancer, that is how the Proxy learns that the client's own connection broke.
     pub(super) fn on_connection_lost(&self, peer: SocketAddr, last_call: Duration, now: Duration) {
         self.state().leases.on_connection_lost(peer, last_call, now);
     }

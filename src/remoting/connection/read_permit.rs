@@ -6,8 +6,8 @@
 //! ReadPermit (an estimate) --read--> OutboundCharge (the bytes read) --dropped--> the response is in the outbox
 //! ```
 //!
-//! The outbox is the connection's queue of commands to write. Both the permit and the charge count against the peer's
-//! own limit and against the process-wide `Limits::outbound_bytes`, as the store read for a pull request does.
+//! The outbox is the connection's queue of commands to write. Permits and charges count against the same limits as the
+//! store reads of pull requests: the peer's own limit and the process-wide `Limits::outbound_bytes`.
 
 use super::{Connection, ConnectionId, wake};
 use crate::protocol::frame::MAX_FRAME;

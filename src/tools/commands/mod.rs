@@ -41,28 +41,28 @@ use crate::config::HostEnv;
 pub enum Command {
     /// Send messages to a topic
     #[command(after_help = send::EXAMPLES)]
-    Send(Remote<send::Arguments>),
+    Send(ClusterCommand<send::Arguments>),
     /// Print the messages of a topic, without joining a group or moving an offset
     #[command(after_help = read::EXAMPLES)]
-    Read(Remote<read::Arguments>),
+    Read(ClusterCommand<read::Arguments>),
     /// List, show, create, update and delete topics
-    Topic(Remote<topic::Arguments>),
+    Topic(ClusterCommand<topic::Arguments>),
     /// List, show, create, reset and delete consumer groups
-    Group(Remote<group::Arguments>),
+    Group(ClusterCommand<group::Arguments>),
     /// List, show and resend dead letters
-    Dlq(Remote<dlq::Arguments>),
+    Dlq(ClusterCommand<dlq::Arguments>),
     /// List, show, create, update and delete users
-    User(Remote<user::Arguments>),
+    User(ClusterCommand<user::Arguments>),
     /// Edit and explain what users may do
-    Acl(Remote<acl::Arguments>),
+    Acl(ClusterCommand<acl::Arguments>),
     /// Show the health of the cluster; exit code 0 only if it is healthy
-    Status(Remote<status::Arguments>),
+    Status(ClusterCommand<status::Arguments>),
     /// Show a live view of brokers, topics, groups and clients
-    Top(Remote<top::Arguments>),
+    Top(ClusterCommand<top::Arguments>),
     /// Find conditions that lead to outages or lost messages, and name the next step for each
-    Doctor(Remote<doctor::Arguments>),
+    Doctor(ClusterCommand<doctor::Arguments>),
     /// Write the state of the cluster to an archive, without secrets or message bodies
-    SupportBundle(Remote<support_bundle::Arguments>),
+    SupportBundle(ClusterCommand<support_bundle::Arguments>),
     /// Print the completion script for a shell
     Completions(help_files::CompletionArguments),
     /// Print the man page, or write those of all commands to a directory
@@ -72,7 +72,7 @@ pub enum Command {
 // The arguments of a command that connects to a cluster.
 #[expect(missing_docs, reason = "clap would use the comment as help text")]
 #[derive(Args)]
-pub struct Remote<A: Args> {
+pub struct ClusterCommand<A: Args> {
     #[command(flatten)]
     arguments: A,
     /// Print JSON instead of text
@@ -128,17 +128,17 @@ pub fn run(command: Command, program: &Program<'_>) -> Result<Outcome, Error> {
     // `completions` and `man` have no `--json` option.
     const IS_JSON: bool = false;
     match command {
-        Command::Send(remote) => remote.run(program, send::run),
-        Command::Read(remote) => remote.run(program, read::run),
-        Command::Topic(remote) => remote.run(program, topic::run),
-        Command::Group(remote) => remote.run(program, group::run),
-        Command::Dlq(remote) => remote.run(program, dlq::run),
-        Command::User(remote) => remote.run(program, user::run),
-        Command::Acl(remote) => remote.run(program, acl::run),
-        Command::Status(remote) => remote.run(program, status::run),
-        Command::Top(remote) => remote.run(program, top::run),
-        Command::Doctor(remote) => remote.run(program, doctor::run),
-        Command::SupportBundle(remote) => remote.run(program, support_bundle::run),
+        Command::Send(command) => command.run(program, send::run),
+        Command::Read(command) => command.run(program, read::run),
+        Command::Topic(command) => command.run(program, topic::run),
+        Command::Group(command) => command.run(program, group::run),
+        Command::Dlq(command) => command.run(program, dlq::run),
+        Command::User(command) => command.run(program, user::run),
+        Command::Acl(command) => command.run(program, acl::run),
+        Command::Status(command) => command.run(program, status::run),
+        Command::Top(command) => command.run(program, top::run),
+        Command::Doctor(command) => command.run(program, doctor::run),
+        Command::SupportBundle(command) => command.run(program, support_bundle::run),
         Command::Completions(arguments) => {
             Output::run_command(IS_JSON, |out| help_files::completions(&arguments, (program.command_line)(), out))
         }
@@ -148,7 +148,7 @@ pub fn run(command: Command, program: &Program<'_>) -> Result<Outcome, Error> {
     }
 }
 
-impl<A: Args> Remote<A> {
+impl<A: Args> ClusterCommand<A> {
     fn run(
         self,
         program: &Program<'_>,

@@ -1,6 +1,6 @@
 //! The container.toml lines for the new store. Before the import writes anything, it parses these lines with the
-//! regular configuration loader. It builds the consume queues with the result, so the queues match the settings that it
-//! prints for the operator.
+//! regular configuration loader. The import builds the consume queues with the parsed settings, so the queues match the
+//! lines that it prints for the operator.
 
 use std::path::{Path, PathBuf};
 
@@ -55,11 +55,11 @@ pub(super) fn settings(
     if let Some(levels) = input.delay_levels {
         lines.push(format!("messageDelayLevel = {}", toml_string(levels)));
     }
-    let lines = lines.join("\n") + "\n";
+    let broker_toml = lines.join("\n") + "\n";
     let name = Path::new("the import's container.toml");
-    let (mut config, warnings) = Config::load(name, lines.as_bytes(), host_env).map_err(ImportError::Settings)?;
+    let (mut config, warnings) = Config::load(name, broker_toml.as_bytes(), host_env).map_err(ImportError::Settings)?;
     let broker = config.brokers.remove(0);
-    Ok(Settings { broker_toml: lines, broker, warnings })
+    Ok(Settings { broker_toml, broker, warnings })
 }
 
 /// Returns the size of the source's consume queue files, or `None` if it has none. The size of a valid file is a

@@ -65,8 +65,8 @@ pub(super) async fn run(arguments: Arguments, admin: &AdminClient, out: &mut Out
     let mut lines: Vec<_> =
         updated_brokers.iter().map(|broker| format!("create topic to {} success.", broker.address)).collect();
     match &arguments.brokers.address {
-        Some(address) if config.order => lines.insert(0, put_broker_order(address, &config, admin, out).await?),
-        None if config.order => lines.push(put_cluster_order(&arguments.brokers, &config, admin, out).await?),
+        Some(address) if config.order => lines.insert(0, put_queue_order_for_broker(address, &config, admin, out).await?),
+        None if config.order => lines.push(put_queue_order_for_cluster(&arguments.brokers, &config, admin, out).await?),
         _ => {}
     }
     wait_for_route(&updated_brokers, &config, admin, out).await;
@@ -96,7 +96,7 @@ async fn wait_for_route(updated_brokers: &[&Broker], config: &TopicConfig, admin
 
 /// Replaces one broker's entry in the topic's queue order (Java: `orderTopicConf`), and returns the confirmation line
 /// to print.
-async fn put_broker_order(
+async fn put_queue_order_for_broker(
     address: &str,
     config: &TopicConfig,
     admin: &AdminClient,
@@ -125,7 +125,7 @@ fn with_entry(order: &str, entry: &str) -> String {
 }
 
 /// Stores a queue order with all brokers of the cluster, and returns the confirmation line to print.
-async fn put_cluster_order(
+async fn put_queue_order_for_cluster(
     cluster: &Selection,
     config: &TopicConfig,
     admin: &AdminClient,

@@ -243,9 +243,9 @@ fn put_latency_includes_the_batch_write() {
         let table = json::from_java::<KvTable>(&response.body.to_bytes()).unwrap().table;
         (table["putMessageDistributeTime"][..52].to_owned(), table["putMessageEntireTimeMax"].clone())
     };
-    // Two appends are measured: the message and its delayed delivery. Each write is recorded as taking 60 ms
-    // (`append_duration`), although the test clock does not advance during it. With SYNC_FLUSH, the producer's latency
-    // is instead measured on that clock, up to the fsync that completes 7 ms later.
+    // Two appends are measured: the message and its delayed delivery. With ASYNC_FLUSH, both latencies equal the
+    // simulated write time of 60 ms (`append_duration`). With SYNC_FLUSH, the first is the time on the test clock until
+    // the fsync. That is only 7 ms, because a simulated write does not advance the clock.
     let asynchronous = measure_put_latency("");
     assert_eq!(asynchronous, ("[<=0ms]:0 [0~10ms]:0 [10~50ms]:0 [50~100ms]:2 [100~2".to_owned(), "60".to_owned()));
     let synchronous = measure_put_latency("flushDiskType = \"SYNC_FLUSH\"");
@@ -270,8 +270,8 @@ fn a_sent_back_message_is_retried_or_dead_lettered() {
     assert_eq!(max_offset(&broker, "SCHEDULE_TOPIC_XXXX", 2), 1, "level 3 for the first retry");
     broker.advance_millis(10_000);
     assert_eq!(max_offset(&broker, "%RETRY%g", 0), 1);
-    let names = ["RETRY_TOPIC", "REAL_TOPIC"].map(|name| last_message_property(&broker, "%RETRY%g", 0, name).unwrap_or_default());
-    assert_eq!(names, ["t", "%RETRY%g"]);
+    let topics = ["RETRY_TOPIC", "REAL_TOPIC"].map(|name| last_message_property(&broker, "%RETRY%g", 0, name).unwrap_or_default());
+    assert_eq!(topics, ["t", "%RETRY%g"]);
     assert_eq!(send_back(&mut broker, "0", "-1", "16").code, 0);
     assert_eq!(send_back(&mut broker, "0", "0", "0").code, 0);
     assert_eq!(max_offset(&broker, "%DLQ%g", 0), 2);

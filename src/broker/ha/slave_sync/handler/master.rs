@@ -25,8 +25,8 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<(), Error> {
         let header = WatchTablesRequest::decode(&command.ext)?;
-        // `life` is the master's start time as the slave knows it. If it differs, this broker has restarted and counts
-        // its revisions afresh, so the slave's revisions are ignored.
+        // `life` is the master's start time as the slave knows it. If it differs from the actual start time, this
+        // broker has restarted and counts its revisions afresh, so the slave's revisions are ignored.
         let slave_revisions =
             if header.life == self.turn.started.wall { revisions_from_header(&header) } else { Revisions::default() };
         let deadline = self.turn.time.steady.plus(header.wait_millis.clamp(0, WATCH_MILLIS_MAX));

@@ -66,9 +66,9 @@ pub enum TimerStatus {
     Delivered,
 }
 
-/// Returns the recall handle for a timer in the timer wheel slot that starts at `slot`. The handle's time is `slot`
-/// plus 1 ms, the earliest time that belongs to the slot. Returns `None` for a retry topic, whose messages come from
-/// consumers and get no handle.
+/// Returns the recall handle for a timer in the timer wheel slot that starts at `slot`. A slot includes its end time
+/// but not its start time, so the handle's time is `slot` plus 1 ms. Returns `None` for a retry topic, whose messages
+/// come from consumers and get no handle.
 pub(crate) fn encode_handle(turn: &Turn, topic: &str, slot: Millis, unique_key: &str) -> Option<Box<str>> {
     let (broker, time) = (turn.identity.name.clone(), slot.plus(1));
     let handle = RecallHandle { topic: topic.to_owned(), broker, time, unique_key: unique_key.to_owned() };
@@ -80,7 +80,7 @@ pub(crate) fn encode_handle(turn: &Turn, topic: &str, slot: Millis, unique_key: 
 pub(crate) fn recall(
     catalogue: &Catalogue,
     turn: &Turn,
-    to: RequestId,
+    request_id: RequestId,
     client: &Client,
     command: &Command,
 ) -> Result<Action, Error> {
@@ -88,7 +88,7 @@ pub(crate) fn recall(
     let handle = validate_request(catalogue, turn, &header)?;
     let producer_group = header.producer_group.filter(|group| topic_name::has_legal_characters(group));
     let producer_group = producer_group.unwrap_or_default().to_owned();
-    Ok(Action::Scan(Arc::new(Recall { request_id: to, handle, client: client.remote, producer_group })))
+    Ok(Action::Scan(Arc::new(Recall { request_id, handle, client: client.remote, producer_group })))
 }
 
 /// Handles the result of the index lookup, and appends the recall unless it is a duplicate or too late.
@@ -182,8 +182,8 @@ impl Recall {
         self.handle.time.plus(-1)
     }
 
-    /// Returns the key under which the recall is indexed. It differs from the keys of the timer message, so looking it
-    /// up reads no record unless the timer has been recalled before.
+    /// Returns the key under which the recall is indexed. The timer message itself does not have this key, so a lookup
+    /// finds and reads a record only if the timer was already recalled.
     fn index_key(&self) -> String {
         format!("{}+{}+{}", self.slot(), self.handle.topic, self.handle.unique_key)
     }
