@@ -52,7 +52,8 @@ pub struct AclEntry {
     pub source_ips: Vec<String>,
 }
 
-/// The settings to give a user. Those that are `None` keep their value, or get RocketMQ's default.
+/// The settings to give a user. For a field that is `None`, an existing user keeps its value and a new user gets
+/// RocketMQ's default.
 #[derive(Clone, Debug, Default)]
 pub struct UserSettings {
     /// The password. A new user needs one.
@@ -268,7 +269,7 @@ impl AdminClient {
     }
 
     /// Like `targets`, but fails unless at least one broker has the user.
-    async fn targets_with_user(&self, name: &str, scope: &Scope) -> Result<Partial<Vec<Target>>, Error> {
+    async fn targets_for_existing_user(&self, name: &str, scope: &Scope) -> Result<Partial<Vec<Target>>, Error> {
         let targets = self.targets(name, scope).await?;
         let exists = targets.value.iter().any(|target| target.user.is_some());
         if exists { Ok(targets) } else { not_found(targets.errors, "user", name) }
@@ -349,7 +350,7 @@ impl AdminClient {
         settings: &UserSettings,
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
-        let targets = self.targets_with_user(name, scope).await?;
+        let targets = self.targets_for_existing_user(name, scope).await?;
         let plan = |target: &Target| match target.user {
             None => Err(target.missing_user_error(name)),
             Some(_) if target.has_settings(settings) => Ok(Change::Unchanged),
@@ -363,7 +364,7 @@ impl AdminClient {
     /// # Errors
     /// The scope is invalid, no broker responds, or the user does not exist.
     pub async fn delete_user(&self, name: &str, scope: &Scope) -> Result<Partial<Vec<Applied>>, Error> {
-        let targets = self.targets_with_user(name, scope).await?;
+        let targets = self.targets_for_existing_user(name, scope).await?;
         let delete = command(request::AUTH_DELETE_USER, |ext| UserRequest { username: name }.encode(ext));
         let plan = |target: &Target| Ok(if target.user.is_some() { Change::Deleted } else { Change::Unchanged });
         Ok(self.apply(name, targets, &delete, plan).await)
@@ -372,17 +373,17 @@ impl AdminClient {
     /// Adds an entry to a user's policy. Brokers keep one entry for each resource, so an existing one is replaced.
     ///
     /// # Errors
-    /// The scope is invalid, no broker responds, or the user does not exist. It also fails if `replaces` is true and no
-    /// broker has an entry for the resource, or if `replaces` is false and a broker has a different entry for it.
+    /// The scope is invalid, no broker responds, or the user does not exist. It also fails if `is_update` is true and
+    /// no broker has an entry for the resource, or if `is_update` is false and a broker has a different entry for it.
     pub async fn put_acl_entry(
         &self,
         user: &str,
         entry: AclEntry,
-        replaces: bool,
+        is_update: bool,
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
         let entry = AclEntry { actions: sorted(entry.actions), source_ips: sorted(entry.source_ips), ..entry };
-        let (targets, resource) = (self.targets_with_user(user, scope).await?, &entry.resource);
+        let (targets, resource) = (self.targets_for_existing_user(user, scope).await?, &entry.resource);
         let plan = |target: &Target| match target.entries_for(&entry.policy, resource)[..] {
             _ if target.user.is_none() => Err(target.missing_user_error(user)),
             [] => Ok(Change::Created),
@@ -390,15 +391,15 @@ impl AdminClient {
             _ => Ok(Change::Updated),
         };
         let changes: Vec<Change> = targets.value.iter().flat_map(plan).collect();
-        if replaces && changes.iter().all(|change| *change == Change::Created) {
+        if is_update && changes.iter().all(|change| *change == Change::Created) {
             return not_found(targets.errors, "the entry for", resource);
         }
-        if !replaces && changes.contains(&Change::Updated) {
+        if !is_update && changes.contains(&Change::Updated) {
             return Err(Error::Invalid(format!(
                 "user {user} has another entry for {resource}; to replace it, update it"
             )));
         }
-        let code = if replaces { request::AUTH_UPDATE_ACL } else { request::AUTH_CREATE_ACL };
+        let code = if is_update { request::AUTH_UPDATE_ACL } else { request::AUTH_CREATE_ACL };
         Ok(self.apply(user, targets, &acl_command(code, user, entry.clone()), plan).await)
     }
 
@@ -412,7 +413,7 @@ impl AdminClient {
         policy_and_resource: Option<(&str, &str)>,
         scope: &Scope,
     ) -> Result<Partial<Vec<Applied>>, Error> {
-        let (targets, subject) = (self.targets_with_user(user, scope).await?, format!("User:{user}"));
+        let (targets, subject) = (self.targets_for_existing_user(user, scope).await?, format!("User:{user}"));
         let has_entry = |target: &Target| match policy_and_resource {
             Some((policy, resource)) => !target.entries_for(policy, resource).is_empty(),
             None => target.user.as_ref().is_some_and(|user| !user.entries.is_empty()),

@@ -13,8 +13,8 @@ use super::raw::RawEntry;
 use super::resolve::Diagnostics;
 use super::values::{Entry, Value, Values};
 
-/// Files of which every store has at least one. The lock file is not listed, because `holds_data` opens each file, and
-/// closing the lock file would release this process's lock on it.
+/// A directory holds a store if it contains at least one of these files. The lock file is not listed, because
+/// `holds_data` opens each file, and closing the lock file would release this process's lock on it.
 const STORE_FILES: [&str; 3] = ["checkpoint", "abort", "config/topics.json"];
 
 /// Decodes each path in `values` both as UTF-8 and as ISO-8859-1 (Java's encoding), and looks for data under both

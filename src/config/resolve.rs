@@ -1,6 +1,6 @@
-//! Merging of configuration layers into the values of one table. The layers of a broker are `[defaults]`, its included
-//! file and its own table. Later layers override earlier ones, `${...}` is substituted, unset keys get their defaults,
-//! and every problem is reported.
+//! Merging of configuration layers into the values of one section (a TOML table). The layers of a broker are
+//! `[defaults]`, its included file and its own table. Later layers override earlier ones, `${...}` is substituted,
+//! unset keys get their defaults, and every problem is reported.
 
 use std::collections::BTreeMap;
 
@@ -263,7 +263,7 @@ pub fn namesrv_default(key: &str, container: &Values, host_env: &HostEnv) -> Opt
     }
 }
 
-/// Returns the computed default of a broker key, which may depend on earlier keys in the key table.
+/// Returns the computed default of a broker key, which may depend on the keys listed before it in `keys/`.
 pub fn broker_default(key: &str, broker: &Values, host_env: &HostEnv) -> Option<Value> {
     match key {
         "dLegerGroup" => Some(Value::Text(broker.text("brokerName").to_owned())),

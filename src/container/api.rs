@@ -135,7 +135,7 @@ impl Container {
             controller: self.controller.as_ref().map(|(_, port)| port.address()),
             http: self.http_address(),
             grpc: self.proxy.as_ref().map(crate::proxy::Proxy::grpc_address),
-            container: self.ports.as_ref().map(|[main, _]| main.address()),
+            container: self.ports.as_ref().map(|[main_port, _]| main_port.address()),
         }
     }
 }

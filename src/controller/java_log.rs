@@ -2,8 +2,8 @@
 //!
 //! The log is a DLedger log whose entries are `kind u16 | JSON` (Java: `EventSerializer`), or empty. The constants
 //! below are the values of `kind` (Java: `EventType`). Uncommitted entries are replayed too. That is safe because each
-//! Controller keeps the last term and index of its Java log. The first Raft election compares those, as the Java
-//! Controllers' next election would have, so the same entries survive.
+//! Controller keeps the last term and index of its Java log. The first Raft election compares those values, so it keeps
+//! or discards uncommitted entries just as an election among the Java Controllers would have.
 
 use std::io;
 use std::path::Path;

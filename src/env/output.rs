@@ -5,7 +5,7 @@
 //!                      \ buffer full or write failed: lines are dropped, and their count is reported later
 //! ```
 //!
-//! Writing never blocks and never fails, whatever happens to the reader.
+//! Writing never blocks and never fails, even if the process that reads the output stalls or exits.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +24,7 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// Delay before retrying a write that failed with `WouldBlock`.
 const WOULD_BLOCK_DELAY: Duration = Duration::from_millis(20);
 
-/// A `RotatedFile` notices that it was deleted when it is flushed, so even an idle one is flushed at this interval.
+/// The interval at which an idle `RotatedFile` is flushed. A flush makes it check whether its file was deleted.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Formats the line that reports how many lines were dropped.
@@ -63,7 +63,7 @@ struct CloseOnDrop(Arc<Queue>);
 
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        self.0.pending().is_closed = true;
+        self.0.lock_pending().is_closed = true;
         self.0.text_arrived.notify_one();
     }
 }
@@ -99,7 +99,7 @@ impl Output {
 
     /// Queues complete lines for writing, or drops them if the buffer is full.
     pub fn write(&self, lines: &[u8]) {
-        let mut pending = self.queue.pending();
+        let mut pending = self.queue.lock_pending();
         if pending.text.len() + lines.len() > QUEUE_BYTES {
             pending.dropped += count_lines(lines);
             return;
@@ -114,7 +114,7 @@ impl Output {
 
     /// Waits until everything is written. Gives up if the target accepts nothing for `timeout`.
     pub fn flush(&self, timeout: Duration) {
-        let mut pending = self.queue.pending();
+        let mut pending = self.queue.lock_pending();
         while pending.is_writing || pending.has_output() {
             let chunks_before = self.queue.chunks_written.load(Ordering::Relaxed);
             let (relocked, wait_result) =
@@ -128,7 +128,7 @@ impl Output {
 }
 
 impl Queue {
-    fn pending(&self) -> MutexGuard<'_, PendingText> {
+    fn lock_pending(&self) -> MutexGuard<'_, PendingText> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -170,7 +170,7 @@ impl<T: Write> Writer<T> {
                 unreported_drops = 0;
             }
             text.clear();
-            self.queue.pending().is_writing = false;
+            self.queue.lock_pending().is_writing = false;
             self.queue.written.notify_all();
         }
     }
@@ -178,7 +178,7 @@ impl<T: Write> Writer<T> {
     /// Waits for text and moves all of it into `text`. Returns the number of lines dropped since the previous call, or
     /// `None` once the output is closed.
     fn wait_for_text(&self, text: &mut Vec<u8>) -> Option<u64> {
-        let mut pending = self.queue.pending();
+        let mut pending = self.queue.lock_pending();
         while !pending.has_output() {
             if pending.is_closed {
                 return None;

@@ -87,8 +87,8 @@ pub fn start_with_copy(copy: &LogFile, filter: Option<&str>, env_filter: Option<
     Ok(())
 }
 
-/// Starts the writer threads and installs the global subscriber. Log events go to `file` instead of stderr, or to
-/// `copy` in addition to stderr. At most one of the two is given.
+/// Starts the writer threads and installs the global subscriber. With `file`, log events go only to that file. With
+/// `copy`, they go both to stderr and to `copy`. At most one of the two is given.
 fn start_outputs(
     file: Option<&LogFile>,
     copy: Option<Output>,

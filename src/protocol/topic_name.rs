@@ -35,9 +35,9 @@ pub const BENCHMARK: &str = "BenchmarkTest";
 pub const TRANSACTION_HALF: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 /// The topic of op records, which mark half messages as committed or rolled back.
 pub const TRANSACTION_OP_HALF: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
-/// [`TRANSACTION_HALF`] of the RocksDB store (5.5).
+/// [`TRANSACTION_HALF`] of the RocksDB store in RocketMQ 5.5.
 pub const ROCKSDB_TRANSACTION_HALF: &str = "RMQ_SYS_ROCKSDB_TRANS_HALF_TOPIC";
-/// [`TRANSACTION_OP_HALF`] of the RocksDB store (5.5).
+/// [`TRANSACTION_OP_HALF`] of the RocksDB store in RocketMQ 5.5.
 pub const ROCKSDB_TRANSACTION_OP_HALF: &str = "RMQ_SYS_ROCKSDB_TRANS_OP_HALF_TOPIC";
 /// The topic that holds half messages that were still undecided after `transactionCheckMax` checks.
 pub const TRANSACTION_CHECK_MAX_TIME: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
@@ -182,8 +182,8 @@ fn check(kind: &'static str, name: &str, limit: usize) -> Result<(), NameError> 
     Ok(())
 }
 
-/// Returns whether this is a system topic. A broker also treats the topics that are named after its cluster and after
-/// itself as system topics.
+/// Returns whether this is a system topic. This does not cover the topics named after a broker or its cluster, which
+/// that broker also treats as system topics.
 #[must_use]
 pub fn is_system(topic: &str) -> bool {
     topic.starts_with(SYSTEM_PREFIX) || SYSTEM_TOPICS.contains(&topic)

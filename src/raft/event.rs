@@ -84,8 +84,8 @@ pub enum Event {
         /// End offset of the marker; greater than `start`.
         end: PhysicalOffset,
     },
-    /// On a leader: `member` has the leader's log below `end`, written or fsynced as its flush mode requires (Raft's
-    /// `matchIndex[member]`).
+    /// On a leader: `member` has a copy of the leader's log up to `end`, written or fsynced as its flush mode requires
+    /// (Raft's `matchIndex[member]`).
     ///
     /// On a follower: `member` is the follower itself. Replication has truncated any divergent tail, and the local log
     /// matches the leader's up to `end`.

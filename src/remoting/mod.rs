@@ -16,7 +16,8 @@
 //!   greeting     PROXY header and TLS handshake, on ports that also serve other protocols
 //! ```
 //!
-//! A call is an outgoing request that awaits a response, and a push is a one-way request.
+//! A service handles incoming requests. A call is an outgoing request that awaits a response, and a push is an outgoing
+//! one-way request.
 //!
 //! Invariants:
 //! - Every dispatched request gets exactly one response, or its connection is closed. Every call completes.
@@ -28,8 +29,8 @@
 //!   read from the store only once the peer has received earlier responses (`backpressure`).
 //!
 //! The design follows Java's `NettyRemotingServer`, `NettyRemotingClient` and `NettyRemotingAbstract`. This module must
-//! not know about brokers, NameServers or the meaning of request codes. It does respond with SYSTEM_ERROR to a request
-//! that a service drops without responding.
+//! not know about brokers, NameServers or the meaning of request codes. If a service drops a request without
+//! responding, this module responds with SYSTEM_ERROR.
 
 use std::time::Duration;
 

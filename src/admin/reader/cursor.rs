@@ -87,7 +87,7 @@ impl Cursor {
     pub async fn fill(&mut self) -> Result<Vec<Error>, Error> {
         let mut gaps = Vec::new();
         while self.buffer.is_empty() && self.next < self.end {
-            match self.pull_within_quota().await? {
+            match self.pull_with_quota_retries().await? {
                 Step::Advanced => {}
                 Step::OffsetOutOfRange(gap) => {
                     // If the queue has shrunk, its former end can no longer be reached.
@@ -109,7 +109,7 @@ impl Cursor {
 
     /// Pulls without long polling. Retries while the broker rejects the pull because a receive quota (rate limit) is
     /// used up.
-    async fn pull_within_quota(&mut self) -> Result<Step, Error> {
+    async fn pull_with_quota_retries(&mut self) -> Result<Step, Error> {
         for _ in 0..QUOTA_RETRIES_MAX {
             match self.pull(Duration::ZERO).await {
                 Err(Error::Rejected { code: response::FLOW_CONTROL, .. }) => {}
@@ -147,7 +147,7 @@ impl Cursor {
         let offsets = PullResponse::decode(&reply.ext).map_err(|error| malformed_response_error(&self.broker, error))?;
         let messages = Message::decode_all(&self.broker, &reply.body.to_bytes())?;
         self.buffer.extend(messages.into_iter().filter(|message| filter.matches(message)));
-        let (next, step) = advance(&self.broker, self.queue, self.next, reply.code, &offsets);
+        let (next, step) = next_offset_after_pull(&self.broker, self.queue, self.next, reply.code, &offsets);
         scanned.fetch_add(u64::try_from(next - self.next).unwrap_or(0), Ordering::Relaxed);
         self.next = next;
         Ok(step)
@@ -156,7 +156,7 @@ impl Cursor {
 
 /// Returns the next offset after a pull at `from`. The broker's `nextBeginOffset` is never used to move backwards: for
 /// an offset beyond the end of the queue, a broker may suggest the queue's start, which would repeat every message.
-fn advance(broker: &Broker, queue: i32, from: i64, code: i32, offsets: &PullResponse) -> (i64, Step) {
+fn next_offset_after_pull(broker: &Broker, queue: i32, from: i64, code: i32, offsets: &PullResponse) -> (i64, Step) {
     let (next, min, max) = (offsets.next_begin_offset.0, offsets.min_offset.0, offsets.max_offset.0);
     let out_of_range =
         |description: String| Step::OffsetOutOfRange(Error::Invalid(format!("queue {queue} of {}: {description}", broker.name)));
@@ -191,7 +191,7 @@ mod tests {
     fn pull_at(from: i64, code: i32, [next, min, max]: [i64; 3]) -> (i64, Step) {
         let broker = Broker { cluster: "c".into(), name: "a".into(), id: 0, address: "host:1".into() };
         let [next_begin_offset, min_offset, max_offset] = [next, min, max].map(QueueOffset);
-        advance(
+        next_offset_after_pull(
             &broker,
             0,
             from,

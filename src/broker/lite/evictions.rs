@@ -20,7 +20,7 @@ pub(super) const LITE_EVICTIONS_QUEUE: QueueId = QueueId(1);
 /// longer run.
 const EVICTIONS_MAX: usize = 100_000;
 
-/// The evicted client, and the queue name of the lite topic that it lost.
+/// The evicted client, and the name of the queue (an LMQ) that stores the lite topic that it lost.
 type EvictionKey = (LiteConsumer, Arc<str>);
 
 #[derive(Debug, Default)]
@@ -38,12 +38,12 @@ impl Evictions {
     }
 
     pub(super) fn add(&mut self, consumer: &LiteConsumer, queue: &Arc<str>) {
-        self.set_and_record((consumer.clone(), Arc::clone(queue)), true);
+        self.set_and_journal((consumer.clone(), Arc::clone(queue)), true);
     }
 
     pub(super) fn clear(&mut self, consumer: &LiteConsumer, queue: &Arc<str>) {
         if self.contains(consumer, queue) {
-            self.set_and_record((consumer.clone(), Arc::clone(queue)), false);
+            self.set_and_journal((consumer.clone(), Arc::clone(queue)), false);
         }
     }
 
@@ -53,13 +53,13 @@ impl Evictions {
         let keys = self.sequence_by_key.range((consumer.clone(), Arc::default())..).map(|(key, _)| key);
         let ended: Vec<EvictionKey> =
             keys.take_while(|key| key.0 == *consumer).filter(|key| !is_still_listed(&key.1)).cloned().collect();
-        ended.into_iter().for_each(|key| self.set_and_record(key, false));
+        ended.into_iter().for_each(|key| self.set_and_journal(key, false));
     }
 
     pub(super) fn clear_group(&mut self, group: &str) {
         let ended: Vec<EvictionKey> =
             self.sequence_by_key.keys().filter(|key| *key.0.group == *group).cloned().collect();
-        ended.into_iter().for_each(|key| self.set_and_record(key, false));
+        ended.into_iter().for_each(|key| self.set_and_journal(key, false));
     }
 
     pub(super) fn take_pending_lines(&mut self) -> Vec<String> {
@@ -75,7 +75,7 @@ impl Evictions {
         }
     }
 
-    fn set_and_record(&mut self, key: EvictionKey, is_evicted: bool) {
+    fn set_and_journal(&mut self, key: EvictionKey, is_evicted: bool) {
         self.pending_lines.push(serde_json::json!([is_evicted, &*key.0.group, &*key.0.client, &*key.1]).to_string());
         self.set(key, is_evicted);
     }

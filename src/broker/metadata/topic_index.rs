@@ -1,4 +1,4 @@
-//! The entries of the topic table, indexed both by hash and in name order.
+//! The entries of the topic table, kept both in a hash map and in a map that is sorted by name.
 //!
 //! A revision is the number of changes that the topic table has had since the broker started.
 

@@ -11,8 +11,8 @@ use crate::protocol::ids::{QueueId, QueueOffset};
 use crate::protocol::json;
 use crate::remoting::ConnectionId;
 
-/// The group, the topic, whether it is a retry topic, the message counts [lag, in flight, ready], and the ages in
-/// milliseconds of the [oldest unconsumed, oldest undelivered] message.
+/// `(group, topic, is_retry, messages, ages)`. `messages` counts the unconsumed, in-flight and undelivered messages.
+/// `ages` holds the ages in milliseconds of the oldest unconsumed and the oldest undelivered message.
 type Lag = (String, String, bool, [i64; 3], [Option<i64>; 2]);
 
 fn lags(broker: &mut TestBroker) -> Vec<Lag> {

@@ -13,16 +13,16 @@ use crate::protocol::ids::QueueId;
 pub(super) struct UnloggedEntries {
     entries: BTreeSet<(TopicGroup, QueueId)>,
     /// The part of the initial table that has not been moved to `entries` yet.
-    initial: PairTable,
+    remaining_snapshot: PairTable,
 }
 
 impl UnloggedEntries {
     pub(super) fn all_of(table: &PairTable) -> UnloggedEntries {
-        UnloggedEntries { entries: BTreeSet::new(), initial: table.clone() }
+        UnloggedEntries { entries: BTreeSet::new(), remaining_snapshot: table.clone() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.initial.iter().all(|(_, queues)| queues.is_empty())
+        self.entries.is_empty() && self.remaining_snapshot.iter().all(|(_, queues)| queues.is_empty())
     }
 
     pub(super) fn extend(&mut self, entries: impl IntoIterator<Item = (TopicGroup, QueueId)>) {
@@ -31,14 +31,14 @@ impl UnloggedEntries {
 
     /// Removes and returns the smallest entry.
     pub(super) fn pop_first(&mut self) -> Option<(TopicGroup, QueueId)> {
-        // Move topic-group pairs from `initial` to `entries` until the smallest entry is certainly in `entries`.
+        // Move topic-group pairs from the snapshot to `entries` until the smallest entry is certainly in `entries`.
         loop {
-            let next = self.initial.iter().next();
+            let next = self.remaining_snapshot.iter().next();
             let next = next.filter(|(pair, _)| self.entries.first().is_none_or(|(first, _)| *pair <= first));
             let Some((pair, queues)) = next else { return self.entries.pop_first() };
             let pair = pair.clone();
             self.entries.extend(queues.keys().map(|queue| (pair.clone(), *queue)));
-            self.initial.remove(&pair);
+            self.remaining_snapshot.remove(&pair);
         }
     }
 }

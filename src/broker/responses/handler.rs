@@ -14,8 +14,8 @@
 //! before the message is stored. A producer's send waits only for the last change of its own topic, not for later
 //! changes of other topics, because saving or replicating a large table is slow.
 //!
-//! A `to: RequestId` is the request to respond to. `turn` is the context that all handlers share: time, configuration,
-//! role and a view of the store.
+//! In this file, `to` identifies the request to respond to. `turn` is the context that all handlers share: time,
+//! configuration, role and a view of the store.
 
 use crate::config::Role;
 use crate::protocol::codes::response;
@@ -96,9 +96,9 @@ impl Core {
         self.respond_when_stored(to, response.build(), (durability, end), topic_revision, actions);
     }
 
-    /// Responds once the commit log is durable up to `end` and the topic table is durable up to `topic_revision`. A
-    /// revision counts the table's changes, and this is the one at which the message's topic last changed. With `None`,
-    /// waits for all topic changes so far.
+    /// Responds once the commit log is durable up to `end` and the topic table is durable up to `topic_revision`.
+    /// `topic_revision` is the table's change count at the last change of the message's topic. With `None`, waits for
+    /// all topic changes so far.
     pub(crate) fn respond_when_stored(
         &mut self,
         to: RequestId,
@@ -171,8 +171,9 @@ impl Core {
         }
     }
 
-    /// Responds to the slaves' metadata watches (long polls for table changes) and to suspended pulls. Responses that
-    /// were waiting for slaves to confirm metadata now wait only until the local metadata file is saved.
+    /// Called when the broker stops or steps down. Responds to the slaves' metadata watches (long polls for table
+    /// changes) and to suspended pulls. Responses that were waiting for slaves to confirm metadata now wait only until
+    /// the local metadata file is saved.
     pub(crate) fn release_watches_and_pulls(&mut self, actions: &mut Vec<Action>) {
         let (watches, unconfirmed) = self.responses.slave_sync.drain();
         actions.extend(watches.into_iter().map(|to| Action::Reply { to, response: ok() }));

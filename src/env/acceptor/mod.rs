@@ -66,7 +66,7 @@ pub enum AcceptError {
 /// Accepts the connections of one port, within a connection limit.
 #[derive(Debug)]
 pub struct Acceptor {
-    source: Source,
+    source: ConnectionSource,
     owner: Arc<str>,
     limit: Arc<ConnectionLimit>,
     /// The fallback limit, whose permits are used once `limit` is reached.
@@ -78,7 +78,7 @@ pub struct Acceptor {
 }
 
 #[derive(Debug)]
-enum Source {
+enum ConnectionSource {
     Listener(TcpListener),
     Handoff(Receiver<Stream>),
 }
@@ -87,13 +87,13 @@ impl Acceptor {
     /// Creates an acceptor for a listener. `owner` is the name used in log lines.
     #[must_use]
     pub fn new(listener: TcpListener, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
-        Acceptor::with_source(Source::Listener(listener), owner, limit)
+        Acceptor::with_source(ConnectionSource::Listener(listener), owner, limit)
     }
 
     /// Creates an acceptor for connections that another task has accepted, inspected and handed over.
     #[must_use]
     pub fn from_handoff(connections: Receiver<Stream>, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
-        Acceptor::with_source(Source::Handoff(connections), owner, limit)
+        Acceptor::with_source(ConnectionSource::Handoff(connections), owner, limit)
     }
 
     /// Adds a fallback limit. A connection over the acceptor's own limit then takes a permit from `reserve`, if one is
@@ -103,7 +103,7 @@ impl Acceptor {
         Acceptor { reserve: Some(Arc::clone(reserve)), ..self }
     }
 
-    fn with_source(source: Source, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
+    fn with_source(source: ConnectionSource, owner: &Arc<str>, limit: &Arc<ConnectionLimit>) -> Acceptor {
         let (owner, limit) = (Arc::clone(owner), Arc::clone(limit));
         Acceptor {
             source,
@@ -157,11 +157,11 @@ impl Acceptor {
     }
 }
 
-impl Source {
+impl ConnectionSource {
     async fn accept(&mut self) -> io::Result<Stream> {
         match self {
-            Source::Listener(socket) => socket.accept().await.map(|(socket, remote)| Stream::new(socket, remote)),
-            Source::Handoff(connections) => match connections.recv().await {
+            ConnectionSource::Listener(socket) => socket.accept().await.map(|(socket, remote)| Stream::new(socket, remote)),
+            ConnectionSource::Handoff(connections) => match connections.recv().await {
                 Some(stream) => Ok(stream),
                 None => std::future::pending().await,
             },
@@ -170,8 +170,8 @@ impl Source {
 
     fn port(&self) -> Option<u16> {
         match self {
-            Source::Listener(socket) => socket.local_addr().ok().map(|address| address.port()),
-            Source::Handoff(_) => None,
+            ConnectionSource::Listener(socket) => socket.local_addr().ok().map(|address| address.port()),
+            ConnectionSource::Handoff(_) => None,
         }
     }
 }

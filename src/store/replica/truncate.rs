@@ -209,12 +209,12 @@ pub(crate) fn truncate(
 fn record_boundary(shared: &Shared, to: PhysicalOffset) -> Result<PhysicalOffset, Error> {
     let written = shared.log.written();
     // If a valid record starts at `to`, there is no need to scan the file from its start.
-    let header = match shared.log.read_up_to(to, written, 1 << 20, ReadMode::Blocking) {
-        Ok(header) => header.unwrap_or_default(),
+    let data = match shared.log.read_up_to(to, written, 1 << 20, ReadMode::Blocking) {
+        Ok(data) => data.unwrap_or_default(),
         Err(ReadError::Failed(error)) => return Err(error),
         Err(ReadError::WouldBlock) => bytes::Bytes::new(),
     };
-    if to == written || matches!(record::parse_at(&header, to, BodyCrc::Check), RecordParseResult::Record(_)) {
+    if to == written || matches!(record::parse_at(&data, to, BodyCrc::Check), RecordParseResult::Record(_)) {
         return Ok(to);
     }
     walk(shared, PhysicalOffset(shared.log.base_of(to)), to, |_| ControlFlow::Continue(()))
@@ -243,7 +243,7 @@ fn lower_checkpoint(
     if checkpoint.queues_flushed_up_to <= end {
         return Ok(checkpoint);
     }
-    // The sum of the queues' max offsets is not known for the lower position.
+    // A checkpoint also stores the sum of the queues' max offsets at its position. That sum is not known for `end`.
     let lowered =
         Checkpoint { extension: Some(CheckpointExtension { max_offset_sum: None }), ..checkpoint.lowered_to(end) };
     lowered.save(disk, &shared.options.store.checkpoint())?;

@@ -74,8 +74,8 @@ pub(super) struct Totals {
     /// late response to an earlier request held the send up. A request that is still in flight at the end contributes
     /// the time that it has waited so far.
     ///
-    /// For consumed messages, the time until their arrival. It is measured from the time in the `BENCH_SENT` property,
-    /// or else from the born timestamp, which has millisecond resolution.
+    /// For consumed messages, the time until their arrival. It is measured from the send time that the load generator
+    /// put in the `BENCH_SENT` property, or else from the born timestamp, which has millisecond resolution.
     pub(super) latency: Option<Percentiles>,
     /// The sends that were still in flight (had no response) when the measurement ended.
     pub(super) open_at_end: InFlightAtEnd,

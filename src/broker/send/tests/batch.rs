@@ -12,8 +12,8 @@ use crate::protocol::codes::{request, response};
 use crate::protocol::ids::QueueId;
 use crate::protocol::properties::key;
 
-/// Sends a batch of (body, properties) to topic `t`, with `header_properties` in the header. Header field `m` marks the
-/// batch. Returns the response code.
+/// Sends a batch of (body, properties) to topic `t`, with `header_properties` in the header. `m` is the one-letter name
+/// of the header field `batch`. Returns the response code.
 fn send_batch(broker: &mut TestBroker, header_properties: &str, elements: &[(&str, &str)]) -> i32 {
     let mut bytes = BytesMut::new();
     for (body, properties) in elements {

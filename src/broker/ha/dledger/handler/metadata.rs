@@ -13,18 +13,18 @@
 //! as long as the log still has the later records, and retention keeps those records (`Store::retain_from`).
 //!
 //! Members also fetch whole tables from the leader, because the log lacks two things: changes whose records retention
-//! has deleted, and the tables that a store had when it was converted from master-slave mode. A member with an empty
-//! log must fetch the tables before it may start to replicate at a nonzero offset.
+//! has deleted, and the topics and groups that were created before the store was converted from master-slave mode. A
+//! member with an empty log must fetch the tables before it may start to replicate at a nonzero offset.
 //!
-//! A member adopts a fetched table only if its position is at or after that of the local table. An equal position
-//! suffices because, after a conversion from master-slave mode, all members' tables are at position 0 but may differ.
+//! A member adopts a fetched table only if its position is at or after that of the local table. It must accept an equal
+//! position because, after a conversion from master-slave mode, all members' tables are at position 0 but may differ.
 //! The members then adopt the first leader's tables, including any missing topics that this leader recreates from its
 //! messages. A fetched table contains no pending changes, so it has nothing uncommitted, even if it comes from an
 //! outdated leader.
 //!
-//! Each member removes the queues of a deleted topic when it dispatches the record, also during recovery. Until then
-//! the leader accepts no message for the topic, because the message would get a queue offset from a queue that is about
-//! to be removed.
+//! Each member removes the queues of a deleted topic when it dispatches the deletion's record, whether in normal
+//! operation or during recovery. Until then the leader accepts no message for the topic, because the message would get
+//! a queue offset from a queue that is about to be removed.
 //!
 //! Invariants:
 //! - No change is acknowledged before its record is committed.
@@ -112,9 +112,9 @@ impl Core {
         }
     }
 
-    /// Applies committed metadata and offset records, in log order. A record may be dispatched again after a restart.
-    /// A table that already contains the change then skips it, but the record's other effects, such as clearing the
-    /// state of a deleted topic, are repeated.
+    /// Applies committed records of metadata changes and of consumer offsets, in log order. A record may be dispatched
+    /// again after a restart. A table that already contains the change then skips it, but the record's other effects,
+    /// such as clearing the state of a deleted topic, are repeated.
     pub(in crate::broker) fn on_metadata_changes_dispatched(
         &mut self,
         now: Millis,
@@ -165,8 +165,8 @@ impl Core {
                 // they are dispatched, the topic's next queue offsets still come from the queues that are about to be
                 // removed. The topic therefore accepts no messages until the log is dispatched up to `end`.
                 self.metadata.uncommitted.being_deleted.insert(Arc::clone(topic), end);
-                // Later offset records may belong to a recreated topic, so the deleted topic's consumer offsets are
-                // removed now, before those records are applied.
+                // Later consumer offset records may belong to a recreated topic, so the deleted topic's consumer
+                // offsets are removed now, before those records are applied.
                 self.consumption.offsets.on_topic_deleted(now, *start, topic);
                 self.metadata.uncommitted.adopted_deletions.insert(*start);
             }
@@ -273,7 +273,7 @@ pub(in crate::broker) fn append_metadata_changes(
         catalogue.uncommitted.next_sequence += 1;
         let deleted_topic = change.deleted_topic().cloned();
         if let Some(topic) = &deleted_topic {
-            // `on_metadata_change_appended` replaces this offset with the end of the appended records.
+            // `on_metadata_change_appended` replaces the placeholder `i64::MAX` with the end of the appended records.
             catalogue.uncommitted.being_deleted.insert(Arc::clone(topic), PhysicalOffset(i64::MAX));
             if catalogue.uncommitted.inherited_log_end.is_some() {
                 catalogue.uncommitted.deleted_inherited_topics.insert(Arc::clone(topic));

@@ -37,8 +37,8 @@ use crate::broker::responses::waiters::Durability;
 
 impl Core {
     /// Handles an event from a replication link.
-    pub(crate) fn on_replication(&mut self, now: Millis, incoming: LinkEvent, actions: &mut Vec<Action>) {
-        match incoming {
+    pub(crate) fn on_replication(&mut self, now: Millis, link_event: LinkEvent, actions: &mut Vec<Action>) {
+        match link_event {
             LinkEvent::SlaveConnected { slave, address, end } => {
                 self.ha.on_slave_handshake(&self.turn, slave, address, end);
                 self.ha.check_handshake_for_divergence(&self.turn, slave, end);
@@ -63,7 +63,7 @@ impl Core {
             LinkEvent::LeaderConnected { leader_info, .. }
                 if !self.ha.is_following_in(leader_info.map(|leader_info| leader_info.term)) => {}
             LinkEvent::LeaderConnected { leader, dialect, leader_info } => {
-                self.ha.on_following(&self.turn, now, leader, dialect);
+                self.ha.on_leader_connected(&self.turn, now, leader, dialect);
                 if let (Some(leader_info), Some(member)) = (leader_info, &self.ha.log.raft_member) {
                     let (term, leader) = (leader_info.term, member.raft().leader());
                     // `requests` is the address at which the leader serves remoting requests.
@@ -91,15 +91,15 @@ impl Core {
             }
             LinkEvent::AdoptEpochs { term, .. } if !self.ha.is_following_in(term) => {}
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
-                // `queue_ends` fetches the max offsets of queues whose messages expired before this follower could
-                // receive them.
+                // A follower with an empty log fetches the max offsets of the leader's queues. Discard them if the
+                // epochs have changed, because they may belong to another log.
                 self.ha.queue_ends.on_epochs_adopted(&self.turn, self.ha.log.epoch_log.epochs(), &epochs, actions);
                 self.ha.log.epoch_log.adopt(epochs);
                 self.on_log_verified(now, term, actions);
             }
             LinkEvent::Confirmed { term, end } => self.ha.on_master_confirm_offset(term, end, actions),
             LinkEvent::LogGap { leader_start, .. } if self.ha.controller_replica().is_some() => {
-                self.ha.on_log_expired(&self.turn, leader_start)
+                self.ha.on_log_gap(&self.turn, leader_start)
             }
             LinkEvent::LogGap { term, leader_start } => {
                 self.handle_raft_event(now, raft::Event::LogGap { term, leader_start }, actions);
@@ -152,7 +152,7 @@ impl Core {
 
 impl HaState {
     /// Records that this follower's link to its leader is established.
-    fn on_following(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
+    fn on_leader_connected(&mut self, turn: &Turn, now: Millis, leader: String, dialect: Dialect) {
         // `Dialect::Ours` is mqcontainer's replication protocol. Unlike Java's, it carries epochs.
         tracing::info!(broker = %turn.identity, leader, has_epochs = dialect == Dialect::Ours, "replicating from the leader");
         self.links.leader_address = Some(leader);
@@ -165,7 +165,7 @@ impl HaState {
     }
 
     /// Marks this slave as diverged, because the master has deleted the part of the log that the slave needs next.
-    fn on_log_expired(&mut self, turn: &Turn, leader_start: PhysicalOffset) {
+    fn on_log_gap(&mut self, turn: &Turn, leader_start: PhysicalOffset) {
         let marker_path = turn.config.store.resync_marker();
         self.mark_diverged(turn, format!("diverged: the master's commit log starts at {leader_start}, after the end of this slave's, so replication has \
              stopped. To resync: touch {}, and restart this broker", marker_path.display()));
@@ -352,7 +352,7 @@ impl HaState {
         actions.extend(self.group.presence.clone().map(Action::SetPresence));
     }
 
-    /// Publishes why this master is not ready, if a slave has diverged or has yet to connect.
+    /// Sets `divergence_reason` to the reason why this master is not ready: a slave has diverged or has yet to connect.
     fn update_divergence(&mut self, turn: &Turn) {
         match self.divergence.divergence_reason() {
             Some(reason) => self.mark_diverged(turn, reason),

@@ -2,8 +2,8 @@
 //! are allowed, and applies them. Used by the broker's actor and by the simulators.
 //!
 //! An append at the end of the log is allowed if the data's epoch is saved in the local epoch file. An append to an
-//! empty log at a nonzero offset is refused until the max offsets of the leader's queues are known, and in DLedger mode
-//! until the leader's topics and groups are saved too.
+//! empty log at a nonzero offset (the leader has deleted its older data) is refused until the max offsets of the
+//! leader's queues are known, and in DLedger mode until the leader's topics and groups are saved too.
 //!
 //! The outcome of a truncation depends on the mode. To quarantine data is to copy it to a separate directory first.
 //! - In DLedger mode, the log is truncated, because the data was never acknowledged.
@@ -124,7 +124,8 @@ impl Core {
             }
             ReplicationRequest::Truncate { .. } if self.ha.log.raft_member.is_some() => ReplicationDecision::Truncate,
             // In Controller mode, the elected master's log wins. This applies only if the local log has no epoch later
-            // than the master's. Otherwise the Controller did not consider this log when it elected the master.
+            // than the master's, which is `replica.term()`. Otherwise the Controller did not consider this log when it
+            // elected the master.
             ReplicationRequest::Truncate { to }
                 if self.ha.controller_replica().is_some_and(|replica| replica.term() >= self.ha.newest_epoch()) =>
             {
