@@ -60,7 +60,7 @@ impl ResetPlan {
 
 /// Selects the topics to reset, given those in which the group has offsets.
 ///
-/// A reset to the end of the queues (a skip) includes the retry topics, because a Java broker would otherwise continue
+/// A reset to the end of the queues includes the retry topics, because a Java broker would otherwise continue
 /// to deliver the pending retries. `%RETRY%group` is shared by all topics of the group, so it is included only if all
 /// of them are reset. A reset to an earlier position excludes the retry topics, because it would otherwise replay
 /// retries that have long succeeded.
@@ -70,18 +70,18 @@ fn topics_to_reset(
     position: Position,
     consumed_topics_of_group: &BTreeSet<String>,
 ) -> BTreeSet<String> {
-    let is_skip = position == Position::Last;
+    let is_reset_to_end = position == Position::Last;
     let Some(topic) = topic else {
         return consumed_topics_of_group
             .iter()
-            .filter(|topic| is_skip || !topic_name::is_retry(topic))
+            .filter(|topic| is_reset_to_end || !topic_name::is_retry(topic))
             .cloned()
             .collect();
     };
     let pop_retry_topics = [Source::RetryV1, Source::RetryV2].map(|source| source.topic(topic, group).into_owned());
     pop_retry_topics
         .into_iter()
-        .filter(|retry| is_skip && consumed_topics_of_group.contains(retry))
+        .filter(|retry| is_reset_to_end && consumed_topics_of_group.contains(retry))
         .chain([topic.to_owned()])
         .collect()
 }

@@ -50,26 +50,26 @@ impl Config {
     /// the place in the configuration where its bind address is set.
     fn open_infrastructure_ports(&self) -> Vec<(&'static str, SourceLocation)> {
         let (container, security) = (&self.container, &self.security);
-        // A listener is a bind address paired with the `values` of its configuration table, which record where each key
-        // is set.
+        // Each listener below is `Some((bind address, parsed configuration section))`, or `None` if the port is not in
+        // use. The section (`values`) provides the source location for the warning.
         let container_listener_if = |is_used: bool| is_used.then_some((container.bind, &container.values));
-        // `has_broker(true)` looks for a DLedger member, which has a Raft port, and `has_broker(false)` for any other
-        // broker, which has an HA port.
-        let has_broker = |is_dledger| self.brokers.iter().any(|broker| broker.dledger.is_some() == is_dledger);
+        let has_dledger_port = self.brokers.iter().any(|broker| broker.dledger.is_some());
+        let has_ha_port = self.brokers.iter().any(|broker| broker.dledger.is_none());
         let controller = self.controller.as_ref().map(|settings| (settings.bind, &settings.values));
         // DLedger members and the Controller each have their own Raft port, and either may be the exposed one.
-        let raft = container_listener_if(has_broker(true)).filter(|(ip, _)| is_exposed(*ip)).or(controller);
+        let raft = container_listener_if(has_dledger_port).filter(|(ip, _)| is_exposed(*ip)).or(controller);
         let ports = [
             ("namesrv", &security.namesrv, self.namesrv.as_ref().map(|settings| (settings.bind, &settings.values))),
             ("controller", &security.controller, controller),
             // `container.ports` are the container's own admin ports.
             ("admin", &security.admin, container_listener_if(container.ports.are_enabled())),
-            ("ha", &security.ha, container_listener_if(has_broker(false))),
+            ("ha", &security.ha, container_listener_if(has_ha_port)),
             ("raft", &security.raft, raft),
             ("http", &security.http, self.http.as_ref().map(|settings| (settings.listen.ip(), &settings.values))),
         ];
         let open_ports = ports.into_iter().filter_map(|(name, access, listener)| {
-            let (_, values) = listener.filter(|(ip, _)| is_exposed(*ip) && !access.is_required)?;
+            let requires_credentials = access.is_required;
+            let (_, values) = listener.filter(|(ip, _)| is_exposed(*ip) && !requires_credentials)?;
             Some((name, values.location("bindAddress")))
         });
         open_ports.collect()

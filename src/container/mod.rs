@@ -92,10 +92,10 @@ pub use supervisor::status::{BrokerStatus, Serving, State};
 pub use supervisor::store_dirs::check_folders;
 pub use supervisor::store_dirs::check_store_dirs;
 
-/// Owner name of the container's admin ports, used in logs and metrics.
+/// The name under which logs and metrics report the container's admin ports.
 const OWNER: &str = "container";
 
-/// Owner name of the embedded NameServer's port, used in logs and metrics.
+/// The name under which logs and metrics report the embedded NameServer's port.
 const NAMESRV_OWNER: &str = "namesrv";
 
 /// How long a shutdown waits for each of these to stop: the Controller, the NameServer, and the remaining tasks.
@@ -225,10 +225,11 @@ async fn start(config: Config, host_env: HostEnv, env: &Env) -> Result<Container
         None => None,
     };
     let registrar = Registrar::for_container(&config.container, env, &transport).await;
+    // TLS and authentication for the HA and Raft connections between replicas.
     let link_security = tls.link_security(&config, env, access.audit().clone());
-    let memory = Arc::new(MemoryGuard::new(crate::config::memory_limit(&host_env).map(i64::unsigned_abs)));
+    let memory_guard = Arc::new(MemoryGuard::new(crate::config::memory_limit(&host_env).map(i64::unsigned_abs)));
     let shared = Arc::new(Shared {
-        env: Env { memory, ..env.clone() },
+        env: Env { memory: memory_guard, ..env.clone() },
         dispatch: dispatch.clone(),
         registrar: registrar.clone(),
         embedded_namesrv_since: config.uses_only_embedded_namesrv().then(|| env.clock.monotonic()),

@@ -188,8 +188,8 @@ pub trait Disk: Send + Sync {
         self.lock(path)
     }
 
-    /// Takes a shared lock for read-only access, which blocks `lock` but not other readers. Returns `None` if the lock
-    /// file is missing, without creating it. Fails with `WouldBlock` if the exclusive lock is held.
+    /// Takes a shared lock for read-only access, which makes `lock` fail but admits other readers. Returns `None` if
+    /// the lock file is missing, without creating it. Fails with `WouldBlock` if the exclusive lock is held.
     fn lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>> {
         if self.exists(path) { self.lock(path).map(Some) } else { Ok(None) }
     }

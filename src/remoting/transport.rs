@@ -193,20 +193,20 @@ impl Transport {
     }
 }
 
-/// Rate limit for log lines that peers can trigger. A fixed number is allowed between two sweeps (the periodic timeout
-/// checks of any port). Further lines are only counted.
+/// Rate limit for log lines that peers can trigger. A fixed number is allowed per interval, and further lines are only
+/// counted. A new interval begins whenever any port runs its periodic check for timed-out connections.
 #[derive(Debug, Default)]
 pub(super) struct LogRateLimiter {
-    written: AtomicU32,
+    attempted: AtomicU32,
     suppressed: AtomicU32,
 }
 
 impl LogRateLimiter {
-    const PER_SWEEP: u32 = 20;
+    const LINES_PER_INTERVAL: u32 = 20;
 
     /// Counts a log line, and returns whether it may be written.
     pub(super) fn allow(&self) -> bool {
-        let allowed = self.written.fetch_add(1, Ordering::Relaxed) < Self::PER_SWEEP;
+        let allowed = self.attempted.fetch_add(1, Ordering::Relaxed) < Self::LINES_PER_INTERVAL;
         if !allowed {
             self.suppressed.fetch_add(1, Ordering::Relaxed);
         }
@@ -215,7 +215,7 @@ impl LogRateLimiter {
 
     /// Starts a new interval and returns the number of lines suppressed in the previous one.
     pub(super) fn begin_interval(&self) -> u32 {
-        self.written.store(0, Ordering::Relaxed);
+        self.attempted.store(0, Ordering::Relaxed);
         self.suppressed.swap(0, Ordering::Relaxed)
     }
 }

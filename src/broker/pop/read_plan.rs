@@ -35,11 +35,11 @@ const POLLS_PER_READ_MAX: usize = 32;
 
 /// A POP response waits until the records of its leases are durable. No new read starts while the waiting responses
 /// total at least this many bytes.
-const WAITING_BYTES_MAX: usize = 32 << 20;
+const WAITING_RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// A poll that was delayed by a congested connection gets an empty response once it is this long past its deadline,
 /// because its client has probably timed out.
-const CONGESTED_OVERTIME_MILLIS: i64 = 2_000;
+const CONGESTED_OVERDUE_MILLIS_MAX: i64 = 2_000;
 
 /// A group gets no new messages from a queue while more than this many are in flight. With `enablePopMessageThreshold`,
 /// `popInflightMessageThreshold` applies instead.
@@ -56,7 +56,7 @@ pub(super) fn is_over_in_flight_limit(cursor: &Cursor, options: &config::Pop) ->
 
 impl PopService {
     pub fn may_read(&self) -> bool {
-        self.polls.reads_in_progress < READS_MAX && self.journal.waiting_bytes < WAITING_BYTES_MAX
+        self.polls.reads_in_progress < READS_MAX && self.journal.waiting_bytes < WAITING_RESPONSE_BYTES_MAX
     }
 
     /// Starts reads for the groups that were woken, that is, marked as having polls to check again.
@@ -83,12 +83,12 @@ impl PopService {
             }
         };
         let mut read = ReadMessages::new(self.id, topic_group.clone());
-        if !self.plan_duplicate_poll(&mut read) {
+        if !self.plan_repeated_attempt(&mut read) {
             read.backlogs = self.prepare_backlogs(topic_group, &topic, &mut read.new_queues, cx);
             // The polls wait until the group's initial offset is known in every queue. Otherwise a poll could get an
             // empty response although one of the `new_queues` has messages.
             if read.new_queues.is_empty() {
-                self.plan_polls(&mut read, priority_percent(&topic, &group), cx);
+                self.plan_polls(&mut read, priority_order_percent(&topic, &group), cx);
             }
         }
         if let Some(poll_queue) = self.polls.get_mut(topic_group).filter(|_| !read.is_empty()) {
@@ -100,7 +100,7 @@ impl PopService {
 
     /// Plans the read for a pop that a client repeats with the same attempt id, because the first response was lost.
     /// That pop gets the same messages again and is the only poll in the read. Returns whether there is such a pop.
-    fn plan_duplicate_poll(&mut self, read: &mut ReadMessages) -> bool {
+    fn plan_repeated_attempt(&mut self, read: &mut ReadMessages) -> bool {
         let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return false };
         for WaitingPoll { poll, may_be_duplicate, .. } in
             poll_queue.waiting.iter_mut().filter(|waiting| waiting.may_be_duplicate)
@@ -154,7 +154,7 @@ impl PopService {
         let retries = [(!options.retry_v2 || options.reads_retry_v1).then_some(v1), Some(v2)];
         let retries = retries.into_iter().flatten().filter(|_| !topic_name::is_retry(&topic_group.topic));
         let mut backlogs: Vec<QueueBacklog> = Vec::new();
-        let first_pops = FirstPops::new(self.polls.iter_for(topic_group));
+        let start_positions = StartPositions::new(self.polls.iter_for(topic_group));
         for name in [Arc::clone(&topic_group.topic)].into_iter().chain(retries) {
             // After a crash, a retry topic may exist in the commit log but not in the topic table. It is then assumed
             // to have this many queues.
@@ -167,7 +167,7 @@ impl PopService {
             };
             for id in 0..queue_count {
                 queue.id = QueueId(id);
-                backlogs.extend(self.prepare_backlog(topic_group, &queue, &first_pops, new_queues, cx));
+                backlogs.extend(self.prepare_backlog(topic_group, &queue, &start_positions, new_queues, cx));
             }
             // In-flight messages are redelivered even if their queue has since been removed.
             let removed_queues = self.leases.cursors_of(&queue.topic_group).filter(|(other, _)| other.id.0 >= queue_count);
@@ -183,7 +183,7 @@ impl PopService {
         &mut self,
         topic_group: &TopicGroup,
         queue: &GroupQueue,
-        first_pops: &FirstPops,
+        start_positions: &StartPositions,
         new_queues: &mut Vec<NewQueue>,
         cx: &mut Context<'_>,
     ) -> Option<QueueBacklog> {
@@ -192,7 +192,7 @@ impl PopService {
         if is_retry && (range.max.0 == 0 || cx.catalogue.is_being_deleted(cx.turn, &queue.topic_group.topic)) {
             return None;
         }
-        let from_oldest = first_pops.starts_at_oldest(queue.id, is_retry);
+        let from_oldest = start_positions.starts_at_oldest(queue.id, is_retry);
         if let Some(from_oldest) = from_oldest {
             self.ensure_cursor(queue, range, from_oldest, cx);
         }
@@ -215,9 +215,9 @@ impl PopService {
     fn backlog_until(&self, topic_group: &TopicGroup, queue: &GroupQueue, end: QueueOffset) -> Option<QueueBacklog> {
         let (cursor, is_retry) = (self.leases.cursor(queue)?, queue.topic_group.topic != topic_group.topic);
         let visible = cursor.visible_offsets().take(BATCH_MAX).filter_map(|offset| self.leases.find(queue, offset));
-        // A message with a deferred ack is redelivered only together with the earlier, unacknowledged message. It is
-        // therefore skipped while the cursor is blocked, that is, while ordered messages are still invisible. A batch
-        // that redelivers it includes no new messages.
+        // In ordered consumption, a message that was acked out of order (a deferred ack) is redelivered only together
+        // with the unacknowledged message before it. Skip it while any ordered message of the queue is still invisible
+        // (`is_blocked`). A batch that redelivers it includes no new messages.
         let mut has_deferred_ack = false;
         let redeliveries: Vec<_> = visible
             .filter(|(_, checkpoint, _)| !(checkpoint.is_ack_deferred && cursor.is_blocked()))
@@ -234,7 +234,7 @@ impl PopService {
 
     /// Assigns queues to as many polls as there are messages for, and sends empty responses to overdue polls that have
     /// no messages.
-    fn plan_polls(&mut self, read: &mut ReadMessages, priority_percent: usize, cx: &mut Context<'_>) {
+    fn plan_polls(&mut self, read: &mut ReadMessages, priority_order_percent: usize, cx: &mut Context<'_>) {
         let Some(poll_queue) = self.polls.get_mut(&read.topic_group) else { return };
         let shared_backlog_count = read.backlogs.len();
         let mut unassigned_messages: usize = read.backlogs.iter().map(QueueBacklog::len).sum();
@@ -248,7 +248,7 @@ impl PopService {
             if !can_add_poll && !is_overdue {
                 continue;
             }
-            if *was_congested && cx.turn.time.steady.since(poll.deadline) > CONGESTED_OVERTIME_MILLIS {
+            if *was_congested && cx.turn.time.steady.since(poll.deadline) > CONGESTED_OVERDUE_MILLIS_MAX {
                 timed_out.insert(poll.request_id);
                 continue;
             }
@@ -277,7 +277,7 @@ impl PopService {
                 timed_out.extend(is_overdue.then_some(poll.request_id));
             } else if can_add_poll {
                 poll_queue.pops_served = poll_queue.pops_served.wrapping_add(1);
-                let order = QueueOrder::new(poll_queue.pops_served, poll, priority_percent, &cx.turn.config.pop);
+                let order = QueueOrder::new(poll_queue.pops_served, poll, priority_order_percent, &cx.turn.config.pop);
                 order.arrange(&mut backlog_indexes, &read.backlogs);
                 unassigned_messages = unassigned_messages.saturating_sub(poll.messages_max);
                 read.plans.push(PollPlan { poll: Arc::clone(poll), backlog_indexes, is_repeated_attempt: false });
@@ -293,37 +293,37 @@ impl PopService {
 /// Records for each queue whether a group without an offset starts at the oldest message. The first waiting pop that
 /// reads the queue decides this, with its `Poll::from_oldest` setting.
 #[derive(Default)]
-struct FirstPops {
+struct StartPositions {
     /// The setting for the queues of retry topics. Every pop reads them, so it comes from the very first pop.
     retry_queues: Option<bool>,
     /// The settings for the queues that a pop has asked for by id, before any pop asked for all queues.
-    named_queues: BTreeMap<QueueId, bool>,
+    by_queue_id: BTreeMap<QueueId, bool>,
     /// The setting for the remaining queues, from the first pop that asks for all queues.
     other_queues: Option<bool>,
 }
 
-impl FirstPops {
-    fn new<'a>(polls: impl Iterator<Item = &'a Arc<Poll>>) -> FirstPops {
-        let mut first_pops = FirstPops::default();
+impl StartPositions {
+    fn new<'a>(polls: impl Iterator<Item = &'a Arc<Poll>>) -> StartPositions {
+        let mut start_positions = StartPositions::default();
         for pop in polls.filter(|poll| poll.kind == PollKind::Pop) {
-            first_pops.retry_queues.get_or_insert(pop.from_oldest);
+            start_positions.retry_queues.get_or_insert(pop.from_oldest);
             let Some(queue) = pop.queue else {
-                first_pops.other_queues = Some(pop.from_oldest);
+                start_positions.other_queues = Some(pop.from_oldest);
                 break;
             };
-            first_pops.named_queues.entry(queue).or_insert(pop.from_oldest);
+            start_positions.by_queue_id.entry(queue).or_insert(pop.from_oldest);
         }
-        first_pops
+        start_positions
     }
 
     /// Returns whether a new group starts at the queue's oldest message, or `None` if no pop reads the queue.
     fn starts_at_oldest(&self, queue: QueueId, is_retry: bool) -> Option<bool> {
-        if is_retry { self.retry_queues } else { self.named_queues.get(&queue).copied().or(self.other_queues) }
+        if is_retry { self.retry_queues } else { self.by_queue_id.get(&queue).copied().or(self.other_queues) }
     }
 }
 
 /// Returns the percentage of a group's pops that read the queues in priority order.
-fn priority_percent(topic: &TopicConfig, group: &SubscriptionGroupConfig) -> usize {
+fn priority_order_percent(topic: &TopicConfig, group: &SubscriptionGroupConfig) -> usize {
     if topic.attributes.get("message.type").is_none_or(|kind| kind != "PRIORITY") {
         return 0;
     }
@@ -339,16 +339,16 @@ struct QueueOrder {
 }
 
 impl QueueOrder {
-    fn new(pop_count: usize, poll: &Poll, priority_percent: usize, options: &config::Pop) -> QueueOrder {
+    fn new(pop_count: usize, poll: &Poll, priority_order_percent: usize, options: &config::Pop) -> QueueOrder {
         let random_percent = pop_count % 100 * PERCENT_STEP % 100;
-        if !poll.is_ordered && random_percent < priority_percent {
+        if !poll.is_ordered && random_percent < priority_order_percent {
             let retries_first = random_percent < options.priority_retries_first_percent;
             // If the priority ascends with the queue id, descending order reads the highest priority first.
             return QueueOrder { rotation: 0, is_descending: options.priority_ascends, retries_first };
         }
-        // Rotate by one extra queue per 100 pops. `random_percent` repeats every 100 pops, so without this a queue
-        // might always reach the front in just those pops that read the retry queues first, and never be read first
-        // itself.
+        // Rotate by one extra queue per 100 pops. `retries_first` repeats every 100 pops, and the rotation must not
+        // repeat in step with it. Otherwise a queue might be at the front only in pops that read the retries first, and
+        // could starve.
         let rotation = pop_count.wrapping_add(pop_count / 100);
         // Ordered pops read retries first, because retries are older than the topic's unread messages.
         QueueOrder {

@@ -32,7 +32,7 @@ use crate::store::{Appended, NewMessage};
 /// The maximum number of half messages in one step of a round.
 const HALVES_PER_STEP_MAX: usize = 64;
 /// The pause between two steps of a round. A Java producer drops check requests when 2,000 are waiting.
-const STEP_MILLIS: i64 = 10;
+const STEP_PAUSE_MILLIS: i64 = 10;
 /// The minimum interval between the starts of two rescue rounds. Another round is needed if the previous one did not
 /// copy all expiring half messages.
 const RESCUE_INTERVAL_MILLIS: i64 = 1_000;
@@ -49,10 +49,10 @@ pub(super) struct Checker {
     /// The checks to send, each with its half message (normally a new copy) and that message's location in the store. A
     /// check is sent once its message is dispatched.
     pending_checks: VecDeque<(NewMessage, Appended)>,
-    /// The number of rounds that sent checks without making a copy. `next_check` picks a producer by a half message's
-    /// check count, which such rounds do not increase. It therefore adds this number, so that each round still asks the
-    /// next producer.
-    uncounted_rounds: usize,
+    /// The number of rounds that sent checks without making a copy. `next_check` rotates through a group's producers by
+    /// the half message's check count, but only a copy increases that count. Adding this number keeps the rotation
+    /// going.
+    rounds_without_copy: usize,
     /// Whether the current round has sent a check without making a copy.
     has_checked_without_copy: bool,
 }
@@ -90,7 +90,7 @@ impl Checker {
         self.pending_checks
             .front()
             .filter(|(_, location)| location.end <= turn.view.dispatched())
-            .map(|_| turn.time.steady.plus(STEP_MILLIS))
+            .map(|_| turn.time.steady.plus(STEP_PAUSE_MILLIS))
     }
 
     pub(super) fn queue_check(&mut self, copy: NewMessage, appended: &Appended) {
@@ -99,7 +99,7 @@ impl Checker {
 
     fn finish_round(&mut self, turn: &Turn) {
         if self.running.take().is_some_and(|round| !round.is_rescue) {
-            self.uncounted_rounds += usize::from(std::mem::take(&mut self.has_checked_without_copy));
+            self.rounds_without_copy += usize::from(std::mem::take(&mut self.has_checked_without_copy));
             self.next_round = turn.time.steady.plus(turn.config.transactions.check_interval_millis);
         }
     }
@@ -136,10 +136,12 @@ impl Transactions {
             .iter_after(round.last_visited)
             .take_while(|half| half.physical < round.end && (!is_acting_master || is_due(half)))
             .filter(is_due);
-        // A broker that takes over finds the open transactions by replaying part of its commit log. An inherited half
-        // message therefore looks open if its commit record is outside the replayed range. The commit may lie before
-        // the range if the half message is a copy, because a Java broker may copy it after the commit. On an acting
-        // master, the commit may also lie after the range. In both cases, the outcome is looked up in the key index.
+        // A broker that takes over finds the open transactions by replaying only part of its commit log, so an
+        // inherited half message may look open although it was committed. Look up its outcome in the key index if the
+        // replay may have missed the commit:
+        // - The half message is a copy. A Java broker may make a copy after the commit, so the commit may precede the
+        //   replayed part.
+        // - This broker is an acting master. The commit may then also follow the replayed part.
         let lookups: Vec<_> = due_halves
             .take(if is_acting_master { 1 } else { HALVES_PER_STEP_MAX })
             .map(|half| {
@@ -161,9 +163,9 @@ impl Transactions {
         self.checker.next_rescue = self.checker.next_round;
     }
 
-    /// Returns whether the checker has no unfinished work: no half message is being read or forwarded to another
-    /// master, and the transaction checkpoint (the offset at which a replay begins) has passed all forwarded ones. The
-    /// checkpoint is not considered during a replay.
+    /// Returns whether no half message is being read or forwarded to another master, and the transaction checkpoint has
+    /// advanced past all forwarded ones. That checkpoint is the offset at which the next replay of the commit log would
+    /// begin. It is ignored while a replay is running.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.checker.in_flight == 0 && (self.replay.is_some() || self.checkpoints.next_deadline().is_none())
@@ -200,7 +202,7 @@ impl Transactions {
         };
         if let Some(round) = &mut self.checker.running {
             round.last_visited = halves.last().map(|(offset, _)| *offset);
-            round.next_step = turn.time.steady.plus(if halves.len() < HALVES_PER_STEP_MAX { 0 } else { STEP_MILLIS });
+            round.next_step = turn.time.steady.plus(if halves.len() < HALVES_PER_STEP_MAX { 0 } else { STEP_PAUSE_MILLIS });
         }
         let is_rescue = self.checker.running.is_some_and(|round| round.is_rescue);
         let mut free_bytes = turn.view.bytes_available_for_sends();
@@ -256,9 +258,9 @@ impl Transactions {
         effects: &mut dyn Effects<TransactionEffect>,
     ) {
         // The transaction may have ended during the read.
-        let closed_half @ Some(_) = self.table.remove(offset) else { return };
+        let removed_half @ Some(_) = self.table.remove(offset) else { return };
         let Some(StoredHalf { message, fingerprint, .. }) = stored_half else {
-            return self.write(turn, None, TransactionWrite::internal(closed_half, WriteKind::OpRecordOnly), effects);
+            return self.write(turn, None, TransactionWrite::internal(removed_half, WriteKind::OpRecordOnly), effects);
         };
         let checks: i32 = records::property(&message, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
         let sends_check = !self.checker.running.is_some_and(|round| round.is_rescue) && !is_immune(turn, &message);
@@ -269,7 +271,7 @@ impl Transactions {
                 turn,
                 Some(records::to_given_up(turn, message)),
                 TransactionWrite::internal(
-                    closed_half,
+                    removed_half,
                     WriteKind::GiveUp(EndedTransaction {
                         half_offset: offset,
                         fingerprint: Some(fingerprint),
@@ -283,7 +285,7 @@ impl Transactions {
         self.write(
             turn,
             Some(copy.clone()),
-            TransactionWrite::internal(closed_half, WriteKind::Copy { copy: Box::new(copy), fingerprint, sends_check }),
+            TransactionWrite::internal(removed_half, WriteKind::Copy { copy: Box::new(copy), fingerprint, sends_check }),
             effects,
         );
     }
@@ -302,7 +304,7 @@ impl Transactions {
                 let member_index = usize::try_from(copy.born.0)
                     .unwrap_or(0)
                     .wrapping_add(checks)
-                    .wrapping_add(self.checker.uncounted_rounds);
+                    .wrapping_add(self.checker.rounds_without_copy);
                 return Some((records::property(&copy, key::PRODUCER_GROUP).to_owned(), member_index, command));
             }
         }

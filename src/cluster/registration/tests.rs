@@ -20,10 +20,10 @@ enum Event {
     Update(&'static str),
     /// Like `Update`, with `forceRegister` off. Such a broker first asks whether the NameServer has its current data
     /// version, and skips the periodic registration if so.
-    UpdateUnforced(&'static str),
+    UpdateWithoutForceRegister(&'static str),
     /// Updates a broker that has `enableSlaveActingMaster`, with a heartbeat every 2 s and a member query every 3 s.
     /// The flag marks it as pre-online (still catching up, and not to be registered).
-    UpdateActingMaster(&'static str, bool),
+    UpdateWithActingMasterEnabled(&'static str, bool),
     /// Requests an immediate member query, as after a notification that the broker's group has changed.
     QueryMembers(&'static str),
     Remove(&'static str),
@@ -42,7 +42,7 @@ enum Event {
 
 use Event::{
     AbandonUnregister, Completed, ConnectionLost, HeartbeatSent, MembersResponse, NameServers, QueryMembers, Remove,
-    Update, UpdateActingMaster, UpdateUnforced, Wait,
+    Update, UpdateWithActingMasterEnabled, UpdateWithoutForceRegister, Wait,
 };
 
 /// Returns the event of a registration or unregistration that succeeded.
@@ -116,8 +116,8 @@ impl Scenario {
         match event {
             Wait(wait) => self.seconds += wait,
             Update(name) => update(registration(name)),
-            UpdateUnforced(name) => update(Registration { force_register: false, ..registration(name) }),
-            UpdateActingMaster(name, is_pre_online) => {
+            UpdateWithoutForceRegister(name) => update(Registration { force_register: false, ..registration(name) }),
+            UpdateWithActingMasterEnabled(name, is_pre_online) => {
                 update(Registration { acting_master: Some(acting_master_options(is_pre_online)), ..registration(name) })
             }
             QueryMembers(name) => self.plan.schedule_member_query(&identity(name), now),
@@ -238,7 +238,7 @@ fn lost_connection_triggers_immediate_registration() {
 
 #[test]
 fn without_force_register_a_broker_registers_only_when_its_data_version_differs() {
-    let start = || [NameServers(&["n"]), UpdateUnforced("a"), succeeded("n", "a"), Wait(30)];
+    let start = || [NameServers(&["n"]), UpdateWithoutForceRegister("a"), succeeded("n", "a"), Wait(30)];
     check(
         start().into_iter().chain([Completed("n", "a", Outcome::TopicsDiffer(false)), Wait(30)]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &[], &["Query a at n"]],
@@ -250,7 +250,7 @@ fn without_force_register_a_broker_registers_only_when_its_data_version_differs(
         &["a at n"],
     );
     check(
-        start().into_iter().chain([UpdateUnforced("a"), Completed("n", "a", Outcome::TopicsDiffer(false))]),
+        start().into_iter().chain([UpdateWithoutForceRegister("a"), Completed("n", "a", Outcome::TopicsDiffer(false))]),
         &[&[], &["Register a at n"], &[], &["Query a at n"], &[], &["Register a at n"]],
         &["a at n"],
     );
@@ -262,7 +262,7 @@ fn heartbeats_go_only_to_name_servers_that_know_the_broker() {
     check(
         [
             NameServers(&["n", "m"]),
-            UpdateActingMaster("a", false),
+            UpdateWithActingMasterEnabled("a", false),
             succeeded("n", "a"),
             Wait(2),
             HeartbeatSent("n", "a"),
@@ -302,16 +302,16 @@ fn pre_online_broker_only_queries_members() {
     check(
         [
             NameServers(&["n"]),
-            UpdateActingMaster("a", true),
+            UpdateWithActingMasterEnabled("a", true),
             MembersResponse("n", "a", Some(&[])),
             Wait(3),
             // A topic change of a pre-online broker is not registered.
-            UpdateActingMaster("a", true),
-            UpdateActingMaster("a", false),
+            UpdateWithActingMasterEnabled("a", true),
+            UpdateWithActingMasterEnabled("a", false),
             succeeded("n", "a"),
             Remove("a"),
             // After a restart the broker is first unregistered and then queries the members again.
-            UpdateActingMaster("a", true),
+            UpdateWithActingMasterEnabled("a", true),
             succeeded("n", "a"),
         ],
         &[
@@ -332,9 +332,9 @@ fn pre_online_broker_only_queries_members() {
     check(
         [
             NameServers(&["n"]),
-            UpdateActingMaster("a", false),
+            UpdateWithActingMasterEnabled("a", false),
             Remove("a"),
-            UpdateActingMaster("a", true),
+            UpdateWithActingMasterEnabled("a", true),
             succeeded("n", "a"),
             succeeded("n", "a"),
         ],
@@ -348,7 +348,7 @@ fn group_change_triggers_an_immediate_member_query() {
     check(
         [
             NameServers(&["n"]),
-            UpdateActingMaster("a", true),
+            UpdateWithActingMasterEnabled("a", true),
             // The group changes while a query is in flight. Its response may predate the change, so a second query must
             // follow.
             QueryMembers("a"),
@@ -366,7 +366,7 @@ fn group_change_triggers_an_immediate_member_query() {
 fn member_is_removed_when_every_reachable_name_server_has_dropped_it() {
     let check = |events: Vec<Event>, expected: Option<&[i64]>| {
         let mut scenario = Scenario::new();
-        for event in [NameServers(&["n", "m"]), UpdateActingMaster("a", true)].into_iter().chain(events) {
+        for event in [NameServers(&["n", "m"]), UpdateWithActingMasterEnabled("a", true)].into_iter().chain(events) {
             scenario.apply(event);
         }
         assert_eq!(scenario.plan.members().get(&identity("a")), expected.map(members).as_ref());
@@ -457,7 +457,7 @@ fn the_list_of_name_servers_may_change() {
 }
 
 #[test]
-fn an_update_is_settled_when_every_name_server_has_it_or_is_known_to_fail() {
+fn an_update_is_complete_when_every_name_server_has_it_or_is_known_to_fail() {
     let now = Timestamps { monotonic: Duration::from_secs(1), wall: Millis(0) };
     let mut plan = RegistrationPlan::default();
     plan.set_name_servers(&["n".into(), "m".into()], now);

@@ -31,7 +31,7 @@ pub const WRONG_SIGNATURES_MAX: u32 = 32;
 const GRANT_BYTES_MAX: usize = 256 * 1024;
 
 /// The memory that a caller or a right is assumed to need, besides its name.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// The parts of a guard that its sessions need.
 pub(super) struct SessionContext {
@@ -104,10 +104,11 @@ struct Grants {
     by_caller: Vec<(Caller, BTreeSet<Right<'static>>)>,
     /// The estimated memory that `by_caller` uses.
     bytes: usize,
-    /// The rules under which all grants are known to hold.
+    /// The version of the rules against which all grants were last validated. While it is current, they need no
+    /// recheck.
     valid_under: Option<Rules>,
     /// The rules that were in force when `GRANT_BYTES_MAX` first kept a grant from being recorded.
-    incomplete_since: Option<Rules>,
+    rules_at_overflow: Option<Rules>,
     is_revoked: bool,
 }
 
@@ -135,17 +136,18 @@ impl Grants {
                 }
             }
         }
-        // A new grant was checked only against `rules`, so a validation under other rules no longer covers all grants.
-        if self.bytes != bytes_before || self.incomplete_since.is_some() {
+        // A new grant, recorded or not, was checked only against `rules`. If the cached validation is for another
+        // version of the rules, it does not cover that grant, so discard it.
+        if self.bytes != bytes_before || self.rules_at_overflow.is_some() {
             self.valid_under.take_if(|valid_under| !valid_under.is_same(rules));
         }
     }
 
     /// Accounts for the memory of one more caller or right with this name. Returns false at the limit.
     fn try_reserve_bytes(&mut self, rules: &Rules, name: Option<&str>) -> bool {
-        let bytes = self.bytes + ENTRY_BYTES + name.map_or(0, str::len);
+        let bytes = self.bytes + ENTRY_OVERHEAD_BYTES + name.map_or(0, str::len);
         if bytes > GRANT_BYTES_MAX {
-            self.incomplete_since.get_or_insert_with(|| rules.clone());
+            self.rules_at_overflow.get_or_insert_with(|| rules.clone());
             return false;
         }
         self.bytes = bytes;
@@ -165,7 +167,7 @@ impl Grants {
             Some(Revocation { user: caller.user().map(str::to_owned), resource, reason })
         });
         revoked.or_else(|| {
-            self.incomplete_since.as_ref().filter(|since| !since.is_same(rules))?;
+            self.rules_at_overflow.as_ref().filter(|earlier| !earlier.is_same(rules))?;
             let reason = "the rules changed, and the connection uses too many rights to check them".to_owned();
             Some(Revocation { user: None, resource: None, reason })
         })

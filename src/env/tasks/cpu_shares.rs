@@ -1,10 +1,10 @@
 //! Weighted fair sharing of the runtime's threads between brokers.
 //!
 //! The runtime does not preempt tasks and runs them in wakeup order, so a broker would get CPU time in proportion to
-//! its number of busy connections. To prevent that, the tasks of each broker form a share. As in the I/O pool
-//! (`pool/scheduler.rs`), every share has a virtual time that advances by its tasks' run time divided by its weight. A
-//! task is deferred to the end of the run queue if its share's virtual time is too far ahead of that of a share with
-//! waiting tasks.
+//! its number of busy connections. To prevent that, each broker's tasks are charged to one account, its *share*. As in
+//! the I/O pool (`pool/scheduler.rs`), a share's *virtual time* is its tasks' run time divided by its weight. A share
+//! with a higher virtual time is *ahead*: it has had more CPU time for its weight. While it is too far ahead of a share
+//! with waiting tasks, its own tasks are deferred to the end of the run queue.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
@@ -12,15 +12,14 @@ use std::sync::{Arc, PoisonError, RwLock, Weak};
 /// How far a share's virtual time may be ahead of that of a share with waiting tasks. This is roughly the longest that
 /// another broker's task waits for a thread, not counting the time until the running tasks yield.
 const LEAD_MAX_NANOS: u64 = 500_000;
-/// How far the virtual time of a lightly loaded share may lag behind that of the shares with waiting tasks. This value
-/// exceeds [`LEAD_MAX_NANOS`], so when a task of such a share wakes up, the busy shares are too far ahead and their
-/// tasks are deferred.
+/// Maximum credit that a lightly loaded share can save up, that is, how far it may be behind the shares with waiting
+/// tasks. The value exceeds [`LEAD_MAX_NANOS`], so that the busy shares give way as soon as one of its tasks wakes up.
 const CREDIT_MAX_NANOS: u64 = 1_000_000;
-/// Maximum lead in virtual time that a share can build up by running while the others are idle. Any excess is
-/// discarded, so that the share is not held back for long afterwards.
+/// Maximum debt that a share can run up, that is, how far it may get ahead by running while the others are idle. Any
+/// excess is discarded, so that the share is not held back for long afterwards.
 const DEBT_MAX_NANOS: u64 = 10_000_000;
 /// Maximum time charged for one poll of a task. If a poll takes longer, the kernel has probably descheduled its thread.
-const RUN_MAX_NANOS: u64 = 500_000;
+const POLL_CHARGE_MAX_NANOS: u64 = 500_000;
 /// How often a share compares its virtual time with the others'.
 const CHECK_INTERVAL_NANOS: u64 = 100_000;
 
@@ -114,7 +113,7 @@ impl CpuShare {
 
     /// Charges the share for `nanos` of run time.
     pub(super) fn charge(&self, nanos: u64) {
-        self.virtual_time.fetch_add(nanos.min(RUN_MAX_NANOS) / self.weight, Relaxed);
+        self.virtual_time.fetch_add(nanos.min(POLL_CHARGE_MAX_NANOS) / self.weight, Relaxed);
     }
 }
 
@@ -220,7 +219,7 @@ mod tests {
     fn debt_from_running_alone_is_capped() {
         let shares = Arc::new(CpuShares::default());
         let (early, late) = (shares.add_share(1), shares.add_share(1));
-        (0..20_000).for_each(|_| early.charge(RUN_MAX_NANOS));
+        (0..20_000).for_each(|_| early.charge(POLL_CHARGE_MAX_NANOS));
         late.add_waiting();
         let polls = (0..).take_while(|poll| {
             late.charge(100_000);

@@ -27,17 +27,17 @@ impl Future for LetOthersRun {
 }
 
 /// Tokio's cooperative budget: the number of operations that a task may perform in one poll.
-const RUNTIME_BUDGET: usize = 128;
+const TOKIO_COOP_BUDGET: usize = 128;
 
 /// Waits until the runtime has polled its sockets. Tasks that keep waking each other would otherwise delay that for up
 /// to 61 task polls, tokio's event interval.
 ///
-/// This function yields by exhausting the task's budget instead of calling `yield_now`. In both cases, tokio parks the
-/// task where no other thread can steal it, so the task would be stuck if this thread then blocked on a disk.
-/// Exhausting the budget avoids that: `fair_task.rs` tracks the tasks that are out of budget and wakes them before the
-/// thread blocks, so that another thread can run them.
+/// Tokio keeps a task that has yielded where no other thread can steal it, so the task is stuck if this thread then
+/// blocks on a disk. `fair_task.rs` wakes such tasks before the thread blocks, so that another thread can run them, but
+/// it tracks only those that are out of budget. This function therefore yields by exhausting the task's budget instead
+/// of calling `yield_now`.
 pub async fn let_sockets_be_polled() {
-    for _ in 0..=RUNTIME_BUDGET {
+    for _ in 0..=TOKIO_COOP_BUDGET {
         tokio::task::coop::consume_budget().await;
     }
 }

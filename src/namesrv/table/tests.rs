@@ -45,17 +45,17 @@ enum Step {
     /// A heartbeat of the broker with this name and address.
     Heartbeat(&'static str, &'static str),
     /// Deletes a topic from the given cluster, or from all clusters.
-    Delete(&'static str, Option<&'static str>),
+    DeleteTopic(&'static str, Option<&'static str>),
     /// Wipes or adds the write permission of a broker name. Its result, such as `2 topics of a`, counts the affected
     /// topics.
-    Permission(&'static str, WritePermission),
+    SetPermission(&'static str, WritePermission),
     /// Registers a topic on a broker. The fields are the topic and the broker name.
     RegisterTopic(&'static str, &'static str),
     /// Queries the route of a topic.
     Route(&'static str),
 }
 
-use Step::{Close, Delete, Elapse, Heartbeat, Permission, Register, RegisterTopic, Route, Unregister};
+use Step::{Close, DeleteTopic, Elapse, Heartbeat, SetPermission, Register, RegisterTopic, Route, Unregister};
 
 const CLUSTER: &str = "c";
 
@@ -125,8 +125,8 @@ impl Scenario {
                 self.record_removal(removed);
             }
             Heartbeat(name, address) => self.table.record_heartbeat(CLUSTER, name, address, self.now),
-            Delete(topic, cluster) => self.table.delete_topic(topic, cluster),
-            Permission(broker, permission) => {
+            DeleteTopic(topic, cluster) => self.table.delete_topic(topic, cluster),
+            SetPermission(broker, permission) => {
                 let count = self.table.set_write_permission(broker, permission);
                 self.output.push(format!("{count} topics of {broker}"));
             }
@@ -317,7 +317,7 @@ fn topics_come_from_the_master_or_the_acting_master() {
 
 #[test]
 fn wiped_write_permission_survives_registrations() {
-    let wiped = [register("a", 0, "h1", 1), Permission("a", WritePermission::Wipe)];
+    let wiped = [register("a", 0, "h1", 1), SetPermission("a", WritePermission::Wipe)];
     let permission_result = "2 topics of a";
     check([&wiped[..], &[register("a", 0, "h1", 1)]].concat(), &[permission_result, "a 0=h1", "T a=4", "U a=4"]);
     check([&wiped[..], &[register("a", 0, "h1", 1).version(0, 2)]].concat(), &[permission_result, "a 0=h1", "T a=4", "U a=4"]);
@@ -325,7 +325,7 @@ fn wiped_write_permission_survives_registrations() {
     let reconnect_then_add = [
         Close(1),
         with_third_topic.clone(),
-        Permission("a", WritePermission::Add),
+        SetPermission("a", WritePermission::Add),
         register("a", 0, "h1", 1).version(0, 3),
     ];
     check([&wiped[..], &[with_third_topic]].concat(), &[permission_result, "a 0=h1", "T a=4", "U a=4", "V a=4"]);
@@ -338,21 +338,21 @@ fn wiped_write_permission_survives_registrations() {
         &[permission_result, "a:0 gone", "3 topics of a", "a 0=h1", "T a=6", "U a=6", "V a=6"],
     );
     check(
-        [&wiped[..], &[Permission("a", WritePermission::Add)]].concat(),
+        [&wiped[..], &[SetPermission("a", WritePermission::Add)]].concat(),
         &[permission_result, permission_result, "a 0=h1", "T a=6", "U a=6"],
     );
-    let deleted = [&wiped[..], &[Delete("T", None), register("a", 0, "h1", 1)]].concat();
+    let deleted = [&wiped[..], &[DeleteTopic("T", None), register("a", 0, "h1", 1)]].concat();
     check(deleted, &[permission_result, "a 0=h1", "T a=4", "U a=4"]);
-    check([Permission("nobody", WritePermission::Wipe)], &["0 topics of nobody"]);
+    check([SetPermission("nobody", WritePermission::Wipe)], &["0 topics of nobody"]);
 }
 
 #[test]
 fn topics_are_deleted_everywhere_or_in_one_cluster() {
     let two_brokers = [register("a", 0, "h1", 1), register("b", 0, "h2", 2)];
-    check([&two_brokers[..], &[Delete("T", None)]].concat(), &["a 0=h1", "b 0=h2", "U a=6 b=6"]);
-    check([&two_brokers[..], &[Delete("T", Some(CLUSTER))]].concat(), &["a 0=h1", "b 0=h2", "U a=6 b=6"]);
+    check([&two_brokers[..], &[DeleteTopic("T", None)]].concat(), &["a 0=h1", "b 0=h2", "U a=6 b=6"]);
+    check([&two_brokers[..], &[DeleteTopic("T", Some(CLUSTER))]].concat(), &["a 0=h1", "b 0=h2", "U a=6 b=6"]);
     check(
-        [&two_brokers[..], &[Delete("T", Some("other")), Delete("X", None)]].concat(),
+        [&two_brokers[..], &[DeleteTopic("T", Some("other")), DeleteTopic("X", None)]].concat(),
         &["a 0=h1", "b 0=h2", "T a=6 b=6", "U a=6 b=6"],
     );
     check(
@@ -375,11 +375,11 @@ fn a_registration_can_delete_unlisted_topics() {
 #[test]
 fn a_slave_acts_as_master_when_there_is_none() {
     let master_and_slave = [register("a", 0, "h0", 1).acting(Some(true)), register("a", 1, "h1", 2).acting(Some(true))];
-    let master_info = "a:1 master h0 h0-ha";
+    let master_address_line = "a:1 master h0 h0-ha";
     check_with_acting_master(
         [&master_and_slave[..], &[Close(1), Route("T")]].concat(),
         &[
-            master_info,
+            master_address_line,
             "a:0 gone",
             "tell h1 that a:1 at h1 is lowest, off Some(\"h0\"), ha None",
             "route T: [{0: \"h1\"}]",
@@ -391,13 +391,13 @@ fn a_slave_acts_as_master_when_there_is_none() {
     // When the slave leaves, the master is unaffected and no notification is sent.
     check_with_acting_master(
         [&master_and_slave[..], &[Close(2), Route("T")]].concat(),
-        &[master_info, "a:1 gone", "route T: [{0: \"h0\"}]", "a 0=h0", "T a=6", "U a=6"],
+        &[master_address_line, "a:1 gone", "route T: [{0: \"h0\"}]", "a 0=h0", "T a=6", "U a=6"],
     );
     // When the master returns, the topics are writable again and the slave is notified.
     check_with_acting_master(
         [&master_and_slave[..], &[Close(1), register("a", 0, "h0", 3).acting(Some(true)), Route("T")]].concat(),
         &[
-            master_info,
+            master_address_line,
             "a:0 gone",
             "tell h1 that a:1 at h1 is lowest, off Some(\"h0\"), ha None",
             "tell h1 that a:0 at h0 is lowest, off None, ha Some(\"h0-ha\")",
@@ -414,7 +414,7 @@ fn a_slave_acts_as_master_when_there_is_none() {
     );
     check(
         [&master_and_slave[..], &[Close(1), Route("T"), Route("X")]].concat(),
-        &[master_info, "a:0 gone", "route T: [{1: \"h1\"}]", "no route to X", "a 1=h1", "T a=4", "U a=4"],
+        &[master_address_line, "a:0 gone", "route T: [{1: \"h1\"}]", "no route to X", "a 1=h1", "T a=4", "U a=4"],
     );
 }
 
@@ -469,7 +469,8 @@ fn the_zone_filter_keeps_brokers_in_the_zone_and_groups_without_a_master() {
 #[test]
 fn lists_cluster_unit_and_system_topics() {
     let mut table = Table::new(Limits::default());
-    // The flag is `topicSysFlag`: 1 marks a unit topic, 2 a topic that units subscribe to, and 3 both.
+    // The flag is `topicSysFlag`, from RocketMQ's unit mode: 1 is Java's `FLAG_UNIT`, 2 is `FLAG_UNIT_SUB` (a unit
+    // subscribes to the topic), and 3 is both.
     for (cluster, name, flag) in [("c1", "a", 1), ("c2", "b", 3), ("c2", "d", 2)] {
         let topic = format!("T-{name}");
         let mut registration = registration(name, 0, &format!("{name}-host"), (0, 1), None, &["Shared", &topic]);
@@ -523,9 +524,9 @@ fn any_step() -> impl Strategy<Value = Step> {
         1 => (0..3u64).prop_map(Close),
         1 => (0..130u64).prop_map(Elapse),
         1 => (name.clone(), address).prop_map(|(name, address)| Heartbeat(name, address)),
-        1 => (topic.clone(), prop_oneof![Just(None), Just(Some(CLUSTER))]).prop_map(|(topic, cluster)| Delete(topic, cluster)),
+        1 => (topic.clone(), prop_oneof![Just(None), Just(Some(CLUSTER))]).prop_map(|(topic, cluster)| DeleteTopic(topic, cluster)),
         1 => (name.clone(), prop_oneof![Just(WritePermission::Wipe), Just(WritePermission::Add)])
-            .prop_map(|(name, permission)| Permission(name, permission)),
+            .prop_map(|(name, permission)| SetPermission(name, permission)),
         1 => (topic.clone(), name).prop_map(|(topic, name)| RegisterTopic(topic, name)),
         1 => topic.prop_map(Route),
     ]

@@ -3,13 +3,13 @@
 //! ```text
 //! GREETING i32 | version u16 | flags u16 | container u128   the handshake, once in each direction
 //! length u32 | 0xFFFF u16 | count u16 | count x member      the roster (roster.rs): after the handshake, and on change
-//! length u32 | count u16 | count x envelope                 afterwards: all envelopes of one tick for one container
+//! length u32 | count u16 | count x envelope                 a batch of messages for the other container
 //! envelope = group (u16 + UTF-8) | from u32 | to u32 | message   (codec.rs)
 //! ```
 //!
 //! A container is one mqcontainer process, and one connection carries the messages of all groups between two
 //! containers. The roster lists the members that the sender hosts. An envelope is one message with its group, sender
-//! and recipient. A tick is one round of sending. `GREETING` is a magic number.
+//! and recipient. A batch holds all envelopes of one round of sending. `GREETING` is a magic number.
 //!
 //! The types are defined here because they are sent over the wire; the top-level `raft` module documents the algorithm.
 //! Invariants: `decode(encode(x)) == x`; no input causes a panic or an allocation larger than the input.

@@ -25,7 +25,8 @@ const DEFAULT_RETRY_SECONDS: [i64; 18] =
 /// The maximum encoded size of one client's settings. They take many times as much memory once decoded.
 const SETTINGS_BYTES_MAX: usize = 128 * 1024;
 
-/// Fills in the server's part of `settings`. Returns the group and topics that the client has declared in its part.
+/// Completes the `settings` that a client has sent with the values that the server decides, such as the retry policy.
+/// Returns the group and topics that the client has declared.
 pub(super) async fn complete_settings(
     shared: &Shared,
     requester: &Requester,

@@ -1,9 +1,10 @@
 //! Time ranges in which the timer wheel's delivery progress (the set of timers that count as delivered) is not
 //! accurate. This module does no I/O.
 //!
-//! A Java broker records a single time up to which all timers are delivered. If a Java master adopted that time from
-//! this slave, it would never deliver the earlier timers that the slave lacks or has skipped. This module records the
-//! affected ranges, and the ranges in which a timer could be delivered twice.
+//! A Java broker's progress is a single time, up to which all timers are delivered. A returning Java master may take
+//! over that time from this slave. If the slave lacks or has skipped some earlier timers, the master would then never
+//! deliver them. This module records the time ranges of those timers, and the ranges in which a timer could be
+//! delivered twice.
 //!
 //! A slot groups the timers that are due in the same interval. A gap is a range of slots that this broker counts as
 //! delivered although the master may still have undelivered timers in it.

@@ -157,10 +157,11 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     if !core.ha.performs_master_duties(&core.turn) {
         return;
     }
-    // A consumer offset becomes stale when its queue expires or the commit log is truncated. Move such offsets back to
-    // this message. Normally no group can have consumed the message yet, so every offset beyond it is stale. But if an
-    // earlier master wrote the message, groups may have consumed it there, and only offsets beyond the end of the queue
-    // are stale.
+    // After a queue has expired or the commit log was truncated, queue offsets are reused, so an old consumer offset
+    // may point past this new message. Move such stale offsets back to the message, so that it is not skipped.
+    //
+    // Normally no group can have consumed the message yet, so every offset beyond it is stale. But if an earlier master
+    // wrote it, groups may have consumed it there, and only offsets beyond the end of the queue are stale.
     let epoch = core.ha.log.epoch_log.epochs().newest();
     let is_from_earlier_master = epoch.is_some_and(|epoch| arrival.physical < epoch.start);
     let max_valid_offset = if is_from_earlier_master {
@@ -168,9 +169,10 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     } else {
         arrival.queue_offset
     };
-    // Offsets are sorted by (queue name, group) pair, so the empty group name precedes all pairs of this queue.
-    let first = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
-    let pairs = core.consumption.offsets.iter_after(Some(&first)).take_while(|(pair, ..)| pair.topic == arrival.topic);
+    // The offset table is sorted by topic and then by group, so this topic's entries follow the key with an empty group
+    // name.
+    let start_key = TopicGroup { topic: Arc::clone(&arrival.topic), group: Arc::default() };
+    let pairs = core.consumption.offsets.iter_after(Some(&start_key)).take_while(|(pair, ..)| pair.topic == arrival.topic);
     let stale_pairs = pairs.filter(|(_, offsets, _)| offsets.get(&LMQ_QUEUE_ID) > Some(&max_valid_offset));
     for pair in stale_pairs.map(|(pair, ..)| pair.clone()).collect::<Vec<_>>() {
         core.consumption.offsets.commit(

@@ -1,21 +1,21 @@
 //! Tests of ordered POP consumption.
 //!
-//! Expected results list message bodies, and each apostrophe marks one earlier delivery. The boolean argument of
-//! `restart_keeping_offsets_if` says whether the saved consumer offsets survive. Response code 208 is NO_MESSAGE, which
-//! rejects a stale receipt handle.
+//! Expected results list message bodies, with one apostrophe per earlier delivery: `b' c` is the second delivery of `b`
+//! and the first of `c`. The boolean argument of `restart_keeping_offsets_if` says whether the saved consumer offsets
+//! survive. Response code 208 is NO_MESSAGE, which rejects a stale receipt handle.
 
 use super::*;
 
 /// The header fields of an ordered pop of at most two messages.
-const ORDERED_TWO: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "2")];
+const ORDERED_MAX_TWO: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "2")];
 
 #[test]
 fn a_queue_unblocks_when_all_earlier_messages_are_acked() {
     let test_broker = &mut broker("", &["a", "b", "c"]);
-    let popped = pop(test_broker, ORDERED_TWO);
+    let popped = pop(test_broker, ORDERED_MAX_TWO);
     test_broker.produce("t", 1, "other", "");
-    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_TWO)), "other");
-    let waiting_poll = poll(test_broker, ORDERED_TWO);
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_MAX_TWO)), "other");
+    let waiting_poll = poll(test_broker, ORDERED_MAX_TWO);
     ack(test_broker, &popped[1]);
     assert_eq!((poll_result(test_broker, waiting_poll), consumer_offset(test_broker)), (None, Some(0)));
     ack(test_broker, &popped[0]);
@@ -25,27 +25,27 @@ fn a_queue_unblocks_when_all_earlier_messages_are_acked() {
 #[test]
 fn unacked_message_is_redelivered_first_and_its_old_handle_is_stale() {
     let test_broker = &mut broker("", &["a", "b", "c", "d"]);
-    let popped = pop(test_broker, ORDERED_TWO);
+    let popped = pop(test_broker, ORDERED_MAX_TWO);
     ack(test_broker, &popped[0]);
     assert_eq!(change_invisible_time(test_broker, &popped[1], 15_000, &[]), 0);
-    let waiting_poll = poll(test_broker, ORDERED_TWO);
+    let waiting_poll = poll(test_broker, ORDERED_MAX_TWO);
     test_broker.advance_millis(14_999);
     assert_eq!(poll_result(test_broker, waiting_poll), None);
     test_broker.advance_millis(1);
     assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some("b' c"));
     ack(test_broker, &popped[1]);
     restart_keeping_offsets_if(test_broker, false);
-    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_TWO)), "");
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_MAX_TWO)), "");
     wait(test_broker, INVISIBLE_MILLIS + 250);
-    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_TWO)), "b'' c'");
+    assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_MAX_TWO)), "b'' c'");
 }
 
 #[test]
 fn offset_reset_unblocks_the_queue_and_late_acks_do_not_move_the_offset() {
     for (reset_offset, expected) in [("0", "a b"), ("3", "d")] {
         let test_broker = &mut broker("", &["a", "b", "c", "d"]);
-        let popped = pop(test_broker, ORDERED_TWO);
-        let waiting_poll = poll(test_broker, ORDERED_TWO);
+        let popped = pop(test_broker, ORDERED_MAX_TWO);
+        let waiting_poll = poll(test_broker, ORDERED_MAX_TWO);
         test_broker.advance_millis(1);
         reset_consumer_offset(test_broker, reset_offset);
         assert_eq!(poll_result(test_broker, waiting_poll).as_deref(), Some(expected));
@@ -64,7 +64,7 @@ fn the_last_ack_commits_past_filtered_out_messages() {
 }
 
 const ORDERED_ALL: &[(&str, &str)] = &[("order", "true")];
-const ORDERED_ONE: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "1")];
+const ORDERED_MAX_ONE: &[(&str, &str)] = &[("order", "true"), ("maxMsgNums", "1")];
 
 /// Returns a broker that has delivered `a b c` but not `d`, with `b` and `c` acknowledged. Their acks are *deferred*:
 /// they take effect only once `a`, the *head* of the queue, is acknowledged. In `consumerOrderInfo.json` they appear as
@@ -122,7 +122,7 @@ fn expired_batch_is_redelivered_in_order_to_single_message_pops() {
     let (broker, _) = &mut broker_with_unacked_head();
     wait(broker, INVISIBLE_MILLIS);
     for expected in ["a'", "b'", "c'", "d"] {
-        let popped = pop(broker, ORDERED_ONE);
+        let popped = pop(broker, ORDERED_MAX_ONE);
         assert_eq!(bodies_with_retry_marks(&popped), expected);
         ack(broker, &popped[0]);
     }
@@ -133,7 +133,7 @@ fn batch_handles_are_stale_once_the_first_message_is_redelivered() {
     let test_broker = &mut broker("", &["a", "b"]);
     let first = pop(test_broker, ORDERED_ALL);
     wait(test_broker, INVISIBLE_MILLIS);
-    let second = pop(test_broker, ORDERED_ONE);
+    let second = pop(test_broker, ORDERED_MAX_ONE);
     assert_eq!(change_invisible_time(test_broker, &first[1], 60_000, &[]), 208);
     [&first[1], &second[0]].iter().for_each(|popped| ack(test_broker, popped));
     assert_eq!(bodies_with_retry_marks(&pop(test_broker, ORDERED_ALL)), "b'");

@@ -94,7 +94,7 @@ impl RegistrationState {
         if let Some(kind) = registration_call {
             self.in_flight = Some((kind, broker.map_or(0, |broker| broker.revision)));
         }
-        // Only a broker that has acting master options sends heartbeats.
+        // Only a broker with `enableSlaveActingMaster` sends heartbeats.
         let options = broker.and_then(BrokerEntry::acting_master);
         let heartbeat =
             options.filter(|options| self.next_heartbeat(options).is_some_and(|due| due <= now)).map(|options| {

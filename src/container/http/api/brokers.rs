@@ -117,9 +117,9 @@ pub(super) fn disk_used_ratio(snapshot: &Snapshot) -> f64 {
     snapshot.store.disk_used_ratio.max(snapshot.store.queues_disk_used_ratio)
 }
 
-/// Compares the disk usage with the broker's own thresholds. Returns `Error` above `disk_warning_percent`, where the
-/// broker rejects messages, and `Warning` above `disk_clean_forcibly_percent`, where it deletes messages before they
-/// expire.
+/// Compares the disk usage with the broker's own thresholds. Returns `Error` above `disk_warning_percent` (Java's
+/// `diskSpaceWarningLevelRatio`), where the broker, despite the name, rejects messages. Returns `Warning` above
+/// `disk_clean_forcibly_percent`, where it deletes messages before they expire.
 pub(super) fn disk_health(snapshot: &Snapshot) -> Health {
     let retention = &snapshot.config.store.retention;
     match disk_used_ratio(snapshot) * 100.0 {

@@ -101,13 +101,14 @@ fn row_from_broker(broker: &BrokerStatus, is_controller_mode: bool, snapshot: Op
         ..ReplicationRow::default()
     };
     let mut own_id = broker.id_for_clients().to_string();
-    // `group`, `member` and `standing` are the broker's DLedger group, member id and Raft status.
-    if broker.group.is_some() {
-        let leader = broker.standing.and_then(|raft| raft.leader);
+    let is_dledger = broker.group.is_some();
+    if is_dledger {
+        let (raft_status, member_id) = (broker.standing, broker.member);
+        let leader = raft_status.and_then(|raft| raft.leader);
         (row.mode, row.leader) = ("dledger", leader.map(|leader| leader.to_string()));
-        row.term = broker.standing.map(|raft| raft.term.0.into());
-        row.leader_is_local = leader.is_some() && leader == broker.member;
-        own_id = broker.member.map_or(own_id, |member| member.0.to_string());
+        row.term = raft_status.map(|raft| raft.term.0.into());
+        row.leader_is_local = leader.is_some() && leader == member_id;
+        own_id = member_id.map_or(own_id, |member| member.0.to_string());
     } else if is_controller_mode {
         row.mode = "controller";
         if let Some(replica) = broker.controller_mode_status() {

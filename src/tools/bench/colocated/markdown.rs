@@ -114,11 +114,11 @@ fn capacity_summary(report: &Report) -> String {
         .into_iter()
         .filter(|kind| report.deployment_kinds().contains(kind));
     let broker_count_scenarios = report.scenarios(|scenario| matches!(scenario, Scenario::BrokerCount(_)));
-    let smallest = broker_count_scenarios.first().map_or_else(String::new, |scenario| scenario_label(*scenario));
+    let smallest_count_label = broker_count_scenarios.first().map_or_else(String::new, |scenario| scenario_label(*scenario));
     let describe = |kind: DeploymentKind| {
         let (brokers, has_larger_count_failed) = report.max_hosted_brokers(kind);
         let Some(brokers) = brokers else {
-            return format!("{}: fewer than the {smallest} that were tried", kind.name());
+            return format!("{}: fewer than the {smallest_count_label} that were tried", kind.name());
         };
         let count_suffix = if has_larger_count_failed { "" } else { " or more" };
         let metric = |metric| report.spread(kind, Scenario::BrokerCount(brokers), metric);
@@ -239,10 +239,10 @@ mod tests {
 
     #[test]
     fn the_report_has_conclusions_and_every_metric_with_its_range() {
-        let samples_for_both = |scenario, metric, one_process: [f64; 3], process_each: [f64; 3]| {
+        let samples_for_both = |scenario, metric, one_process: [f64; 3], process_per_broker: [f64; 3]| {
             [
                 samples(DeploymentKind::OneProcess, scenario, metric, &one_process),
-                samples(DeploymentKind::ProcessPerBroker, scenario, metric, &process_each),
+                samples(DeploymentKind::ProcessPerBroker, scenario, metric, &process_per_broker),
             ]
             .concat()
         };
@@ -263,8 +263,8 @@ mod tests {
             ]
             .concat(),
         );
-        // Replace the samples of `Scenario::ProcessKill` with samples that hold both of its metrics, as those of a real
-        // run do.
+        // In a real run, each `ProcessKill` sample holds both `BrokersDown` and `DowntimeS`. Rebuild the samples in
+        // that form.
         report.samples.retain(|sample| sample.scenario != Scenario::ProcessKill);
         for (kind, brokers_down, seconds) in
             [(DeploymentKind::OneProcess, 4.0, 0.3), (DeploymentKind::ProcessPerBroker, 1.0, 0.2)]

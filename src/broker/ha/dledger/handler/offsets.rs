@@ -7,10 +7,10 @@
 //! only in memory, and the elected member may not have fetched one yet. A fetched table replaces the member's own, so
 //! an offset that is missing from it counts as deleted.
 //!
-//! The position of a table is the commit log offset up to which it reflects the log. A record before that position is
-//! already reflected and must not change the table again. That includes the record of a topic deletion, which would
-//! otherwise remove the topic's offsets. At startup, the table is loaded from its file and the records after its
-//! position are replayed. "Unlogged" offsets are those that have changed since the last record.
+//! Each offset table has a *position*: the commit log offset below which all records are already applied to it. Those
+//! records must not be applied again. For example, replaying an old topic deletion would remove offsets that were
+//! committed after it. At startup, the table is loaded from its file and the records after its position are replayed.
+//! *Unlogged* offsets have changed, but are not yet in a record.
 //!
 //! A record is a message of [`topic_name::DLEDGER_OFFSETS`] with the body `{"topic@group":{"queue":offset}}`. The value
 //! -1 means that the group's offset for that queue was removed. Releases that do not know the topic store the record
