@@ -272,15 +272,16 @@ mod tests {
         let total_lines = 3 * QUEUE_BYTES / line.len();
         (0..total_lines).for_each(|_| output.write(&line));
         output.flush(Duration::from_millis(1));
-        let mut lines = 0;
-        let dropped = loop {
+        let (mut lines, mut dropped) = (0, 0);
+        // There are two notices if the queue overflowed both before and after the writer took its first batch.
+        while lines + dropped < total_lines {
             allow_write.send(Ok(())).unwrap();
             let text = written.recv_timeout(TEST_TIMEOUT).unwrap();
             match text.strip_suffix(" missing\n") {
-                Some(dropped) => break dropped.parse::<usize>().unwrap(),
+                Some(count) => dropped += count.parse::<usize>().unwrap(),
                 None => lines += text.bytes().filter(|byte| *byte == b'\n').count(),
             }
-        };
+        }
         assert!(dropped >= total_lines / 3, "{dropped} of {total_lines} lines were dropped");
         assert_eq!(lines + dropped, total_lines);
     }
