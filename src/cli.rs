@@ -38,11 +38,11 @@ const EXIT_UNHEALTHY: u8 = 5;
 /// A second signal forced the exit. Shells report the same code for SIGINT.
 const EXIT_FORCED: u8 = 130;
 /// Configuration file used without `-c`. If it does not exist, the built-in configuration is used.
-const DEFAULT_FILE: &str = "container.toml";
+const DEFAULT_CONFIG_FILE: &str = "container.toml";
 const CONFIG_HELP: &str = "The configuration: container.toml, the properties file of a Java container, broker, NameServer or Controller, \
      or a Proxy's rmq-proxy.json";
 /// The clap argument id of `-c` after the `bench` subcommand, where the option is accepted but ignored.
-const IGNORED_CONFIG: &str = "ignored_config";
+const IGNORED_CONFIG_ARG_ID: &str = "ignored_config";
 
 /// Many RocketMQ brokers in one process, with an embedded NameServer.
 ///
@@ -101,7 +101,7 @@ enum Command {
 pub fn main() -> ExitCode {
     let matches = Arguments::command().try_get_matches().unwrap_or_else(|error| add_config_hint(error).exit());
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    if matches.subcommand_matches("bench").is_some_and(|bench| bench.contains_id(IGNORED_CONFIG)) {
+    if matches.subcommand_matches("bench").is_some_and(|bench| bench.contains_id(IGNORED_CONFIG_ARG_ID)) {
         logs::print_stderr("warning: -c after bench has no effect; name the cluster with --namesrv");
     }
     let (file, log_filter) = (arguments.config.as_deref(), arguments.log.as_deref());
@@ -143,7 +143,7 @@ fn config_option() -> Arg {
 
 /// `-c` after `bench` is accepted and ignored, so that scripts written for earlier releases keep working.
 fn ignored_config_option() -> Arg {
-    config_option().id(IGNORED_CONFIG).hide(true)
+    config_option().id(IGNORED_CONFIG_ARG_ID).hide(true)
 }
 
 /// Runs a shell command. If its arguments name no NameServer, it uses the NameServer from the local configuration.
@@ -237,7 +237,7 @@ fn import(arguments: &import::Arguments) -> ExitCode {
     }
 }
 
-/// Runs the `secure` subcommand and prints its instructions for the operator.
+/// Runs the `secure` subcommand, which creates credentials and certificates, and prints the settings that use them.
 fn secure(arguments: &secure::Arguments) -> ExitCode {
     let now = Duration::from_millis(SystemClock::new().now_millis().unsigned_abs());
     match secure::run(arguments, container::host_env().local_address, now, &mut logs::print_stderr) {
@@ -343,9 +343,9 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-/// Loads the given configuration file, or else `DEFAULT_FILE`, or else the built-in configuration.
+/// Loads the given configuration file, or else `DEFAULT_CONFIG_FILE`, or else the built-in configuration.
 fn load_config(file: Option<&Path>, host_env: &HostEnv) -> Result<(Config, Warnings), config::Errors> {
-    let path = file.unwrap_or(Path::new(DEFAULT_FILE));
+    let path = file.unwrap_or(Path::new(DEFAULT_CONFIG_FILE));
     let Configuration { config, warnings } = match (host_env.read)(path) {
         Err(error) if file.is_none() && error.kind() == io::ErrorKind::NotFound => {
             Configuration::read(Path::new(config::BUILT_IN_NAME), config::BUILT_IN.as_bytes(), host_env)?

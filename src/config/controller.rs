@@ -35,16 +35,16 @@ pub(super) fn split_from_namesrv(mut document: Document) -> Document {
         return document;
     }
     // `Section::key` finds only the keys that mqcontainer implements. `Section::knows` also accepts Java's other keys.
-    let is_controller_only =
+    let is_known_only_to_controller =
         |entry: &RawEntry| Section::Controller.knows(&entry.key) && !Section::Namesrv.knows(&entry.key);
     let is_controller_entry =
-        |entry: &&RawEntry| is_controller_only(entry) || Section::Controller.key(&entry.key).is_some();
+        |entry: &&RawEntry| is_known_only_to_controller(entry) || Section::Controller.key(&entry.key).is_some();
     let entries: Vec<RawEntry> = namesrv.entries.iter().filter(is_controller_entry).cloned().collect();
     // Some keys, such as `configStorePath`, apply to both servers in Java but only to the Controller in mqcontainer.
     // Remove them from the NameServer's table too, where they would be reported as not implemented.
     let is_implemented_only_by_controller =
         |entry: &RawEntry| Section::Controller.key(&entry.key).is_some() && Section::Namesrv.key(&entry.key).is_none();
-    namesrv.entries.retain(|entry| !is_controller_only(entry) && !is_implemented_only_by_controller(entry));
+    namesrv.entries.retain(|entry| !is_known_only_to_controller(entry) && !is_implemented_only_by_controller(entry));
     let table = document.controller.get_or_insert(RawTable { location: namesrv.location.clone(), entries: Vec::new() });
     table.entries.splice(..0, entries);
     document

@@ -11,7 +11,7 @@ use crate::protocol::properties_text::{self, Entry, lines};
 /// Formats `key=value` lines for the responses to GET_BROKER_CONFIG (26) and GET_NAMESRV_CONFIG (319).
 #[must_use]
 pub fn properties_text(values: &BTreeMap<String, String>) -> String {
-    values.iter().map(|(key, value)| format!("{}={}\n", escape_key(key), escape(value))).collect()
+    values.iter().map(|(key, value)| format!("{}={}\n", escape_key(key), escape_value(value))).collect()
 }
 
 /// Parses a properties file. Parsing never fails: a line without a separator is a key with an empty value. All values
@@ -35,7 +35,7 @@ pub fn read_properties(file: &Arc<Path>, text: &str) -> RawTable {
 #[must_use]
 pub fn with_value(text: &str, key: &str, value: &str) -> String {
     let ending = if text.contains("\r\n") { "\r\n" } else { "\n" };
-    let line = format!("{key}={}{ending}", escape_non_ascii(&escape(value)));
+    let line = format!("{key}={}{ending}", escape_non_ascii(&escape_value(value)));
     let existing = entries(text).filter(|entry| unescape(&entry.key) == key).last();
     let mut lines: Vec<String> = lines(text).map(|line| format!("{line}{ending}")).collect();
     match existing {
@@ -87,7 +87,7 @@ fn escape_key(key: &str) -> String {
     key.chars().map(escape_character).collect()
 }
 
-fn escape(value: &str) -> String {
+fn escape_value(value: &str) -> String {
     value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r")
 }
 

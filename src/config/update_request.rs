@@ -43,7 +43,7 @@ const FIXED_BY_THE_STORE: [&str; 14] = [
 /// that the broker is secured.
 const PROTECTED_NAME_PARTS: [&str; 7] = ["path", "auth", "acl", "tls", "secret", "security", "quota."];
 
-/// Java's keys that contain one of those substrings only across two words, as `DataClean` contains `acl`.
+/// Java's keys that match `PROTECTED_NAME_PARTS` by accident and are not protected: `dataclean` contains `acl`.
 const ACCIDENTAL_MATCHES: [&str; 1] = ["filterDataCleanTimeSpan"];
 
 /// Keys in a standalone broker's file that configure the HTTP metrics endpoint of the whole process.
@@ -166,11 +166,11 @@ impl Broker {
         // An unchanged value is saved only if it is the request's only key. A request with several keys may repeat the
         // whole configuration, and saving that would fill the file with defaults.
         let unchanged_to_save = immediate.keys().next().filter(|_| request.len() == 1 && applied.is_empty());
-        let unchanged_to_save = unchanged_to_save.and_then(|name| self.resave_current_value(name));
-        // `origin` is the broker's `.conf` file.
+        let unchanged_to_save = unchanged_to_save.and_then(|name| self.change_for_current_value(name));
+        let has_conf_file = self.origin.is_some();
         let not_saved = applied.iter().filter(|change| change.file.is_none()).map(|change| change.key);
         let not_saved =
-            not_saved.filter(|key| self.origin.is_some() && (self.is_standalone || !self.is_set_outside_conf(key)));
+            not_saved.filter(|key| has_conf_file && (self.is_standalone || !self.is_set_outside_conf(key)));
         let not_saved = not_saved.collect();
         let has_membership_key = ["dLegerPeers", "raft.learners"].iter().any(|key| request.contains_key(key));
         errors.into_result(Some(BrokerUpdate {
@@ -200,7 +200,7 @@ impl Broker {
     }
 
     /// Returns a change that writes the current value of the key `name` to the file, if a request may save that key.
-    fn resave_current_value(&self, name: &str) -> Option<Change> {
+    fn change_for_current_value(&self, name: &str) -> Option<Change> {
         // `idle` is set for a key that has no effect in mqcontainer.
         let key = Section::Broker.key(name).filter(|key| key.idle.is_none())?;
         let value = self.values.entries.get(name)?.value.to_string();

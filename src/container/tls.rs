@@ -14,7 +14,7 @@ use crate::observe::exposition::{Source, to_sample};
 use crate::remoting::TransportSecurity;
 use crate::replication::link::security::LinkSecurity;
 
-/// Everything that `[tls]` configures, except the Proxy's ports.
+/// The TLS servers and the TLS client that `[tls]` configures. The Proxy's ports are not included.
 pub(crate) struct ContainerTls {
     /// Serves the remoting ports.
     pub(super) server: TlsServer,

@@ -1,11 +1,12 @@
 //! Authentication of the Raft links between Controllers, which `raft.require_credentials` turns on.
 //!
 //! Request signatures cannot protect these links: a signature can be replayed, and the Controller's port may accept
-//! unsigned requests for the sake of Java brokers. A Controller therefore authenticates each connection to another
-//! Controller with a mutual challenge, in two peer messages that have the header field `challenge`. It does so only if
-//! its own configuration requires credentials, or if the peer has refused a message without them. The dialer is the
-//! Controller that opens the connection, and the acceptor is the other one. Each proves its credentials over a
-//! transcript of both nonces.
+//! unsigned requests for the sake of Java brokers. Two Controllers therefore authenticate each connection between them
+//! with a mutual challenge. The dialer is the Controller that opens the connection, and the acceptor is the other one.
+//! Each sends a nonce and then a proof, which it computes from its credentials and both nonces (the transcript).
+//!
+//! The challenge takes two `CONTROLLER_PEER` requests with the header field `challenge`. The dialer starts it only if
+//! its own configuration requires credentials, or if the acceptor has refused an unauthenticated message.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

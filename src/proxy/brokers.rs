@@ -21,8 +21,8 @@ use crate::remoting::{CallError, Client, Connection, Service};
 /// How long the Proxy waits for a response from a broker or NameServer.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The response timeout while another server remains to be tried. It leaves time for that attempt, because the Proxy's
-/// clients give up after three seconds by default.
+/// The response timeout for a request that can fall back to another server. The Proxy's clients give up after three
+/// seconds by default, so this leaves time for a second attempt.
 pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// When `Brokers::permits` has this many broker names, the entries of brokers without a call in progress are discarded.
@@ -35,9 +35,9 @@ const POOL_SIZE: usize = 16;
 /// The maximum number of concurrent calls on one pooled connection.
 const CALLS_PER_CONNECTION: usize = 512;
 
-/// A request takes `1 + body length / BODY_BYTES_PER_CALL` of a connection's `CALLS_PER_CONNECTION` permits. Large
+/// A request takes `1 + body length / BODY_BYTES_PER_PERMIT` of a connection's `CALLS_PER_CONNECTION` permits. Large
 /// messages thus spread over the pool instead of overflowing the first connection's queue.
-const BODY_BYTES_PER_CALL: usize = 64 * 1024;
+const BODY_BYTES_PER_PERMIT: usize = 64 * 1024;
 
 /// How long sends avoid a broker that has failed.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
@@ -64,7 +64,7 @@ pub(super) struct Brokers {
     /// Permits for concurrent calls, one semaphore per pooled connection. Each broker name has its own, so that a hung
     /// broker cannot use up those of the others. The keys also serve as the record of contacted brokers.
     permits: Mutex<HashMap<Arc<str>, Arc<Pools<Semaphore>>>>,
-    /// Opens links. A link is a connection to a broker that is dedicated to one client of the Proxy.
+    /// The remoting client that opens links: broker connections that are each dedicated to one client of the Proxy.
     link_client: Client,
     /// The addresses of recently failed brokers, each with the time until which it is avoided.
     failed_until: Mutex<Vec<(Arc<str>, Duration)>>,
@@ -170,7 +170,7 @@ impl Brokers {
         // would be charged to. That result is ignored here, because no pooled request fetches messages.
         self.access.prepare(requester, master, &mut command).await?;
         let permits = self.permits_for(master);
-        let permit_count = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_CALL).unwrap_or(u32::MAX);
+        let permit_count = u32::try_from(1 + command.body.len() / BODY_BYTES_PER_PERMIT).unwrap_or(u32::MAX);
         let mut connections = self.clients[kind as usize].iter().zip(&permits[kind as usize]);
         let Some((client, _permit)) = connections.find_map(|(client, permits)| {
             Some((client, permits.try_acquire_many(permit_count.min(CALLS_PER_CONNECTION as u32)).ok()?))
@@ -179,7 +179,7 @@ impl Brokers {
                 "flow limit; too many calls are waiting for broker {}, the limit is {} calls or {} MiB",
                 master.name,
                 POOL_SIZE * CALLS_PER_CONNECTION,
-                (POOL_SIZE * CALLS_PER_CONNECTION * BODY_BYTES_PER_CALL) >> 20
+                (POOL_SIZE * CALLS_PER_CONNECTION * BODY_BYTES_PER_PERMIT) >> 20
             );
             return Err(Error::Refused(Code::TooManyRequests, reason));
         };

@@ -134,7 +134,7 @@ pub(super) async fn create_topic(shared: &Shared, requester: &Requester, topic: 
 }
 
 pub(super) fn topic_config_request(topic: &str) -> Command {
-    // `logical` would also request the queue mapping of a static topic.
+    // The `logical` flag is left unset, because it requests the queue mapping of a static topic, which is not needed.
     command(request::GET_TOPIC_CONFIG, |ext| TopicConfigRequest { topic, logical: None }.encode(ext))
 }
 

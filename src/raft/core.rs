@@ -64,11 +64,11 @@ pub struct Raft {
     pub(super) last_leader_contact: Option<Moment>,
     /// When the election timer expires.
     pub(super) election_at: Moment,
-    /// Extra time that a candidate waits for votes. Reset when there is a leader again.
+    /// Extra time that a candidate waits for votes. It grows if votes are slow, and is reset once there is a leader.
     pub(super) vote_extension_millis: i64,
-    /// Until this time, a member with an empty log becomes a candidate only if all voters agree. The reason is that a
-    /// master-slave group may have been converted to Raft: one of the voters then holds the former master's log, and
-    /// would have to truncate it if a majority of empty members elected one of their own.
+    /// The end of the bootstrap period. Until then, a member with an empty log needs the pre-votes of all voters. This
+    /// protects a master-slave group that was just converted to Raft: one voter holds the former master's log, and
+    /// would have to truncate it if the members with empty logs elected a leader among themselves.
     pub(super) bootstrap_until: Moment,
     pub(super) committed: PhysicalOffset,
     /// Offset up to which the local log is known to match that of this term's leader.

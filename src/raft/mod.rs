@@ -16,7 +16,7 @@
 //!            +--- a higher term; no majority responds; --  Leader
 //!                 leadership transfer; disk failure
 //!
-//!   Message, Saved, TermOpened, Matched, Durable ... --> handle --> Save, Send, Lead, Follow, Commit, Members
+//!   Message, Saved, TermOpened, Matched, Durable ... --> handle --> Save, Send, Lead, Follow, Commit ...
 //!   time ----------------------------------------------> tick ---->
 //! ```
 //!
@@ -37,7 +37,7 @@
 //! | transfer, TimeoutNow | [`Event::TransferLeadership`], [`Message::TakeOver`]: `transfer.rs` | thesis 3.10 |
 //! | learner (non-voting member) | [`Membership::learners`] | thesis 4.2.1 |
 //! | stable storage | not assumed; a member may lose acknowledged data: `log_loss.rs` | 5.1 |
-//! | one server at a time | [`Event::ChangeMembership`]: `membership_change.rs`, no log record | thesis 4.1 |
+//! | single-server changes | [`Event::ChangeMembership`]: `membership_change.rs`, no log record | thesis 4.1 |
 //!
 //! The log has Java's format, so it cannot hold membership records. The membership is stored beside the log and
 //! propagated separately, ordered by (term, version), as in MongoDB (Schultz, Dardik, Tripakis: Design and Analysis of
@@ -49,7 +49,7 @@
 //!
 //! Invariants:
 //! - A term has one leader.
-//! - A vote or other promise is sent only after it is on disk.
+//! - A vote or a heartbeat acknowledgement is sent only after the hard state on which it depends is on disk.
 //! - A leader commits bytes of earlier terms only by committing bytes of its own term.
 //! - The commit offset never decreases.
 //! - The vote of a member that may have lost data counts only if all voters vote for the same candidate. If

@@ -237,8 +237,8 @@ impl<T> FollowerTask<T> {
         let is_learner = state.controller_mode.is_some_and(|controller_mode| controller_mode.is_learner);
         let hello = if is_learner { hello.encode_as_learner() } else { hello.encode() };
         let handshake = async {
-            // Send the hello in a single write. A hello without a term ends with the start offset, and a Java master
-            // takes the last eight bytes of one read as that offset.
+            // Send the hello in a single write, because a Java master takes the last eight bytes of each read as the
+            // slave's offset. The hello for a static master (no term) ends with the start offset for that reason.
             self.security.send_first_message(address, &mut stream, &hello).await.map_err(tcp::to_link_error)?;
             tcp::read_handshake_response(&mut stream).await
         };

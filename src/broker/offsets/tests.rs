@@ -219,9 +219,9 @@ fn lite_offsets_of_a_slave_that_missed_a_deletion_are_dropped() {
     assert_eq!(ConsumerOffsets::default().merge_from_slave(Millis(2), slave(), |_| true), 1);
 }
 
-/// The former leader holds a lite topic offset that it never logged, and the new leader has applied a deletion. The new
-/// leader's record must not raise the former leader's count of applied deletions, or the former leader would skip the
-/// deletion and keep its offset forever.
+/// The new leader has applied the deletion of a lite topic. The former leader has not, and still holds an unlogged
+/// offset for that topic. If the new leader's offset record raised the former leader's count of applied deletions, the
+/// former leader would skip the deletion and keep the offset forever.
 #[test]
 fn an_offset_record_does_not_raise_the_count_of_applied_lite_deletions() {
     let (mut former_leader, mut leader) = (ConsumerOffsets::default(), ConsumerOffsets::default());

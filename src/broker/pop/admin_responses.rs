@@ -1,7 +1,7 @@
 //! Responses to deletions and offset resets, held until their effects on POP consumers are durable in the commit log. A
 //! response is sent after these steps:
 //!
-//! 1. The changed metadata table is durable (`responses/`).
+//! 1. The changed topic or group table is durable, which `broker/responses/` waits for.
 //! 2. The consumer offsets and the topic table are in their files, or in the log of a DLedger group. The topic table
 //!    matters because it records which retry messages the operation has discarded (`Discard` in `filter/retry.rs`).
 //! 3. The broker appends acks for the affected in-flight messages to the commit log, so that they are not redelivered.

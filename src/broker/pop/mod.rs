@@ -216,9 +216,9 @@ pub struct PopAppendTag {
 
 #[derive(Debug)]
 enum AppendPurpose {
-    /// A checkpoint, ack or reset record. `queue` is its queue in the revive topic, or `None` if the record is written
-    /// as a timer message. For the last record of a turn, `responses` holds the responses that wait for the turn's
-    /// records.
+    /// A checkpoint, ack or offset reset record. `queue` is its queue in the revive topic, or `None` if the record is
+    /// written as a timer message. The responses that wait for a turn's records are all attached to the last record, in
+    /// `responses`.
     Record { queue: Option<QueueId>, responses: Vec<(RequestId, Command)> },
     /// The copy of a message in its retry topic. It is appended between two records of the revive topic: a marker that
     /// announces the copy, and the ack that ends the lease.

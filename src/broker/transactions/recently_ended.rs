@@ -15,8 +15,8 @@ const ENTRIES_MAX: usize = 4_096;
 pub(super) struct EndedTransaction {
     /// The queue offset of the half message that was committed, rolled back or given up after too many check-backs.
     pub(super) half_offset: QueueOffset,
-    /// The hash that the half message shares with its copies, one of which is written for each check-back. It can be
-    /// `None` only if the half message was never read back from the commit log, and so was never copied.
+    /// A hash that identifies the transaction. Each check-back writes a copy of the half message, and all copies have
+    /// this hash. It can be `None` only if the half message was never read from the commit log, and so has no copies.
     pub(super) fingerprint: Option<Fingerprint>,
     pub(super) outcome: TransactionOutcome,
 }

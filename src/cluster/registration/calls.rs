@@ -101,7 +101,7 @@ fn heartbeat_request(registration: &Registration) -> Command {
         epoch: None,
         max_offset: None,
         confirm_offset: None,
-        heartbeat_timeout_millis: not_active_timeout(registration),
+        heartbeat_timeout_millis: heartbeat_timeout_millis(registration),
         election_priority: None,
     };
     header.encode(&mut command.ext);
@@ -135,7 +135,7 @@ fn register_request(registration: &Registration, body: &EncodedBody) -> Command 
         cluster_name: &registration.identity.cluster,
         ha_server_address: &registration.ha_address,
         broker_id: registration.id,
-        heartbeat_timeout_millis: not_active_timeout(registration),
+        heartbeat_timeout_millis: heartbeat_timeout_millis(registration),
         enable_acting_master: Some(registration.acting_master.is_some()),
         compressed: body.is_compressed,
         body_crc32: body.crc32,
@@ -149,8 +149,9 @@ fn register_request(registration: &Registration, body: &EncodedBody) -> Command 
     command
 }
 
-/// Returns the client networks for which the broker advertises an address but which the NameServer does not define,
-/// according to its `response` to a successful registration. A NameServer that does not support networks defines none.
+/// A broker can advertise an extra address for each named client network. Returns the names that the NameServer does
+/// not define, according to its `response` to a successful registration. If the NameServer does not support client
+/// networks, all names are returned.
 pub(super) fn undefined_networks(registration: &Registration, response: &Command) -> Vec<String> {
     let known = KnownNetworksResponse::decode(&response.ext).ok().and_then(|header| header.names).unwrap_or_default();
     let names = registration.network_addresses.names();
@@ -171,7 +172,7 @@ fn broker_request(code: i32, registration: &Registration) -> Command {
 
 /// Returns the heartbeat timeout (`brokerNotActiveTimeoutMillis`) in milliseconds. Returns `None` for a broker that
 /// sends no heartbeats, so that the NameServer's default of 120 s applies.
-fn not_active_timeout(registration: &Registration) -> Option<i64> {
+fn heartbeat_timeout_millis(registration: &Registration) -> Option<i64> {
     let millis =
         |options: ActingMasterOptions| i64::try_from(options.not_active_timeout.as_millis()).unwrap_or(i64::MAX);
     registration.acting_master.map(millis)

@@ -119,7 +119,7 @@ impl TlsFiles {
                 tokio::time::sleep(if is_changing { interval.min(SETTLE_TIME) } else { interval }).await;
                 let (files, disk) = (Arc::clone(&files), Arc::clone(&disk));
                 // If the I/O pool is full, this check is skipped and the next one follows as usual.
-                is_changing = pool.run(move || files.reload(&*disk)).await.unwrap_or(is_changing);
+                is_changing = pool.run(move || files.reload_if_settled(&*disk)).await.unwrap_or(is_changing);
             }
         };
         drop(env.tasks.spawn(TaskKind::Listener, &"tls".into(), async move {
@@ -132,7 +132,7 @@ impl TlsFiles {
 
     /// Reads the files, and loads them if an earlier check saw a change and nothing has changed since. Returns whether
     /// this check saw a new change, which is not loaded yet.
-    fn reload(&self, disk: &dyn Disk) -> bool {
+    fn reload_if_settled(&self, disk: &dyn Disk) -> bool {
         let current = TlsFileContents::read(&self.paths, disk);
         if !locked(&self.change_detector).observe(&current) {
             return !locked(&self.change_detector).is_load_attempted;

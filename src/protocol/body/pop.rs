@@ -22,7 +22,7 @@ pub struct BatchAckRequest {
     pub broker_name: String,
 }
 
-/// Acknowledgements for one checkpoint. Java: `BatchAck`. Except for the bits, group and topic, the fields come from
+/// Acknowledgements for one checkpoint. Java: `BatchAck`. All fields except `bits`, `group` and `topic` are copied from
 /// the receipt handle.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

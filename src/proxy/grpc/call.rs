@@ -35,9 +35,9 @@ use crate::proxy::{Error, Shared};
 /// The maximum size of a request in bytes, not counting message bodies.
 pub(super) const REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// Requests and responses up to this size are not charged to the memory budget. The limit on concurrent calls already
-/// bounds them, and this way an ack is never rejected for lack of memory. Responses on a stream that is already open
-/// are an exception; see `Responses::charge_and_write`.
+/// Requests and responses up to this size are not charged to the memory budget, so an ack is never rejected for lack of
+/// memory. The limit on concurrent calls already bounds their total size. That limit does not bound the responses of a
+/// streaming call, so those may still be charged (see `Responses::charge_and_write`).
 pub(super) const SMALL_MESSAGE_BYTES: usize = 2 * 1024;
 
 /// How long a request may take to arrive, and how long a client may take to accept the next bytes of a response.
@@ -62,7 +62,7 @@ pub(in crate::proxy) struct Caller {
     pub language: u8,
     /// The caller's user and the rights that the call needs, once `admit` has checked them.
     pub requester: Requester,
-    /// The headers that have yet to be verified. `None` after verification, or if nothing requires credentials.
+    /// The authentication headers, until `authenticate` takes them. Always `None` if no credentials are required.
     access_headers: Option<Box<AccessHeaders>>,
 }
 

@@ -39,7 +39,7 @@ impl View {
             if record.physical_offset - from < max_bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         // Retention may have deleted the range in the meantime, so never return an offset before the start of the log.
-        // If that offset is still `from`, the range has no complete record left, and the caller skips it.
+        // If the walk has not advanced, the range has no complete record left, so return the end of the range.
         let next = next.map_err(ReadError::Failed)?.max(self.log_range().0);
         Ok(if next > from { next } else { range.end })
     }

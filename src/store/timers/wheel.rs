@@ -1,11 +1,12 @@
-//! The timer wheel's state, kept in step with the commit log: indexes new timers (adds them from the timer topic to the
-//! timer log and the slots), removes finished ones and saves the result.
+//! The timer wheel's state, which is derived from the commit log. The wheel indexes new timers, removes finished ones
+//! and saves the result. To index a timer is to read it from the timer topic and add it to the timer log and a slot.
 //!
-//! - A unit is one timer's entry in the timer log. A slot groups the timers that are due in the same interval, and its
-//!   units form a chain. A tick is the early or the late half of a slot. Its timers are delivered when it ends.
+//! - A unit is one timer's entry in the timer log. A slot groups the timers that are due in the same interval. Its
+//!   units form a chain, in which each points to the previous one.
+//! - A tick is the first or second half of a slot's interval. A tick's timers are delivered when the tick ends.
 //! - A recall is a record that cancels a timer.
-//! - A timer is copied forward when it is appended again so that retention can delete its file. It is rolled when a
-//!   Java broker appends it again.
+//! - Two operations append a pending timer to the commit log again: mqcontainer *copies it forward* so that retention
+//!   can delete the original's file, and a Java broker *rolls* it.
 //! - Progress is the set of timers that are done. A progress record stores it in the commit log. External progress
 //!   covers deliveries without such a record, made by a Java broker or by a slave as acting master. Such a slave
 //!   escapes due timers, which means that it sends them to other masters.
@@ -51,8 +52,8 @@ const ACTING_MASTER_VERSION_LEAD: i64 = 60;
 /// A snapshot of the slots speeds up the next start. Its cost grows with the number of slots, so it is written only
 /// after this many units per slot have been added or removed.
 const SNAPSHOT_CHANGES_PER_SLOT: usize = 2;
-/// Keeps a wheel with few slots from writing snapshots too often. Between two snapshots, the units added or removed
-/// must also exceed the capacity of one timer log file divided by this number.
+/// Limits how many snapshots are triggered while one timer log file's worth of units is added or removed. Without this
+/// limit, a wheel with few slots would write snapshots too often.
 const SNAPSHOTS_PER_FILE_MAX: usize = 64;
 /// Maximum number of units that a shutdown searches for timers rolled by Java. Each may need a disk read.
 const ROLLED_UNITS_MAX: i64 = 20_000;
@@ -68,8 +69,8 @@ pub(super) struct Wheel {
     pub(super) first_unindexed_offset: QueueOffset,
     /// Commit log position and store time of the newest timer that has a unit.
     newest_indexed: (PhysicalOffset, Millis),
-    /// The offset that indexing works towards: a sample of the timer topic's end offset, with the time of the sample.
-    /// Once indexing reaches that offset, the time becomes `indexed_until` and the target is cleared.
+    /// The timer topic's end offset at the start of the current indexing pass, and the time of that start. Once
+    /// indexing reaches the offset, the time is stored in `indexed_until` and the target is cleared.
     index_target: Option<(QueueOffset, Millis)>,
     /// The time up to which indexing is complete: all timers that were confirmed at this time are indexed.
     pub(super) indexed_until: Option<Millis>,
@@ -82,15 +83,15 @@ pub(super) struct Wheel {
     pub(super) open_batch: Option<PhysicalOffset>,
     /// All timers that are done: logged progress, external progress and timers deleted by retention.
     pub(super) done: TimerProgress,
-    /// The timers that a slave processed as acting master. The slave skipped those that only a master can deliver, so
-    /// the master rescans all of them and delivers the skipped ones.
+    /// The timers that a slave processed as acting master. The slave skipped POP's internal timers, which only the
+    /// master can deliver, so the master rescans this set and delivers those.
     pub(super) escaped: EscapedProgress,
     /// Whether the wheel has encountered a corrupt timer.
     pub(super) has_lost_timers: bool,
     /// Position of the oldest unit that may still be pending.
     pub(super) oldest_pending: TimerLogOffset,
     /// The unit at `oldest_pending`.
-    oldest_unit: Option<TimerUnit>,
+    oldest_pending_unit: Option<TimerUnit>,
     /// Chains of finished slots whose units are still counted as waiting in the metrics.
     finished_chains: Vec<RangeInclusive<TimerLogOffset>>,
     /// Unfinished scans of ticks whose delivery takes more than one step.
@@ -147,7 +148,7 @@ impl Wheel {
             escaped: EscapedProgress::local(checkpoint.exceptions.escaped.clone()),
             has_lost_timers: false,
             oldest_pending: checkpoint.oldest_pending,
-            oldest_unit: None,
+            oldest_pending_unit: None,
             finished_chains: Vec::new(),
             unfinished_scans: Vec::new(),
             metrics: WheelMetrics::default(),
@@ -159,12 +160,12 @@ impl Wheel {
             options,
             view,
         };
-        wheel.restore(disk);
+        wheel.restore_from_snapshot(disk);
         Ok(wheel)
     }
 
     /// Restores the state from the snapshot, unless the snapshot refers to units that were deleted from the timer log.
-    fn restore(&mut self, disk: &dyn Disk) {
+    fn restore_from_snapshot(&mut self, disk: &dyn Disk) {
         if let Some((snapshot, slots)) = Snapshot::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
             && snapshot.units.start >= self.timer_log.start()
         {
@@ -192,7 +193,7 @@ impl Wheel {
     }
 
     /// Whether confirmed timers wait to be indexed.
-    fn is_catching_up(&self) -> bool {
+    fn has_indexing_backlog(&self) -> bool {
         self.index_target.is_some() && !self.awaits_confirmation()
     }
 
@@ -216,7 +217,7 @@ impl Wheel {
             || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));
         self.is_last_copy_of_recall(unit)
             && self.done.covers(unit.tick, unit.offset)
-            && (self.is_catching_up() || slot_has_pending())
+            && (self.has_indexing_backlog() || slot_has_pending())
     }
 
     pub(super) fn is_loaded(&self) -> bool {
@@ -368,8 +369,8 @@ impl Wheel {
         Ok(())
     }
 
-    /// Records the time ranges that matter if a Java broker takes over: those in which this replica may lack timers,
-    /// and those with rolled timers.
+    /// Records two kinds of time ranges in the checkpoint: those in which this replica may lack timers, and those with
+    /// rolled timers. A Java broker that takes over could otherwise lose the former and deliver the latter twice.
     fn record_progress_exceptions(&mut self, unit: &TimerUnit) {
         let exceptions = &mut self.checkpoint.exceptions;
         // A gap in the queue offsets means that timers are missing, because the replica's log starts after them or they
@@ -409,11 +410,11 @@ impl Wheel {
     /// Removes finished units and slots, oldest first. Returns whether more work remains.
     fn remove_finished(&mut self, now: Millis) -> Result<bool, Error> {
         let mut units_left = STEP_UNITS;
-        self.oldest_unit = None;
+        self.oldest_pending_unit = None;
         while self.oldest_pending < self.timer_log.end() {
             let unit = self.timer_log.read_forward(self.oldest_pending)?;
             if units_left == 0 || !self.done.covers(unit.tick, unit.offset) || self.must_keep_recall(&unit) {
-                self.oldest_unit = Some(unit);
+                self.oldest_pending_unit = Some(unit);
                 break;
             }
             if let Some(slot) = self.slots.get_mut(&unit.tick.slot()).filter(|slot| slot.first <= self.oldest_pending) {
@@ -423,7 +424,7 @@ impl Wheel {
             (self.oldest_pending, self.is_dirty, units_left) =
                 (self.timer_log.next_position(self.oldest_pending), true, units_left - 1);
         }
-        while !self.is_catching_up()
+        while !self.has_indexing_backlog()
             && self.oldest_slot_end_if_finished().is_some_and(|end| end <= now)
             && let Some((_, slot)) = self.slots.pop_first()
         {
@@ -483,7 +484,7 @@ impl Wheel {
 
     /// Returns the commit log position of the oldest pending timer.
     pub(super) fn oldest_pending_record_offset(&self) -> Option<PhysicalOffset> {
-        self.oldest_unit.map(|unit| unit.physical)
+        self.oldest_pending_unit.map(|unit| unit.physical)
     }
 
     /// Returns when the wheel next needs to remove a finished slot, save its state or publish metrics.

@@ -21,10 +21,10 @@ use crate::tools::progress::Progress as ProgressBar;
 /// Size at which the write buffer is written to the file.
 const WRITE_BUFFER_BYTES: usize = 4 << 20;
 /// Interval between progress reports while the consume queues and the index are built.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The interval between updates of the progress bar, which replaces the progress lines on a terminal.
-const BAR_INTERVAL: Duration = Duration::from_millis(100);
+const PROGRESS_BAR_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The staging directory and the final path of the new store.
 pub(super) struct Target {
@@ -131,7 +131,7 @@ impl Target {
         }
         let bar = ProgressBar::bytes("consume queues and index", 0);
         loop {
-            match receiver.recv_timeout(if bar.is_enabled() { BAR_INTERVAL } else { PROGRESS_INTERVAL }) {
+            match receiver.recv_timeout(if bar.is_enabled() { PROGRESS_BAR_INTERVAL } else { PROGRESS_LINE_INTERVAL }) {
                 Ok(store) => return Ok(store?),
                 Err(crossbeam_channel::RecvTimeoutError::Timeout) if bar.is_enabled() => {
                     let (done, total) = progress.bytes();
@@ -199,10 +199,10 @@ impl CommitLogWriter {
     }
 
     fn path(&self) -> PathBuf {
-        self.dir.join(layout::offset_name(self.buffer_start.0 - self.file_offset()))
+        self.dir.join(layout::offset_name(self.buffer_start.0 - self.position_in_file()))
     }
 
-    fn file_offset(&self) -> i64 {
+    fn position_in_file(&self) -> i64 {
         self.buffer_start.0.rem_euclid(self.segment_bytes)
     }
 
@@ -224,7 +224,7 @@ impl CommitLogWriter {
                 self.disk.open(&path, OpenMode::Create { len }).map_err(Error::io("create", &path))?
             }
         };
-        file.write_all_at(self.file_offset().unsigned_abs(), &self.buffer).map_err(Error::io("write", &path))?;
+        file.write_all_at(self.position_in_file().unsigned_abs(), &self.buffer).map_err(Error::io("write", &path))?;
         self.file = Some(file);
         self.buffer_start = self.buffer_start + i64::try_from(self.buffer.len()).unwrap_or(0);
         self.buffer.clear();
@@ -235,7 +235,7 @@ impl CommitLogWriter {
     /// next file.
     pub(super) fn end_file(&mut self) -> Result<(), Error> {
         self.write()?;
-        let (path, remaining) = (self.path(), self.segment_bytes - self.file_offset());
+        let (path, remaining) = (self.path(), self.segment_bytes - self.position_in_file());
         let end = self.buffer_start + remaining;
         self.buffer.extend_from_slice(&record::blank(i32::try_from(remaining).unwrap_or(i32::MAX)));
         self.write()?;

@@ -99,8 +99,7 @@ fn build_checkpoint(queue: &GroupQueue, info: &OrderInfo, offset: QueueOffset, n
 pub fn write(leases: &LeaseTable, now: Millis) -> Vec<u8> {
     let mut file = OrderFile::default();
     for (queue, cursor) in leases.cursors() {
-        // `pinned` lists the in-flight messages beyond which the consumer offset must not be committed. Every ordered
-        // in-flight message is among them.
+        // An in-flight message is pinned if the consumer offset must not advance past it. All ordered ones are pinned.
         let pinned = cursor.pinned_offsets().filter_map(|offset| leases.find(queue, offset));
         let mut ordered = pinned.filter(|(_, checkpoint, _)| checkpoint.key.is_ordered).peekable();
         let Some(&(_, Checkpoint { key, attempt_id, .. }, first)) = ordered.peek() else { continue };

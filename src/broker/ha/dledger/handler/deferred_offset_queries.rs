@@ -1,4 +1,4 @@
-//! Defers offset queries and offset resets while the max offsets of this broker's queues are too low.
+//! Defers offset queries and offset resets while this broker's consume queues lag behind the acknowledged messages.
 //!
 //! Right after startup, a DLedger member has not dispatched everything that its group has committed. Its max offsets
 //! are too low, and a new consumer group would start from them and receive old messages. Clients can reach the member
