@@ -35,7 +35,7 @@ impl GroupSettings {
     }
 }
 
-/// Returns whether brokers create this group by themselves.
+/// Returns whether this is one of the brokers' built-in groups.
 pub(crate) fn is_system(group: &str) -> bool {
     [topic_name::SYSTEM_GROUP_PREFIX, "CID_ONSAPI_"].iter().any(|prefix| group.starts_with(prefix))
         || [TOOLS_GROUP, "FILTERSRV_CONSUMER", "SELF_TEST_C_GROUP", "CID_ONS-HTTP-PROXY"].contains(&group)

@@ -345,14 +345,14 @@ mod tests {
 
     #[test]
     fn lag_counts_only_stored_messages() {
-        let lag = |committed, min, max| {
+        let lag_and_expired = |committed, min, max| {
             let lag = queue_lag(&MessageQueue::default(), committed, min, max);
             (lag.lag, lag.expired)
         };
-        assert_eq!(lag(Some(3), 0, 10), (7, 0));
-        assert_eq!(lag(Some(3), 8, 10), (2, 5), "retention has overtaken the group");
-        assert_eq!(lag(Some(12), 0, 10), (0, 0), "a failover has shortened the queue");
-        assert_eq!(lag(None, 0, 10), (10, 0));
-        assert_eq!(lag(None, 8, 10), (0, 0), "a new group starts at the end if messages have expired");
+        assert_eq!(lag_and_expired(Some(3), 0, 10), (7, 0));
+        assert_eq!(lag_and_expired(Some(3), 8, 10), (2, 5), "retention has overtaken the group");
+        assert_eq!(lag_and_expired(Some(12), 0, 10), (0, 0), "a failover has shortened the queue");
+        assert_eq!(lag_and_expired(None, 0, 10), (10, 0));
+        assert_eq!(lag_and_expired(None, 8, 10), (0, 0), "a new group starts at the end if messages have expired");
     }
 }

@@ -101,7 +101,7 @@ fn conf_dir(host_env: &HostEnv) -> PathBuf {
 
 /// Checks that the access control keys of one broker or of the Proxy are consistent.
 pub(super) fn check(values: &Values, diagnostics: &mut Diagnostics) {
-    check_switches(values, diagnostics);
+    check_enable_keys(values, diagnostics);
     let authenticates = values.bool("authenticationEnabled");
     let mut report = |key: &str, message: String| match authenticates {
         true => diagnostics.errors.push(Error::Contradiction { place: values.location(key), what: message }),
@@ -126,7 +126,7 @@ pub(super) fn check(values: &Values, diagnostics: &mut Diagnostics) {
 }
 
 /// Checks the keys that turn authentication, authorization and ACL 1.0 on, and the quotas that depend on them.
-fn check_switches(values: &Values, diagnostics: &mut Diagnostics) {
+fn check_enable_keys(values: &Values, diagnostics: &mut Diagnostics) {
     let v1_key = acl_v1_switch(values.section);
     let [authenticates, authorizes, uses_v1] =
         ["authenticationEnabled", "authorizationEnabled", v1_key].map(|key| values.bool(key));
@@ -146,8 +146,8 @@ fn check_switches(values: &Values, diagnostics: &mut Diagnostics) {
         diagnostics.errors.push(contradiction(v1_key, message));
     }
     let quotas = quotas::limits(values);
-    let limits_users = !quotas.send.users.is_unlimited() || !quotas.receive.users.is_unlimited();
-    if limits_users && !authenticates && !uses_v1 {
+    let has_user_quotas = !quotas.send.users.is_unlimited() || !quotas.receive.users.is_unlimited();
+    if has_user_quotas && !authenticates && !uses_v1 {
         const WARNING: &str = "has no effect without authenticationEnabled, because senders are anonymous";
         diagnostics.warnings.push(&values.location, "quota.user", WARNING);
     }

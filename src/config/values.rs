@@ -22,8 +22,8 @@ pub enum Value {
     Bool(bool),
     /// A value of [`Kind::Int`], of [`Kind::Bytes`] in bytes, or of [`Kind::Time`] in the unit of its key.
     Int(i64),
-    /// A value of [`Kind::Words`], [`Kind::Name`], [`Kind::Text`] or [`Kind::Address`], or a [`Kind::Host`] that is a
-    /// host name.
+    /// A value of [`Kind::Words`] (one of a fixed set of choices), [`Kind::Name`], [`Kind::Text`] or [`Kind::Address`],
+    /// or a [`Kind::Host`] that is a host name.
     Text(String),
     /// [`Kind::Path`].
     Path(PathBuf),

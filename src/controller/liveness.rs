@@ -91,8 +91,7 @@ pub(super) struct MasterState {
     /// When the slaves were asked for fresh heartbeats after their master's process had ended, so that the election
     /// compares their current log ends.
     pub(super) heartbeats_requested_at: Option<Moment>,
-    /// When the group's first election, which chooses its initial master, started to wait for the heartbeats of more
-    /// replicas.
+    /// When the leader began to wait for more replicas to send heartbeats before it elects the group's first master.
     pub(super) first_election_since: Option<Moment>,
     /// Index of the Controllers' Raft log entry that contains the group's last change. Despite its type, it counts
     /// entries and not bytes.

@@ -92,7 +92,7 @@ struct Shared {
     /// The queue list of each topic. A message group or lite topic is hashed to one queue of that list.
     placements: placement::Placements,
     sessions: session::Sessions,
-    /// One permit for each long poll that may wait at a time, across all clients.
+    /// Limits the number of concurrent long polls across all clients.
     long_poll_permits: Semaphore,
     request_budget: Arc<budget::Budget>,
     response_budget: Arc<budget::Budget>,

@@ -5,7 +5,7 @@
 //! if necessary above every stamp in the ledger. It therefore wins against everything that its broker knew, regardless
 //! of clocks. Clocks only decide between changes made on replicas that could not reach each other.
 //!
-//! Fields and policy entries are stamped separately. If one replica revokes a right and an outdated replica later
+//! UserFields and policy entries are stamped separately. If one replica revokes a right and an outdated replica later
 //! grants the same user another right, the merge therefore keeps both changes. A value that a request sets explicitly
 //! is stamped even if it does not change, because another replica may hold a different one that this replica has not
 //! seen.
@@ -27,7 +27,7 @@ const TOMBSTONE_BYTES_MAX: usize = 2 << 20;
 /// The approximate size of a deletion in JSON, without its name.
 const TOMBSTONE_OVERHEAD_BYTES: usize = 48;
 
-/// Orders the changes of one value.
+/// A logical timestamp that orders the changes of one value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Stamp(i64);
 
@@ -62,22 +62,22 @@ impl<T: PartialEq + Serialize> Stamped<T> {
 
 /// The state of one user name: the user, or the record of its deletion.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-struct Record {
+struct UserRecord {
     /// When the user was created, or deleted if `user` is `None`. None of the user's fields and entries has a lower
     /// stamp.
     since: Stamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    user: Option<Fields>,
-    /// Only for a deleted user: the stamp of the newest change that another replica made to the user after the
-    /// deletion, without knowing of it. If the user is created again, the creation must get a higher stamp. Otherwise a
-    /// merge with that replica would apply the change to the new user.
+    user: Option<UserFields>,
+    /// The stamp of the newest change that the user's deletion has overridden: a later change by a replica that did not
+    /// know of the deletion. It is set only for a deleted user. If the user is created again, the creation must get a
+    /// higher stamp. Otherwise a merge with that replica would apply the change to the new user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     overridden: Option<Stamp>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Fields {
+struct UserFields {
     password: Stamped<Option<String>>,
     user_type: Stamped<Option<String>>,
     user_status: Stamped<Option<String>>,
@@ -88,7 +88,7 @@ struct Fields {
     cleared: Option<Stamp>,
 }
 
-impl Fields {
+impl UserFields {
     fn clear_entries_before(&mut self, at: Option<Stamp>) {
         self.cleared = self.cleared.max(at);
         let cleared = self.cleared;
@@ -107,12 +107,12 @@ pub(super) enum ExplicitValues {
     AllEntries,
 }
 
-impl Record {
-    fn deleted(at: Stamp) -> Record {
-        Record { since: at, user: None, overridden: None }
+impl UserRecord {
+    fn deleted(at: Stamp) -> UserRecord {
+        UserRecord { since: at, user: None, overridden: None }
     }
 
-    fn merge(&mut self, mut other: Record) {
+    fn merge(&mut self, mut other: UserRecord) {
         // Make `self` the record with the later creation or deletion. If the stamps are equal, a deletion wins.
         if (other.since, other.user.is_none()) > (self.since, self.user.is_none()) {
             std::mem::swap(self, &mut other);
@@ -142,12 +142,12 @@ impl Record {
 
 /// All users and remembered deletions, by name. It has no `Debug` because it holds passwords.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Ledger(BTreeMap<String, Record>);
+pub(super) struct Ledger(BTreeMap<String, UserRecord>);
 
 impl Ledger {
     /// Returns a stamp that is higher than all in the ledger.
     pub(super) fn next_stamp(&self, now: Millis) -> Stamp {
-        let newest = self.0.values().map(Record::newest_stamp).fold(Stamp(0), Stamp::max);
+        let newest = self.0.values().map(UserRecord::newest_stamp).fold(Stamp(0), Stamp::max);
         Stamp(now.0.max(newest.0.saturating_add(1)))
     }
 
@@ -164,12 +164,12 @@ impl Ledger {
     /// Creates the user, or stamps those of its fields and entries that differ.
     pub(super) fn put(&mut self, at: Stamp, user: &User) {
         let UserInfo { password, user_status, user_type, username } = user.to_info(true);
-        let record = self.0.entry(username).or_insert(Record::deleted(at));
+        let record = self.0.entry(username).or_insert(UserRecord::deleted(at));
         if record.user.is_none() {
-            *record = Record::deleted(at);
+            *record = UserRecord::deleted(at);
         }
         let unset = || Stamped { at, value: None };
-        let fields = record.user.get_or_insert_with(|| Fields {
+        let fields = record.user.get_or_insert_with(|| UserFields {
             password: unset(),
             user_type: unset(),
             user_status: unset(),
@@ -213,7 +213,7 @@ impl Ledger {
 
     /// Deletes a user. The deletion is recorded even for an unknown name, because another replica may have that user.
     pub(super) fn delete(&mut self, at: Stamp, name: &str) {
-        self.0.insert(name.to_owned(), Record::deleted(at));
+        self.0.insert(name.to_owned(), UserRecord::deleted(at));
     }
 
     /// Adopts everything that is newer in `other`.
@@ -226,7 +226,7 @@ impl Ledger {
         }
     }
 
-    /// Forgets the oldest deletions that exceed `TOMBSTONE_BYTES_MAX`.
+    /// Forgets the oldest deletions until the remaining ones fit in `TOMBSTONE_BYTES_MAX`.
     pub(super) fn forget_oldest_deletions(&mut self) {
         self.trim_tombstones_to(TOMBSTONE_BYTES_MAX);
     }
@@ -401,8 +401,8 @@ mod tests {
         /// ledgers twice. After that, further merges must change nothing, and the master's next change must win.
         ///
         /// One pass is not enough. While the master holds a user as deleted, it discards other replicas' changes to
-        /// that user. If it then merges a re-creation of the user, it picks up the newer of those changes only in the
-        /// second pass.
+        /// that user. If it then merges a re-creation of the user, the discarded changes that are newer than the
+        /// re-creation apply after all, and only the second pass picks them up.
         #[test]
         fn replicas_converge(steps in prop::collection::vec((0..3_usize, 0..3_usize, 0..6_usize, 0..20_i64), 0..40)) {
             let mut replicas = [Ledger::default(), Ledger::default(), Ledger::default()];

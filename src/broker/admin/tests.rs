@@ -156,7 +156,8 @@ fn the_topic_table_is_returned_whole_or_paginated() {
     check(&[("topicSeq", "0"), ("maxTopicNum", "4"), ("dataVersion", "")], 4);
     check(&[("topicSeq", "4"), ("maxTopicNum", "4"), ("dataVersion", &version)], 4);
     check(&[("topicSeq", "4"), ("maxTopicNum", "100"), ("dataVersion", &version)], total - 4);
-    // A single remaining topic is added to the page, because the Java client stops one entry before the end.
+    // If a page would leave just one topic, it includes that topic too. The Java client stops paging once it has all
+    // entries but one.
     let all_but_one = (total - 1).to_string();
     check(&[("topicSeq", "0"), ("maxTopicNum", &all_but_one), ("dataVersion", "")], total);
     // Paging restarts from the beginning if the client's data version is not the current one.
@@ -412,14 +413,14 @@ fn admin_requests_are_forwarded_to_clients() {
     let mut broker = TestBroker::new();
     broker.create_topic("t");
     broker.create_group("g");
-    let offset_id = broker.produce("t", 0, "one", "").ext.get("msgId").unwrap().to_owned();
+    let offset_msg_id = broker.produce("t", 0, "one", "").ext.get("msgId").unwrap().to_owned();
     let fields = [("consumerGroup", "g"), ("clientId", "client-1"), ("jstackEnable", "false")];
     check(&mut broker, GET_CONSUMER_RUNNING_INFO, &fields, (1, "The Consumer <g> <client-1> not online"));
     broker.heartbeat(1, "g", &["t"]);
     broker.recorded_actions.clear();
     let id = broker.send_from(2, command(GET_CONSUMER_RUNNING_INFO, &fields, ""));
     let consume_directly_fields =
-        [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", offset_id.as_str()), ("topic", "t")];
+        [("consumerGroup", "g"), ("clientId", "client-1"), ("msgId", offset_msg_id.as_str()), ("topic", "t")];
     broker.send_from(2, command(CONSUME_MESSAGE_DIRECTLY, &consume_directly_fields, ""));
     let calls = broker.recorded_actions.iter().map(|action| match action {
         Action::CallClient { to, command, reply_to } => (to.0, command.code, *reply_to == id, command.body.len() > 90),

@@ -36,20 +36,20 @@ struct OffsetsFile<Q> {
     log_position: Option<i64>,
     #[serde(default = "BTreeMap::new", skip_serializing_if = "BTreeMap::is_empty")]
     pull_offset_table: BTreeMap<String, Q>,
-    /// An mqcontainer extension, written outside DLedger groups: for each `topic@group`, the time at which its offsets
-    /// were last rewound (moved back) or deleted.
+    /// An mqcontainer extension, which members of DLedger groups do not write: for each `topic@group`, the time at
+    /// which its offsets were last rewound (moved back) or deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rewinds: Option<BTreeMap<String, i64>>,
 }
 
 /// Serializes offsets as `{"queue":offset}` without copying them.
-struct QueuesInFile<'a> {
+struct SerializableQueueOffsets<'a> {
     offsets: &'a QueueOffsets,
     /// A queue to leave out, because its offset is in `lmqOffsetTable`.
     omitted_queue: Option<QueueId>,
 }
 
-impl Serialize for QueuesInFile<'_> {
+impl Serialize for SerializableQueueOffsets<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         for (queue, offset) in self.offsets.iter().filter(|(queue, _)| Some(**queue) != self.omitted_queue) {
@@ -59,8 +59,8 @@ impl Serialize for QueuesInFile<'_> {
     }
 }
 
-fn borrow_for_file(table: &PairTable) -> BTreeMap<String, QueuesInFile<'_>> {
-    table.iter().map(|(key, offsets)| (key.to_string(), QueuesInFile { offsets, omitted_queue: None })).collect()
+fn serializable_view(table: &PairTable) -> BTreeMap<String, SerializableQueueOffsets<'_>> {
+    table.iter().map(|(key, offsets)| (key.to_string(), SerializableQueueOffsets { offsets, omitted_queue: None })).collect()
 }
 
 impl ConsumerOffsets {
@@ -107,7 +107,7 @@ impl ConsumerOffsets {
     }
 
     fn to_json_with_pull_offsets(&self, pulled: &PairTable) -> Vec<u8> {
-        let mut offset_table = borrow_for_file(&self.committed);
+        let mut offset_table = serializable_view(&self.committed);
         let mut lmq_offset_table = BTreeMap::new();
         if self.separate_lmq_table {
             let is_lmq = |key: &str| key.contains("@%LMQ%");
@@ -125,7 +125,7 @@ impl ConsumerOffsets {
             offset_table,
             lmq_offset_table,
             log_position: self.log_position.map(|position| position.0),
-            pull_offset_table: borrow_for_file(pulled),
+            pull_offset_table: serializable_view(pulled),
             rewinds: self.log_position.is_none().then(|| self.rewinds.to_file()),
         })
     }

@@ -13,7 +13,7 @@ use crate::broker::error::Error;
 use crate::protocol::ids::QueueId;
 
 /// Number of changes that are remembered.
-const REMEMBERED_MAX: usize = 1_000;
+const RECENT_CHANGES_MAX: usize = 1_000;
 
 /// The latest changes of consumer offsets by administrators, oldest first.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ impl RecentOffsetChanges {
     }
 
     fn push(&mut self, change: OffsetChange) {
-        if self.0.len() == REMEMBERED_MAX {
+        if self.0.len() == RECENT_CHANGES_MAX {
             self.0.pop_front();
         }
         self.0.push_back(change);

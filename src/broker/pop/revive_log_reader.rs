@@ -31,7 +31,7 @@ use crate::store::{Arrival, ReadError, ReadMode, ScanLimit, View};
 /// `reviveQueueNum` queues.
 pub(super) const DEFAULT_REVIVE_QUEUE: QueueId = QueueId(0);
 
-/// The number of revive queue ids that are checked for records.
+/// At startup, the revive queues with an id below this number are checked for records.
 pub(super) const REVIVE_QUEUES_MAX: i32 = 256;
 
 const BATCH_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 1 << 20 };
@@ -52,8 +52,9 @@ pub(super) struct ReviveLog {
     queues: BTreeMap<QueueId, QueueProgress>,
     /// The end of the commit log when the service started. Reading begins once the log is dispatched up to this offset.
     awaited_dispatch_offset: Option<PhysicalOffset>,
-    /// For each topic, the highest commit log offset among the checkpoints of the initial replay. A checkpoint's offset
-    /// is that of its oldest message, because its record stores no other commit log offset.
+    /// For each topic, the commit log offset of the newest message that the initial replay shows to have been popped.
+    /// Only the oldest message of each checkpoint counts, because a checkpoint record stores only that message's commit
+    /// log offset.
     newest_popped_offsets: BTreeMap<Arc<str>, PhysicalOffset>,
     is_reading: bool,
     next_read_at: Moment,
@@ -168,7 +169,7 @@ impl ReviveLog {
     }
 
     /// Initializes the read progress of each revive queue from its committed offset.
-    fn open(&mut self, cx: &mut Context<'_>) {
+    fn init_read_progress(&mut self, cx: &mut Context<'_>) {
         for queue in (0..REVIVE_QUEUES_MAX).map(QueueId) {
             let (replay_start, end) = (
                 self.committed_replay_start(queue, cx.offsets),
@@ -191,7 +192,7 @@ impl PopService {
     /// `is_loaded` is set.
     pub fn read_revive_log(&mut self, cx: &mut Context<'_>) {
         if self.revive_log.awaited_dispatch_offset.take_if(|end| cx.turn.view.dispatched() >= *end).is_some() {
-            self.revive_log.open(cx);
+            self.revive_log.init_read_progress(cx);
         }
         if self.revive_log.awaited_dispatch_offset.is_some()
             || self.revive_log.is_reading
@@ -202,7 +203,7 @@ impl PopService {
         if let Some(from) = self.revive_log.next_read_position() {
             self.revive_log.is_reading = true;
             let (topic, broker_name) = (Arc::clone(self.revive_log.topic()), cx.turn.identity.name.clone());
-            let scan = ReadReviveBatch { service_id: self.id, topic, from, broker_name, now: cx.turn.time };
+            let scan = ReviveBatchScan { service_id: self.id, topic, from, broker_name, now: cx.turn.time };
             cx.effects.push(PopEffect::Scan(Arc::new(scan)));
         } else if !self.is_loaded {
             self.is_loaded = true;
@@ -226,9 +227,9 @@ impl PopService {
 
     fn apply(&mut self, record: ReviveRecord, timer_origin: Option<TimerOrigin>, cx: &mut Context<'_>) {
         match record {
-            // Only mqcontainer writes reset records, and checkpoints that have `next` (the offset at which the group
-            // resumes). If one is read after the initial replay, this service has written it and has already applied
-            // it.
+            // Skip the records that this service wrote itself, because it has already applied them. After the initial
+            // replay, these are the two kinds that Java never writes: resets, and checkpoints with `next` (the offset
+            // at which the group resumes).
             ReviveRecord::Reset(_) | ReviveRecord::Checkpoint { next: Some(_), .. }
                 if self.is_loaded && self.can_write => {}
             // On a slave that acts as master (`can_write` is false), only resets are skipped after the initial replay.
@@ -300,7 +301,7 @@ pub(super) struct ReviveBatch {
 }
 
 #[derive(Debug)]
-struct ReadReviveBatch {
+struct ReviveBatchScan {
     service_id: u64,
     topic: Arc<str>,
     from: RevivePosition,
@@ -308,7 +309,7 @@ struct ReadReviveBatch {
     now: Now,
 }
 
-impl ReadReviveBatch {
+impl ReviveBatchScan {
     fn result_event(
         &self,
         next: QueueOffset,
@@ -320,7 +321,7 @@ impl ReadReviveBatch {
     }
 }
 
-impl Scan for ReadReviveBatch {
+impl Scan for ReviveBatchScan {
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
         let scanned = view.scan_queue(&self.topic, self.from.0, self.from.1, BATCH_LIMIT, read_mode)?;
         let (mut records, mut read_error) = (Vec::with_capacity(scanned.entries.len()), None);
@@ -334,8 +335,8 @@ impl Scan for ReadReviveBatch {
         }
         let (mut records, mut valid_records) = (records.into_iter().peekable(), Vec::new());
         while let Some((record, stored)) = records.next() {
-            // Drop a revive marker if the next record is the same ack, which makes the marker redundant. Also drop it
-            // if the message's copy for the retry topic was not stored.
+            // A revive marker counts as an ack, so drop it as redundant if the next record is that same ack. Also drop
+            // it if the message's copy for the retry topic was not stored.
             let is_valid = match &record {
                 ReviveRecord::ReviveMarker(ack) => {
                     records.peek().is_none_or(|(next, _)| next != &**ack) && has_retry_copy(view, &stored, read_mode)?

@@ -51,7 +51,8 @@ pub(super) struct PopService {
     /// Acks for messages whose checkpoints the master wrote. An acting master cannot write to the revive topic, so it
     /// keeps these acks and passes them to the master when the master returns.
     pub acks_for_master: Vec<(CheckpointKey, QueueOffset)>,
-    /// Whether the master has received all records that this acting master could not write.
+    /// Whether this acting master has passed its POP checkpoints and acks, which it could not write itself, to the
+    /// returning master.
     pub is_handed_over: bool,
     pub leases: LeaseTable,
     pub polls: Polls,
@@ -102,12 +103,13 @@ impl PopService {
         self.polls.on_arrival(arrival);
     }
 
-    /// Handles the result of a scan. Messages are held until `run_maintenance`, so that the acks of this turn are
-    /// applied first.
+    /// Handles the result of a scan. The messages that it read are not delivered until `run_maintenance`, so that the
+    /// acks of this turn are applied first.
     pub fn on_scan_result(&mut self, output: ScanOutput, cx: &mut Context<'_>) {
         match output {
             ScanOutput::ReviveRecords(batch) => self.replay(batch, cx),
             ScanOutput::Messages(read_result) => self.read_results.push(read_result),
+            // Treat the scan as an empty read, and remember which connections are congested.
             ScanOutput::Congested(topic_group, connections) => {
                 for connection in connections {
                     self.congested_connections.entry(connection).or_default();
@@ -134,8 +136,9 @@ impl PopService {
             self.apply_admin_change(&change, cx);
         }
         self.finish_commit_round(progress, cx);
-        // The journal counts the bytes of the responses that wait for durability. If no response is waiting, all have
-        // been sent; otherwise only those whose records end at or before `respondable_end`.
+        // The journal counts the bytes of the responses that wait for a flush or for replicas, so tell it which have
+        // been sent. If the broker holds no response back, all have been sent. Otherwise, only those whose records end
+        // at or before `respondable_end` have.
         self.journal.on_responses_sent(if progress.has_waiters { progress.respondable_end } else { self.journal.end });
         for read_result in std::mem::take(&mut self.read_results) {
             self.deliver(read_result, cx);
@@ -272,11 +275,11 @@ impl PopState {
     /// Stops the service and discards its in-memory state. Requests whose records were not written get an error.
     pub fn stop_service(&mut self, turn: &Turn, effects: &mut dyn Effects<PopEffect>) {
         self.begin_shutdown(turn, effects);
-        let loses_state = |service: &PopService| !service.can_write && !service.is_handed_over;
+        let has_unsaved_state = |service: &PopService| !service.can_write && !service.is_handed_over;
         if self
             .service
             .as_deref()
-            .is_some_and(|service| loses_state(service) && !service.leases.checkpoints().is_empty())
+            .is_some_and(|service| has_unsaved_state(service) && !service.leases.checkpoints().is_empty())
         {
             tracing::warn!(broker = %turn.identity,
                 "stopped acting as master with POP messages in flight; some acknowledged messages may be redelivered");

@@ -77,8 +77,9 @@ impl Transactions {
     /// `durable_end` is the commit log offset below which no crash or failover can lose records.
     pub fn advance_checkpoint(&mut self, turn: &Turn, durable_end: PhysicalOffset) -> Option<CheckpointOffsets> {
         let checkpoints = &mut self.checkpoints;
-        // An acting master cannot write, so it forwards open transactions to other masters. It checkpoints immediately,
-        // because its own master may return at any moment and ask which transactions were forwarded.
+        // An acting master cannot write, so it forwards open transactions to other masters. It does not wait between
+        // checkpoints, because the master that it stands in for may return at any moment and ask which transactions
+        // were forwarded.
         let is_master = self.role == TransactionRole::Master;
         checkpoints.next_due = turn.time.steady.plus(if is_master { CHECKPOINT_INTERVAL_MILLIS } else { 0 });
         if checkpoints.pending.is_none() {

@@ -432,6 +432,7 @@ fn replication_keys_are_read() {
         housekeeping: Duration::from_secs(20),
         batch_bytes: 32 << 10,
         max_gap_not_in_sync: 256 << 20,
+        // The replication rate limit in bytes per second, set only with `haFlowControlEnable`.
         flow_limit: None,
         slave_timeout: Duration::from_secs(3),
         // `inSyncReplicas`, `minInSyncReplicas` and `totalReplicas`.

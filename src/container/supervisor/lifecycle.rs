@@ -16,8 +16,8 @@
 //!
 //! A pre-online (or "joining") broker has started but waits for the other brokers of its group. The broker reports the
 //! end of this phase through its `presence` or, in a DLedger group, through its Raft status. Until then it is not
-//! registered with any NameServer, and its status shows what it is waiting for. It goes online once per run and leaves
-//! its group only by stopping.
+//! registered with any NameServer, and its status shows what it is waiting for. Once it is online, it stays online
+//! until it stops.
 //!
 //! Invariant: outside the states Starting, Serving and Stopping, the broker holds no port, lock or registration.
 
@@ -82,13 +82,13 @@ pub(crate) struct LifecycleHandle {
 }
 
 impl LifecycleHandle {
-    /// Spawns the lifecycle task. Its state can be observed immediately. `other_roots` are the store directories of the
+    /// Spawns the lifecycle task. Its state can be observed immediately. `other_store_dirs` belong to the
     /// container's other brokers.
     pub(crate) fn spawn(
         shared: &Arc<Shared>,
         config: &Arc<config::Broker>,
         policy: FirstFailurePolicy,
-        other_roots: Vec<PathBuf>,
+        other_store_dirs: Vec<PathBuf>,
     ) -> LifecycleHandle {
         let (state, state_receiver) = watch::channel(State::Starting { progress: Arc::default() });
         let (restarts, restarts_receiver) = watch::channel(0);
@@ -98,7 +98,7 @@ impl LifecycleHandle {
         let task = LifecycleTask {
             shared: Arc::clone(shared),
             config: Arc::clone(config),
-            other_roots: other_roots.into(),
+            other_store_dirs: other_store_dirs.into(),
             label: display_name::display_name(config).into(),
             tasks: tasks.clone(),
             state,
@@ -177,7 +177,7 @@ impl LifecycleHandle {
 enum StopReason {
     Requested,
     /// The stop was requested, but the broker could not save all its data.
-    Unsaved(String),
+    SaveFailed(String),
     Failed(String),
 }
 
@@ -195,7 +195,7 @@ struct LifecycleTask {
     shared: Arc<Shared>,
     config: Arc<config::Broker>,
     /// Store directories of the container's other brokers.
-    other_roots: Arc<[PathBuf]>,
+    other_store_dirs: Arc<[PathBuf]>,
     /// The broker's name in logs and metrics.
     label: Arc<str>,
     tasks: Tasks,
@@ -224,7 +224,7 @@ impl LifecycleTask {
             };
             let reason = match stop_reason {
                 StopReason::Requested => break,
-                StopReason::Unsaved(reason) => {
+                StopReason::SaveFailed(reason) => {
                     self.state.send_replace(State::Failed { reason: reason.into(), restart_at: None });
                     return;
                 }
@@ -299,7 +299,7 @@ impl LifecycleTask {
             access: self.shared.access_context(&self.config, &users),
         };
         let mut started =
-            match start_broker(&env, &self.label, (&self.config, &self.other_roots), &progress, peer_channels).await {
+            match start_broker(&env, &self.label, (&self.config, &self.other_store_dirs), &progress, peer_channels).await {
                 Ok(started) => started,
                 Err(reason) => {
                     ports.close().await;
@@ -343,8 +343,8 @@ impl LifecycleTask {
         // up, so in the opposite order it could briefly be reported as ready.
         self.update_upstream();
         self.state.send_replace(State::Serving(serving));
-        // Without `enableSlaveActingMaster` (`group.acting_master`), a pre-online master waits for its slaves to
-        // connect to it. Slaves in this process must therefore be able to find it before it is online.
+        // `group.acting_master` is the setting `enableSlaveActingMaster`. Without it, a pre-online master waits for its
+        // slaves to connect to it. Slaves in this process must therefore be able to find it before it is online.
         let is_visible_to_local_slaves = !is_pre_online || !self.config.group.acting_master;
         self.shared.masters.register(&self.config, self.shared.bind, &started.local_link, is_visible_to_local_slaves);
         Ok(RunningBroker { started, ports, members, dledger_member })
@@ -421,9 +421,9 @@ impl LifecycleTask {
                         member.update_peers(&self.shared.env, &self.config).await;
                     }
                     // A pre-online broker, such as a DLedger member that has no role yet, is not registered (Java:
-                    // `DLedgerRoleChangeHandler`). With `enableSlaveActingMaster`, the registrar still gets the update,
-                    // marked as pre-online, because it must still ask the NameServers for the members of this broker's
-                    // group.
+                    // `DLedgerRoleChangeHandler`). With `enableSlaveActingMaster`, the update is nevertheless passed to
+                    // the registrar (the task that talks to the NameServers), marked as pre-online, so that the
+                    // registrar queries the members of this broker's group.
                     if is_online || self.config.group.acting_master {
                         self.shared.registrar.update(registration(&self.shared, &self.config, &started, is_online)).await;
                     }
@@ -492,7 +492,7 @@ impl LifecycleTask {
             }
             Some(reason) => {
                 tracing::error!(broker = %self.label, reason, "broker stopped, but some of its state could not be saved");
-                StopReason::Unsaved(reason)
+                StopReason::SaveFailed(reason)
             }
         }
     }
@@ -593,9 +593,9 @@ impl LifecycleTask {
         let reported_master = self.shared.registrar.masters().borrow().get(&self.config.identity).cloned();
         // With `enableSlaveActingMaster`, the master sends its address to its slaves directly. A NameServer report that
         // has not changed may be older than that address, so only a changed report is applied.
-        let is_new = reported_master != self.reported_master || !self.config.group.acting_master;
+        let should_apply_report = reported_master != self.reported_master || !self.config.group.acting_master;
         self.reported_master.clone_from(&reported_master);
-        let new_report = reported_master.filter(|_| is_new);
+        let new_report = reported_master.filter(|_| should_apply_report);
         self.upstream.send_if_modified(|known| {
             let current = local_masters::upstream_for_broker(&self.config, local_master.as_ref(), new_report, known.clone());
             let changed = current != *known;

@@ -119,7 +119,8 @@ fn a_frame_takes_as_many_envelopes_as_fit() {
     assert_eq!(encode_frame(&envelopes, &mut bytes), ENVELOPES_MAX);
     assert_eq!(decode_frame(&bytes).map(|envelopes| envelopes.len()), Ok(ENVELOPES_MAX));
     let mut bytes = Vec::new();
-    // An envelope whose group name is empty or too long counts as consumed, but is left out of the frame.
+    // `encode_frame` returns the number of envelopes that it has processed. This includes those that it leaves out of
+    // the frame because their group name is empty or too long.
     assert_eq!(encode_frame(&[envelope(""), envelope("g"), envelope(&"g".repeat(256))], &mut bytes), 3);
     assert_eq!(decode_frame(&bytes), Ok(vec![envelope("g")]));
 }

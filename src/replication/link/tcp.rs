@@ -43,7 +43,7 @@ pub enum FollowerHello {
     Java(Report),
     /// The hello of an mqcontainer broker.
     Native(Hello),
-    /// The hello of an mqcontainer learner, which is never elected.
+    /// The hello of an mqcontainer learner, a replica that copies the log but is never elected master.
     Learner(Hello),
 }
 

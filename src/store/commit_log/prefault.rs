@@ -13,7 +13,7 @@ const STEP_BYTES: i64 = 4 << 20;
 /// The log counts as growing fast if a step takes at most this long. That corresponds to about 300,000 messages of 1
 /// KiB per second. Prefaulting costs 10% more CPU overall, so it is used only when the broker's task is close to using
 /// a whole core.
-const STEP_MILLIS: i64 = 12;
+const FAST_STEP_MILLIS_MAX: i64 = 12;
 /// How far beyond the end of the log to prefault.
 const PREFAULT_BYTES: i64 = 3 * STEP_BYTES;
 
@@ -42,7 +42,7 @@ impl Prefault {
         let (step_started_at, step_start_offset) = std::mem::replace(&mut self.step_start, (now, end));
         let range = self.prefaulted_until.max(end)..file_end.min(end + PREFAULT_BYTES);
         // The first call (`step_start_offset` is 0) only records the initial end of the log.
-        let is_fast = step_start_offset.0 > 0 && step_start_offset < end && now.since(step_started_at) <= STEP_MILLIS;
+        let is_fast = step_start_offset.0 > 0 && step_start_offset < end && now.since(step_started_at) <= FAST_STEP_MILLIS_MAX;
         self.is_running = is_fast && !range.is_empty();
         self.prefaulted_until = if is_fast { range.end } else { end };
         self.is_running.then_some(range)

@@ -1,9 +1,9 @@
 //! Statistics for one time interval on a set of connections. Intervals can be merged. A recorder is one `IntervalStats`
 //! behind a lock, into which workers record their results.
 //!
-//! A request that is still in flight when a run ends is recorded with its age (the time that it has waited so far) as
-//! its latency, and so are the requests that it delayed ([`IntervalStats::finalize`]). Otherwise a server that stalls
-//! at the end would appear fast.
+//! When a run ends, the age of each request in flight (the time that it has waited so far) is recorded as its latency.
+//! The same is done for the requests that could not be sent while it was waiting ([`IntervalStats::finalize`]).
+//! Otherwise a server that stalls at the end would appear fast.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -119,27 +119,27 @@ impl IntervalStats {
 
     /// Adds unfinished requests to the latencies at the end of a run.
     ///
-    /// A request younger than the median latency is no sign of a stall and is ignored. An older one is recorded with
-    /// its age, and so are the requests that it delayed. In an open loop (a fixed rate), the delayed requests are those
-    /// that were due but not sent (`overdue`). In a closed loop (each request follows the previous response), their
-    /// number is estimated as the stalled request's age divided by the median latency.
+    /// A request younger than the median latency is no sign of a stall and is ignored. For an older one, its age is
+    /// recorded as a latency, and so are the ages of the requests that it delayed. In an open loop (a fixed rate), the
+    /// delayed requests are those that were due but not sent (`overdue`). In a closed loop (each request follows the
+    /// previous response), their number is estimated as the stalled request's age divided by the median latency.
     pub(super) fn finalize(&mut self, is_open_loop: bool, overdue: Option<Overdue>) -> InFlightAtEnd {
         let micros = |age: Duration| u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
         let (median_us, longest_us) = (self.latency.value_at_quantile(0.5), self.latency.max());
         let ages: Vec<u64> = std::mem::take(&mut self.in_flight_ages).into_iter().map(micros).collect();
         for age in ages.iter().copied().filter(|age| *age >= median_us) {
             let affected_requests = if is_open_loop || median_us == 0 { 1 } else { age / median_us };
-            self.record_ages(age, affected_requests);
+            self.record_evenly_spaced_ages(age, affected_requests);
         }
         if let Some(overdue) = overdue {
-            self.record_ages(micros(overdue.oldest_age), overdue.requests);
+            self.record_evenly_spaced_ages(micros(overdue.oldest_age), overdue.requests);
         }
         let oldest_us = ages.iter().copied().max().unwrap_or(0);
         InFlightAtEnd { requests: ages.len() as u64, oldest_us, is_unusual: oldest_us > longest_us }
     }
 
     /// Records `count` ages, evenly spaced from `oldest` microseconds down towards zero.
-    fn record_ages(&mut self, oldest: u64, count: u64) {
+    fn record_evenly_spaced_ages(&mut self, oldest: u64, count: u64) {
         let steps = count.min(AGE_SAMPLES_MAX);
         for step in 0..steps {
             let age = oldest - oldest / steps * step;

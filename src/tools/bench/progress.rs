@@ -43,13 +43,13 @@ pub(super) struct Measurement {
 /// immediately.
 pub(super) struct Interrupt {
     signal: Signal,
-    has_arrived: bool,
+    was_received: bool,
 }
 
 impl Interrupt {
     /// Installs the signal handler, after which Ctrl-C no longer terminates the process.
     pub(super) fn install() -> Result<Interrupt, Error> {
-        Ok(Interrupt { signal: signal(SignalKind::interrupt()).map_err(Error::Start)?, has_arrived: false })
+        Ok(Interrupt { signal: signal(SignalKind::interrupt()).map_err(Error::Start)?, was_received: false })
     }
 }
 
@@ -155,21 +155,21 @@ impl<'r> Monitor<'r> {
         Ok(Measurement { brokers, total, elapsed, warmup, per_second_samples, server, generator })
     }
 
-    /// Samples once a second for `length`, or until `should_continue` returns false. Returns the totals for each
+    /// Samples once a second for `duration`, or until `should_continue` returns false. Returns the totals for each
     /// broker.
     async fn run_phase(
         &mut self,
-        length: Duration,
+        duration: Duration,
         mut should_continue: impl FnMut(&SecondSample, &IntervalStats, &Usage) -> bool,
     ) -> Vec<IntervalStats> {
         let started_at = self.env.clock.monotonic();
         let (mut broker_stats, mut last_sample_at, mut is_running) = (Vec::new(), Duration::ZERO, true);
-        while last_sample_at < length && is_running && !self.interrupt.has_arrived && !self.is_load_complete {
-            let next_sample_at = length.min(last_sample_at + SECOND);
+        while last_sample_at < duration && is_running && !self.interrupt.was_received && !self.is_load_complete {
+            let next_sample_at = duration.min(last_sample_at + SECOND);
             let elapsed = self.env.clock.monotonic().saturating_sub(started_at);
             tokio::select! {
                 () = tokio::time::sleep(next_sample_at.saturating_sub(elapsed)) => {}
-                _ = self.interrupt.signal.recv() => self.interrupt.has_arrived = true,
+                _ = self.interrupt.signal.recv() => self.interrupt.was_received = true,
                 () = self.load.completion.wait() => self.is_load_complete = true,
             }
             let intervals = self.load.recorders.take();

@@ -24,11 +24,11 @@ use crate::broker::requests::Outcome;
 
 impl Core {
     /// Handles UPDATE_BROKER_CONFIG. If the request is invalid, none of its keys is applied. Changes are written to the
-    /// broker's own properties file before the response to request `to` is sent.
+    /// broker's own properties file before the response is sent.
     pub(crate) fn update_config(
         &mut self,
         now: Millis,
-        to: RequestId,
+        request_id: RequestId,
         client: &Client,
         command: &Command,
         actions: &mut Vec<Action>,
@@ -69,14 +69,14 @@ impl Core {
             // members and keeps the configuration for restarting the broker after a failure.
             actions.push(Action::RegisterTopics);
         }
-        // The broker's permission limits that of its registered topics, and NameServers update their routes only for a
-        // new version of the topic table.
+        // `brokerPermission` restricts the permissions with which topics are registered. Bump the topic table's
+        // version, because NameServers update their routes only when the version changes.
         if self.turn.config.requests.permission != previous_permission {
             self.metadata.topics.bump_version(now);
         }
         // A requested value that is already in effect is written too, because the file may have been edited.
         changes.extend(update.unchanged_to_save);
-        self.responses.config_file.on_update(to, changes, remarks, actions);
+        self.responses.config_file.on_update(request_id, changes, remarks, actions);
         Ok(Outcome::Deferred)
     }
 

@@ -9,8 +9,8 @@
 //! - Before a slave truncates messages that consumers could see, it copies them to a quarantine directory
 //!   (`handler/slave.rs`).
 //! - Queue offsets never decrease, even on a replica that started after all messages of a queue had expired.
-//! - A master reports in `/readyz` that it is not ready while another broker of its name has log data that the master
-//!   lacks.
+//! - A master reports in `/readyz` that it is not ready while another broker with the same broker name has log data
+//!   that the master lacks.
 
 pub(crate) mod catch_up;
 pub(crate) mod catch_up_task;
@@ -29,7 +29,7 @@ use crate::protocol::command::Command;
 pub(crate) enum QueueEndsEffect {
     /// Send this query about the max offsets of queues to the broker whose commit log is replicated.
     Query(Command),
-    /// Give the store the max offsets of queues whose messages it will not receive.
+    /// Give the store the max offsets of queues whose messages have expired and therefore will not be replicated.
     Adopt(QueueEnds),
     /// Make the store forget the adopted max offsets, because they describe a different commit log from the one that is
     /// being replicated.

@@ -34,7 +34,7 @@ const WATCH_TIMEOUT: Duration = LONG_POLL_TIMEOUT.saturating_add(Duration::from_
 
 /// The longest wait for the master's ACL users to be replicated. It must be short, because it delays the next watch and
 /// the master forgets a slave that sends no watch for 15 s.
-const USERS_TIMEOUT: Duration = Duration::from_secs(5);
+const USER_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The poll interval for the message request modes of groups, which operators rarely change.
 const REQUEST_MODES_PERIOD: Duration = Duration::from_secs(3);
@@ -140,13 +140,15 @@ impl SlaveSyncTask {
         self.actor_mailbox.send(Inbound::AwaitMetadataSaved(done)).await.is_ok() && saved.await.is_ok()
     }
 
-    /// Waits until the slave has the master's users. This must precede the next watch, which lets the slave join the
-    /// SyncStateSet and thus be elected. As master, it would reject the requests of users that it lacks. The wait is
-    /// limited, so that a slave without the super user credentials to fetch users still gets topics.
+    /// Waits until the slave has the master's users. This must precede the next watch, because a watch lets the slave
+    /// join the SyncStateSet and thus be elected. As master, it would reject requests from users that it does not know.
+    ///
+    /// Fetching users requires super user credentials. The wait has a timeout, so that a slave without them still syncs
+    /// topics.
     async fn await_users(&self, master: &str) {
         if let Some(mut synced_with) = self.users_synced_with.clone() {
             let synced = synced_with.wait_for(|address| address.as_deref() == Some(master));
-            drop(tokio::time::timeout(USERS_TIMEOUT, synced).await);
+            drop(tokio::time::timeout(USER_SYNC_TIMEOUT, synced).await);
         }
     }
 
@@ -192,8 +194,8 @@ impl SlaveSyncTask {
             let now = self.clock.monotonic();
             let Some((table, request)) = plan.next_request(now) else {
                 if watch.is_none() {
-                    // Save the tables first: the watch request confirms them, and the master acknowledges a new topic
-                    // based on that confirmation.
+                    // Save the tables first. The watch request tells the master that the slave has them, and the master
+                    // then acknowledges a topic creation to its client.
                     if std::mem::take(&mut has_unsaved_tables) && !self.await_tables_saved().await {
                         return;
                     }
@@ -209,7 +211,7 @@ impl SlaveSyncTask {
                     response = await_response(&mut watch) => {
                         watch = None;
                         has_awaited_users &= response.is_ok();
-                        contacts_at_failure = contact_count_at_failure(&response, &log, contacts_at_failure);
+                        contacts_at_failure = updated_contacts_at_failure(&response, &log, contacts_at_failure);
                         plan.on_watch_response(self.clock.monotonic(), response.ok());
                     }
                     Ok(()) = is_acting.changed() => if !*is_acting.borrow() {
@@ -220,7 +222,7 @@ impl SlaveSyncTask {
                 continue;
             };
             let response = self.client.call(master, request, RESPONSE_TIMEOUT).await;
-            contacts_at_failure = contact_count_at_failure(&response, &log, contacts_at_failure);
+            contacts_at_failure = updated_contacts_at_failure(&response, &log, contacts_at_failure);
             let response = response.map_err(|error| error.to_string());
             let (now, items) = (self.clock.monotonic(), response.as_ref().map_or(0, estimated_entry_count));
             let parse = Computation::new(items, move || (plan.on_response(now, table, response), plan));
@@ -264,7 +266,7 @@ fn is_log_replicating(log: &LogState, contacts_at_failure: u64) -> bool {
 }
 
 /// Returns the link's current contact count if the request failed, and the unchanged `contacts_at_failure` otherwise.
-fn contact_count_at_failure<T, E>(
+fn updated_contacts_at_failure<T, E>(
     response: &Result<T, E>,
     log: &watch::Receiver<LogState>,
     contacts_at_failure: u64,
