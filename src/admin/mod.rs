@@ -17,7 +17,7 @@
 //! Invariants:
 //! - An operation that involves several brokers returns a [`Partial`]. Every registered broker that did not contribute
 //!   to the value is named in its errors.
-//! - Changes go to masters only. A query uses a slave only if there is no master, and reports that as an error.
+//! - Changes go to masters only. A query uses a slave only if there is no master, and then adds an error to its result.
 //!   Operations on users and policies are the exception and include slaves, because Java does not replicate that data.
 //! - The client sends no heartbeats, so it never joins a consumer group or causes a rebalance.
 //!

@@ -23,7 +23,7 @@ pub const RESOURCES_MAX: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AuditVerdict {
-    /// The request was passed on.
+    /// The request was permitted and passed to its handler.
     Allowed,
     /// The request was refused.
     Refused,

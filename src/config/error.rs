@@ -55,7 +55,7 @@ pub enum Error {
         /// The most similar known table name, offered as a suggestion.
         nearest: Option<&'static str>,
     },
-    /// A table written in the wrong form.
+    /// A table or key written in the wrong form, such as an `include` outside a `[[broker]]` table.
     #[error("{place}: {name} must be written as {expected}")]
     WrongForm {
         /// Location of the table or key.
@@ -240,7 +240,7 @@ pub struct PathCollision {
     pub path: PathBuf,
     /// The key and broker that use the second path.
     pub owner: String,
-    /// How `path` relates to `other_path`: "the same as", "inside", or "around" if it contains it.
+    /// How `path` relates to `other_path`: "the same as", "inside", or "around" if `path` contains `other_path`.
     pub relation: &'static str,
     /// The first path, absolute.
     pub other_path: PathBuf,

@@ -188,7 +188,7 @@ pub(super) fn build(
     let security = security::build(document.security.as_ref(), file_start, host_env, diagnostics);
     let sources = broker_sources(document, process.as_ref(), host_env, diagnostics);
     if sources.is_empty() {
-        check_unused_defaults(file_start, &defaults, host_env, diagnostics);
+        check_defaults_without_brokers(file_start, &defaults, host_env, diagnostics);
     }
     let mut declarations = BrokerDeclarations::new(file_start, document);
     let brokers: Vec<Broker> = sources
@@ -556,7 +556,7 @@ fn attribute_to_defaults(defaults: &[RawEntry], errors: &mut Errors) {
 
 /// Validates `[defaults]` with a placeholder broker when no broker is configured, so that mistakes are reported before
 /// the first ADD_BROKER.
-fn check_unused_defaults(
+fn check_defaults_without_brokers(
     file_start: &SourceLocation,
     defaults: &[RawEntry],
     host_env: &HostEnv,

@@ -1,5 +1,5 @@
-//! The Controller's I/O layer: one task runs the state machine and carries out its outputs. Each run, called a turn,
-//! handles one batch of inputs.
+//! The Controller's I/O layer: one task runs the state machine and carries out its outputs. The task works in turns,
+//! each of which handles one batch of inputs.
 //!
 //! A probe is a connection attempt that checks whether a disconnected process has ended.
 
@@ -39,7 +39,7 @@ const PENDING_CONFIG_CHANGES_MAX: usize = 16;
 /// Delay between a panic and the restart of the state machine.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// A handle to a running Controller. It is the `Service` that receives the requests of any number of ports.
+/// A handle to a running Controller. It receives requests as a `Service`, which several ports may share.
 #[derive(Clone)]
 pub struct Handle {
     /// The state machine. Only the Controller's task modifies it.
@@ -204,7 +204,7 @@ impl ControllerTask {
     /// Runs one turn and returns the time until the next one is due.
     fn turn(&mut self, inputs: Vec<Input<ReplySlot>>) -> Duration {
         self.is_saving &= !inputs.iter().any(|input| matches!(input, Input::Saved(_)));
-        inputs.iter().for_each(|input| self.check_reachability(input));
+        inputs.iter().for_each(|input| self.learn_broker_reachability(input));
         let mut outputs = Vec::new();
         self.handle.machine().turn(self.handle.now(), inputs, &mut outputs);
         outputs.into_iter().for_each(|output| self.execute(output));
@@ -235,7 +235,7 @@ impl ControllerTask {
     /// On a registered broker's heartbeat, tries to connect to the broker unless that has succeeded before. This
     /// prepares for later probes: a refused connection proves that the broker's process has ended only if the address
     /// used to accept connections from here.
-    fn check_reachability(&self, input: &Input<ReplySlot>) {
+    fn learn_broker_reachability(&self, input: &Input<ReplySlot>) {
         if let Input::Request { command: Command { code: request::BROKER_HEARTBEAT, ext, .. }, .. } = input
             && let Ok(heartbeat) = BrokerHeartbeatRequest::decode(ext)
             && self.handle.machine().has_replica_at(heartbeat.broker_name, heartbeat.broker_address)

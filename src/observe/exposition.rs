@@ -1,7 +1,7 @@
 //! Rendering of a `/metrics` response, chunk by chunk while the client reads it.
 //!
 //! A *family* is all series with one metric name. A *source* is a callback that adds the samples of one component, such
-//! as a broker. A *recorder* is the series store of the *exporter*, the crate `metrics-exporter-prometheus`.
+//! as a broker. The *exporter* is the crate `metrics-exporter-prometheus`, which keeps series in a *recorder*.
 //!
 //! A recorder cannot remove a series, and rendering copies all its series. The series of brokers, ports, topics and
 //! groups can be numerous and can disappear, so they go into short-lived recorders. Each such recorder takes a *slice*
@@ -62,7 +62,7 @@ pub type Source = Box<dyn Fn(&mut Exposition) + Send>;
 pub struct Exposition {
     family: &'static Family,
     /// Whether the family's `# HELP` and `# TYPE` lines are in the output.
-    has_header: bool,
+    is_header_written: bool,
     /// The short-lived recorder with the series that are not rendered yet, and the number of those series.
     slice: Option<(PrometheusRecorder, usize)>,
     output: Output,
@@ -148,7 +148,7 @@ impl Exposition {
     /// Returns the family's `# HELP` and `# TYPE` lines on the first call, and an empty string afterwards.
     fn take_header(&mut self) -> String {
         let mut text = String::new();
-        if !std::mem::replace(&mut self.has_header, true) {
+        if !std::mem::replace(&mut self.is_header_written, true) {
             write_help_line(&mut text, self.family.name, None, None, self.family.help);
             write_type_line(&mut text, self.family.name, None, None, self.family.kind.as_str());
         }
@@ -161,7 +161,7 @@ impl Exposition {
         recorder::describe(&recorder, self.family);
         let text = recorder.handle().render();
         let (header, mut samples): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| line.starts_with('#'));
-        if !std::mem::replace(&mut self.has_header, true) {
+        if !std::mem::replace(&mut self.is_header_written, true) {
             self.output.extend(header);
         }
         // The exporter renders in hash order. Sorted lines are easier to read and compress better.
@@ -229,7 +229,8 @@ impl ScrapeResponse {
         let mut output = Output { format, text: String::new() };
         output.extend(process.render().lines());
         let mut families = catalogue::ALL.iter();
-        let current = families.next().map(|family| Exposition { family, has_header: false, slice: None, output });
+        let current =
+            families.next().map(|family| Exposition { family, is_header_written: false, slice: None, output });
         ScrapeResponse { sources, families, next_source: 0, current }
     }
 }
@@ -250,7 +251,7 @@ impl Iterator for ScrapeResponse {
                 let Output { format, text } = current.output;
                 return Some((if format == Format::OpenMetrics { text + "# EOF\n" } else { text }).into());
             };
-            (current.family, current.has_header, self.next_source) = (family, false, 0);
+            (current.family, current.is_header_written, self.next_source) = (family, false, 0);
         }
         let chunk = std::mem::take(&mut current.output.text);
         self.current = Some(current);

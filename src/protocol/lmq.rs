@@ -58,8 +58,8 @@ pub fn accepts_from(name: &str, topic: &str) -> bool {
     }
 }
 
-/// Returns a message's dispatch list, the value of `INNER_MULTI_DISPATCH`. A list that names no LMQ may be treated as
-/// absent.
+/// Returns a message's dispatch list, the value of `INNER_MULTI_DISPATCH`. The result may also be `None` if the list
+/// names no LMQ.
 #[must_use]
 pub fn dispatch_list(properties: &[u8]) -> Option<&str> {
     // Fast path: every LMQ name starts with `%LMQ%`, and the properties of most messages contain no `%`.
@@ -73,7 +73,7 @@ pub fn split_list(list: &str) -> impl Iterator<Item = &str> + Clone {
     list.trim_end_matches(SEPARATOR).split(SEPARATOR)
 }
 
-/// Returns the most bytes that the offsets for a dispatch list can add to a message's properties.
+/// Returns the maximum size of the `INNER_MULTI_QUEUE_OFFSET` property for a message with this dispatch list.
 #[must_use]
 pub fn offsets_bytes_max(list: &str) -> usize {
     key::INNER_MULTI_QUEUE_OFFSET.len() + 1 + split_list(list).count() * OFFSET_BYTES_MAX

@@ -5,7 +5,7 @@
 //! ```text
 //!          leader                                              follower
 //!  store view --> sender (pure) --frames-->  link  --frames--> follower (pure) --> store.append_raw
-//!  progress   <-- reported      <--reports--       <--reports--  appended or flushed offset
+//!  progress <-- checked offset <--reports-- link <--reports-- appended or flushed offset
 //!     |
 //!     +--> ack: held by enough replicas --> responses to producers
 //! ```
@@ -53,13 +53,14 @@ use progress::{Session, SessionId};
 /// follower.
 #[derive(Debug)]
 pub enum LinkEvent {
-    /// A slave has connected to the HA port. It may still be rejected.
+    /// A slave has sent its handshake to a static master. The master may still reject it.
     SlaveConnected {
         /// The slave's broker id.
         slave: BrokerId,
         /// The address on which the slave serves requests, if it sent one.
         address: Option<String>,
-        /// The offset in the slave's handshake: the end of its log, or slightly less for a static slave.
+        /// The offset in the slave's handshake. It usually lies slightly before the end of the slave's log, so that a
+        /// Java master resends some bytes, which the slave compares with its own.
         end: PhysicalOffset,
     },
     /// A follower has reported its start offset, which opens its session: the leader's record of that link.

@@ -1,10 +1,10 @@
 //! The engine: all state of one broker and the order in which it changes (Java: the wiring in `BrokerController`).
 //!
 //! `core.rs` holds the state of all features (POP, transactions and so on), takes an `Event` and produces `Action`s. A
-//! feature's state reports effects of its own type, which the feature's handler converts into actions. `machine.rs`
-//! combines the core with the store and runs turns; a turn handles one batch of events. Neither the core nor the
-//! machine waits for I/O or reads a clock, so the deterministic test simulators run the same code as the broker's actor
-//! task.
+//! feature's state modules do not produce actions themselves. They return a feature-specific effect type, which the
+//! feature's handler converts into actions. `machine.rs` combines the core with the store and runs turns; a turn
+//! handles one batch of events. Neither the core nor the machine waits for I/O or reads a clock, so the deterministic
+//! test simulators run the same code as the broker's actor task.
 //!
 //! The state modules of a feature may use `context`, `effects`, `event`, `request`, `scan`, `change_counter` and
 //! `internal_messages`. The engine's other modules are only for request handlers and the runtime.

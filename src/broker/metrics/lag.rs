@@ -75,7 +75,7 @@ pub(crate) enum DefaultOffset {
     NewGroupStart,
     /// The last delivered offset, for consumers that may store their offsets elsewhere.
     Delivered,
-    /// The max offset, for consumers whose progress the broker cannot know.
+    /// The max offset, for broadcasting consumers, whose progress the broker cannot know.
     MaxOffset,
 }
 
@@ -190,8 +190,8 @@ impl<'a> LagAggregator<'a> {
 
 /// Finds the series that includes a pair's lag. That is the pair's own series if it has one, otherwise the sum for its
 /// group, otherwise the sum for all groups beyond the limit.
-pub(super) fn find_series<'a>(lags: &'a mut [GroupLag], pair: &GroupLag) -> Option<&'a mut GroupLag> {
-    let candidates = [(&*pair.group, &*pair.topic), (&*pair.group, OTHERS), (OTHERS, OTHERS)];
+pub(super) fn find_series<'a>(lags: &'a mut [GroupLag], pair_lag: &GroupLag) -> Option<&'a mut GroupLag> {
+    let candidates = [(&*pair_lag.group, &*pair_lag.topic), (&*pair_lag.group, OTHERS), (OTHERS, OTHERS)];
     let index_of = |labels| lags.iter().position(|lag| (&*lag.group, &*lag.topic) == labels);
     let found = candidates.into_iter().find_map(index_of)?;
     lags.get_mut(found)

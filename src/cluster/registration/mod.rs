@@ -2,8 +2,8 @@
 //! `BrokerController.registerBrokerAll`).
 //!
 //! ```text
-//! Registrar (handle) --mailbox--> owner task: plan (pure) --calls--> one short task per call --> NameServer
-//!                                      ^------- outcome, connection closed --------------------------'
+//! Registrar (handle) --mailbox--> registrar task: plan (pure) --calls--> one short task per call --> NameServer
+//!                                      ^------- outcome, connection closed ------------------------------'
 //! ```
 //!
 //! Invariants: per NameServer and broker, at most one registration, one heartbeat and one member query are in flight,

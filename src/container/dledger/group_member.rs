@@ -1,8 +1,8 @@
 //! A broker's membership in its DLedger group. It connects the broker to the other members for as long as the broker
 //! runs, through the transport that all members in this process share.
 //!
-//! As in Java (`DLedgerRoleChangeHandler`), a DLedger broker first registers with the NameServers when it knows its
-//! role, and again after each role change.
+//! As in Java (`DLedgerRoleChangeHandler`), a DLedger broker does not register with the NameServers until it knows its
+//! role. It registers again after each role change.
 
 use std::sync::Arc;
 
@@ -23,9 +23,10 @@ pub(crate) struct DledgerMember {
     transport: DledgerTransport,
     /// The group's name and this member's id, which identify the member in the transport.
     group_member: GroupMember,
-    /// The listener of the member's DLedger port, and the channel through which the transport hands the replication
-    /// connections accepted there over to the broker. `None` once `register` has passed both to the transport.
-    port: Option<(TcpListener, HandoffSender)>,
+    /// The listener of the member's DLedger port, and a channel to the broker. The transport accepts the port's
+    /// connections and sends those for replication through the channel. `None` once `register` has passed both to the
+    /// transport.
+    listener_and_handoff: Option<(TcpListener, HandoffSender)>,
     /// Sends the broker its in-process replication links to the other members that run in this container.
     local_links: watch::Sender<LocalLinks>,
     peers: Vec<Peer>,
@@ -51,7 +52,7 @@ impl DledgerMember {
         let dledger_member = DledgerMember {
             transport,
             group_member,
-            port: Some((port, handoff_sender)),
+            listener_and_handoff: Some((port, handoff_sender)),
             local_links,
             peers: dledger.peers.clone(),
         };
@@ -62,7 +63,7 @@ impl DledgerMember {
     pub(crate) async fn register(&mut self, broker_label: &Arc<str>, started: &StartedBroker) {
         let sink = Arc::new(started.handle.clone());
         self.transport.register(&self.group_member, self.peers.clone(), sink, &started.local_link).await;
-        if let Some((port, handoff_sender)) = self.port.take() {
+        if let Some((port, handoff_sender)) = self.listener_and_handoff.take() {
             self.transport.listen(broker_label, port, &started.replication_tasks, handoff_sender);
         }
     }

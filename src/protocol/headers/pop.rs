@@ -59,7 +59,7 @@ header! {
         revive_qid: QueueId => "reviveQid" or QueueId(0),
         /// The number of messages that are left to pop.
         rest_num: i64 => "restNum" or 0,
-        /// The start offset of the checkpoint of each queue.
+        /// For each queue, the queue offset at which the checkpoint of this pop starts.
         start_offset_info: Option<&'a str> => "startOffsetInfo",
         /// The offsets of the messages of each queue.
         msg_offset_info: Option<&'a str> => "msgOffsetInfo",
@@ -193,8 +193,8 @@ header! {
 }
 
 header! {
-    /// Extra field that an mqcontainer Proxy adds to a pop for a push consumer. The Proxy keeps renewing the invisible
-    /// time of such messages, and calls each short period a lease. Java ignores the field.
+    /// Extra field that an mqcontainer Proxy adds to a pop for a push consumer. The Proxy pops such messages with a
+    /// short invisible time, called a lease, which it keeps renewing. Java ignores the field.
     LeaseTime = "PopMessageRequestHeader" {
         /// A short invisible time in milliseconds, so that messages are soon redelivered if the Proxy dies. An
         /// mqcontainer broker uses it instead of `invisibleTime`, which is safe because such a broker still accepts the

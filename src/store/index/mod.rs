@@ -53,7 +53,7 @@ pub(super) struct IndexFile {
 
 /// All index files of a store.
 pub(super) struct Index {
-    files: Arc<OpenFiles>,
+    open_files: Arc<OpenFiles>,
     dir: PathBuf,
     options: KeyIndex,
     state: Mutex<State>,
@@ -66,7 +66,7 @@ struct State {
     /// Keys that have not been written to a file yet.
     pending: Vec<Key>,
     /// Position of the newest indexed record. Keys at or before this position are not added again.
-    newest_physical: i64,
+    newest_physical_offset: i64,
 }
 
 /// The positions that a query found, with the store time and position of the newest indexed message.
@@ -78,9 +78,9 @@ pub(super) struct IndexLookup {
 }
 
 impl Index {
-    pub(super) fn new(files: Arc<OpenFiles>, dir: PathBuf, options: KeyIndex) -> Index {
-        let state = State { newest_physical: -1, ..State::default() };
-        Index { files, dir, options, state: Mutex::new(state) }
+    pub(super) fn new(open_files: Arc<OpenFiles>, dir: PathBuf, options: KeyIndex) -> Index {
+        let state = State { newest_physical_offset: -1, ..State::default() };
+        Index { open_files, dir, options, state: Mutex::new(state) }
     }
 
     pub(super) fn is_enabled(&self) -> bool {
@@ -128,7 +128,7 @@ impl Index {
 
     pub(super) fn open(&self, name: u64, create: bool) -> Result<Arc<dyn File>, Error> {
         let mode = if create { OpenMode::Create { len: self.file_bytes() } } else { OpenMode::Existing };
-        self.files.get_or_open(FileId::Index(name), &self.path_of(name), mode)
+        self.open_files.get_or_open(FileId::Index(name), &self.path_of(name), mode)
     }
 
     pub(super) fn path_of(&self, name: u64) -> PathBuf {
@@ -138,7 +138,7 @@ impl Index {
     /// Replaces the file list and discards all pending keys. Each file must hold at least one item.
     pub(super) fn set_files(&self, files: Vec<IndexFile>) {
         let newest = files.last().map_or(-1, |file| file.header.end_physical);
-        *self.lock() = State { files, pending: Vec::new(), newest_physical: newest };
+        *self.lock() = State { files, pending: Vec::new(), newest_physical_offset: newest };
     }
 
     /// Returns the files with their headers, oldest first.
@@ -151,24 +151,24 @@ impl Index {
         let mut state = self.lock();
         state.pending.retain(|key| key.physical < end);
         let newest_in_files = files.last().map_or(-1, |file| file.header.end_physical);
-        state.newest_physical = state.pending.last().map_or(newest_in_files, |key| key.physical.0);
+        state.newest_physical_offset = state.pending.last().map_or(newest_in_files, |key| key.physical.0);
         state.files = files;
     }
 
     pub(super) fn close(&self, name: u64) {
-        self.files.close(|id| id == FileId::Index(name));
+        self.open_files.close(|id| id == FileId::Index(name));
     }
 
     /// Adds the keys of one record, unless the record is already indexed.
     pub(super) fn push(&self, keys: impl Iterator<Item = Key>) {
         let mut state = self.lock();
-        let newest = state.newest_physical;
+        let newest = state.newest_physical_offset;
         let before = state.pending.len();
         state.pending.extend(keys.filter(|key| key.physical.0 > newest));
         if state.pending.len() > before
             && let Some(last) = state.pending.last()
         {
-            state.newest_physical = last.physical.0;
+            state.newest_physical_offset = last.physical.0;
         }
     }
 

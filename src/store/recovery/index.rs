@@ -101,14 +101,14 @@ fn remove(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), 
 fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: PhysicalOffset) -> std::io::Result<Header> {
     let mut newest_item_per_slot = vec![0i32; index.slot_count() as usize];
     let mut header = Header { used_slots: 0, next_item_number: 1, ..old };
-    let mut last_physical = old.begin_physical;
+    let mut last_physical_offset = old.begin_physical;
     'items: while header.next_item_number < index.item_number_limit() {
         let batch_items = ITEMS_PER_READ.min(index.item_number_limit() - header.next_item_number);
         let mut bytes = vec![0; usize::try_from(batch_items).unwrap_or(0) * Item::BYTES];
         file.read_exact_at(index.item_offset(header.next_item_number), &mut bytes)?;
         for bytes in bytes.as_chunks::<{ Item::BYTES }>().0 {
             let item = Item::from_bytes(bytes);
-            let is_ordered_and_durable = item.physical >= last_physical && item.physical < durable_end.0;
+            let is_ordered_and_durable = item.physical >= last_physical_offset && item.physical < durable_end.0;
             if !is_ordered_and_durable || item.hash < 0 || item.seconds_since_begin < 0 || *bytes == [0; Item::BYTES] {
                 break 'items;
             }
@@ -116,7 +116,7 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: Physi
             header.used_slots += i32::from(newest_item_per_slot[slot] == 0);
             newest_item_per_slot[slot] = header.next_item_number;
             header.next_item_number += 1;
-            last_physical = item.physical;
+            last_physical_offset = item.physical;
             header.end_physical = item.physical;
             // An item stores whole seconds, so its message may be up to 999 ms newer.
             header.end_time = old.end_time.min(header.begin_time + i64::from(item.seconds_since_begin) * 1000 + 999);
@@ -148,7 +148,8 @@ fn write_slots(file: &dyn File, header_and_slots: &[u8]) -> std::io::Result<()> 
     let mut start = 0;
     for sector_run in has_data.chunk_by(|one, next| one == next) {
         let end = header_and_slots.len().min(start + sector_run.len() * SECTOR_BYTES);
-        if sector_run[0] {
+        let run_has_data = sector_run[0];
+        if run_has_data {
             let from = start.max(Header::BYTES);
             file.write_all_at(from as u64, &header_and_slots[from..end])?;
         }

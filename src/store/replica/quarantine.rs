@@ -135,7 +135,7 @@ pub(crate) fn quarantine_store_if_requested(
     let quarantine_dir = root.join(DIR_NAME).join(whole_store_dir_name(disk, &marker, now));
     disk.create_dir(&quarantine_dir).map_err(Error::io("create", &quarantine_dir))?;
     // These paths stay in the root: the lock, the resync marker, earlier quarantines, the list of known slaves and the
-    // ownership marker.
+    // marker that records which broker the store belongs to.
     let kept_paths = [lock, marker.clone(), root.join(DIR_NAME), options.slaves_file(), owner::marker_dir(root)];
     let entries = disk.list(root).map_err(Error::io("list", root))?;
     let paths = entries.iter().map(|entry| root.join(&entry.name));

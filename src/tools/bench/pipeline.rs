@@ -36,8 +36,9 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// With this many unwritten bytes, the caller must wait before it queues more requests.
 const OUTPUT_BYTES_MAX: usize = 128 * 1024;
-/// The initial and the maximum buffer space to reserve for a socket read. The space doubles whenever a read fills it.
-const READ_CAPACITY_RANGE: (usize, usize) = (4 * 1024, 512 * 1024);
+/// The buffer space to reserve for the first socket read. The space doubles whenever a read fills it.
+const READ_CAPACITY_INITIAL: usize = 4 * 1024;
+const READ_CAPACITY_MAX: usize = 512 * 1024;
 
 /// A broker, and how one client connects and identifies itself to it.
 pub(super) struct Endpoint {
@@ -89,7 +90,7 @@ impl<T> Pipeline<T> {
             connect_failure: None,
             output: BytesMut::new(),
             input: BytesMut::new(),
-            read_capacity: READ_CAPACITY_RANGE.0,
+            read_capacity: READ_CAPACITY_INITIAL,
             last_opaque: 0,
             pending: HashMap::new(),
             failed: Vec::new(),
@@ -129,7 +130,7 @@ impl<T> Pipeline<T> {
         self.pending.insert(opaque, Pending { data: None, deadline: self.clock.monotonic() + timeout });
         loop {
             self.exchange(None).await;
-            if let Some((_, outcome)) = self.take_outcome() {
+            if let Some((_, outcome)) = self.next_outcome_including_own() {
                 return outcome;
             }
         }
@@ -171,11 +172,11 @@ impl<T> Pipeline<T> {
     /// Returns the next request that has ended, with its response or error. The caller must take all outcomes after
     /// each [`Pipeline::exchange`].
     pub(super) fn next_outcome(&mut self) -> Option<(T, Result<Command, CallError>)> {
-        std::iter::from_fn(|| self.take_outcome()).find_map(|(data, outcome)| Some((data?, outcome)))
+        std::iter::from_fn(|| self.next_outcome_including_own()).find_map(|(data, outcome)| Some((data?, outcome)))
     }
 
     /// Like `next_outcome`, but also returns the outcome of the pipeline's own request, which has no data.
-    fn take_outcome(&mut self) -> Option<(Option<T>, Result<Command, CallError>)> {
+    fn next_outcome_including_own(&mut self) -> Option<(Option<T>, Result<Command, CallError>)> {
         loop {
             match frame::decode(&mut self.input) {
                 Ok(Some(command)) if command.is_response() => {
@@ -279,7 +280,7 @@ impl<T> Pipeline<T> {
             Poll::Ready(0) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             Poll::Ready(bytes) => {
                 if bytes >= self.read_capacity {
-                    self.read_capacity = (2 * self.read_capacity).min(READ_CAPACITY_RANGE.1);
+                    self.read_capacity = (2 * self.read_capacity).min(READ_CAPACITY_MAX);
                 }
                 Poll::Ready(Ok(()))
             }
@@ -297,8 +298,9 @@ impl<T> Pipeline<T> {
             self.failed.extend(expired.map(|(_, pending)| (pending.data, CallError::Timeout { remote, timeout })));
         }
         if !self.failed.is_empty() && self.pending.is_empty() && !self.has_capacity() {
-            // The output is full of requests that have timed out. While the broker does not read, no new request could
-            // be queued, so none would time out and the results would hide the stall. Disconnecting empties the output.
+            // The broker has stopped reading, and the output buffer is full of requests that have timed out. Disconnect
+            // to empty it. Otherwise no new request could be queued and time out, and the benchmark results would hide
+            // the stall.
             self.disconnect(&CallError::Closed(CloseReason::SlowPeer));
         }
         if now >= self.next_heartbeat_at {

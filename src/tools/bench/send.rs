@@ -1,4 +1,5 @@
-//! Producer workers: each owns one connection to a broker, and has a number of slots for requests in flight.
+//! Producer workers: each owns one connection to a broker and a fixed number of slots. Each request in flight occupies
+//! one slot.
 //!
 //! With `--rate`, the load is an open loop: each request is due at a fixed time, and its latency is measured from then.
 //! A request is overdue if it is due but all slots are still waiting for responses.
@@ -192,6 +193,10 @@ impl Worker {
         });
     }
 
+    fn broker_index(&self) -> usize {
+        self.recorder_key.0
+    }
+
     fn record(&self, update: impl FnOnce(&mut IntervalStats)) {
         self.context.recorders.record(self.recorder_key, update);
     }
@@ -199,7 +204,8 @@ impl Worker {
     /// Fills the free slots from the schedule, and records the requests that are late because this process was short of
     /// CPU.
     fn advance_slots(&mut self, now: Now) {
-        let late_count = self.slots.advance(&self.context.brokers[self.recorder_key.0].schedule, now.elapsed);
+        let broker = self.broker_index();
+        let late_count = self.slots.advance(&self.context.brokers[broker].schedule, now.elapsed);
         if late_count > 0 {
             self.record(|interval| interval.sent_late += late_count);
         }
@@ -207,6 +213,7 @@ impl Worker {
 
     /// Sends requests and records their outcomes. Never returns if the load is limited only by time.
     async fn send(&mut self) {
+        let broker = self.broker_index();
         loop {
             let now = self.context.now();
             self.advance_slots(now);
@@ -216,7 +223,7 @@ impl Worker {
             while self.pipeline.has_capacity()
                 && let Some(request) = self.slots.take_due()
             {
-                let (command, bytes) = self.context.build_request(&mut self.builder, self.recorder_key.0, request, now);
+                let (command, bytes) = self.context.build_request(&mut self.builder, broker, request, now);
                 let sent = SentRequest { latency_start: request.latency_start, bytes };
                 self.pipeline.queue(command, sent, now.monotonic);
             }
@@ -254,6 +261,7 @@ impl Worker {
     /// Sends one-way requests, each of which frees its slot as soon as it is queued. Never returns if the load is
     /// limited only by time.
     async fn send_oneway(&mut self) {
+        let broker = self.broker_index();
         loop {
             let mut now = self.context.now();
             self.advance_slots(now);
@@ -262,7 +270,7 @@ impl Worker {
             {
                 match self.pipeline.connect().await {
                     Ok(()) => {
-                        let (command, bytes) = self.context.build_request(&mut self.builder, self.recorder_key.0, request, now);
+                        let (command, bytes) = self.context.build_request(&mut self.builder, broker, request, now);
                         self.pipeline.queue_oneway(command);
                         self.record(|interval| interval.record_success(self.builder.messages_per_request(), bytes));
                     }

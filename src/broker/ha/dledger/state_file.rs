@@ -125,8 +125,8 @@ pub fn open_state(
     };
     let newest_epoch = epochs.newest().map(|epoch| Term(epoch.number));
     let mut hard_state = initial_hard_state(saved.clone(), newest_epoch, config);
-    // A membership with a term above 0 was written by a leader, so this member's log once had an epoch of that leader.
-    // If it has no epochs now, it must have been emptied.
+    // Only a leader creates a membership with a term above 0. A member that has saved one has therefore had that
+    // leader's epoch in its log, so a log without epochs must have been emptied since.
     let was_log_emptied = newest_epoch.is_none() && hard_state.membership.id.term > Term(0);
     // `WholeLog` marks a pending discard, which has been carried out by now. `Unknown` means that any data may be lost.
     let suspected_loss = if was_log_emptied || hard_state.suspected_log_loss == Some(SuspectedLogLoss::WholeLog) {

@@ -77,18 +77,18 @@ impl RecordBuilder<'_> {
             redeliveries: values_unless_all_default(leases, 0, |lease| lease.redeliveries),
             delivered_at: values_unless_all_default(leases, key.pop_time.0, |lease| lease.delivered_at.0),
         };
-        let stays_invisible_for_long =
+        let has_long_remaining_invisible_time =
             self.has_timers && has_long_invisible_time(key) && key.visible_at().since(self.now) > LONG_INVISIBLE_MILLIS;
         let tag = match key.is_ordered {
             true => tag::ORDERED_CHECKPOINT,
-            false if stays_invisible_for_long => tag::LONG_CHECKPOINT,
+            false if has_long_remaining_invisible_time => tag::LONG_CHECKPOINT,
             false => tag::CHECKPOINT,
         };
         let body = ReviveBody { extras: Some(extras), ..self.checkpoint_body(checkpoint) };
         self.message(key.revive_queue, tag, &body, self.now)
     }
 
-    /// Builds a checkpoint record in Java's format, to be sent through a timer.
+    /// Builds a checkpoint's twin: a record in Java's format, to be sent through a timer.
     #[must_use]
     pub fn timed_checkpoint(&self, checkpoint: &Checkpoint) -> NewMessage {
         let due_at = checkpoint.key.visible_at().plus(-ACK_DELAY_MILLIS);
@@ -102,8 +102,8 @@ impl RecordBuilder<'_> {
     }
 
     /// Builds the revive marker. Reviving a message appends three records: this marker, the message's copy for the
-    /// retry topic, and the ack. If a crash loses only the ack, the marker counts as the ack, so that the message is
-    /// not revived twice.
+    /// retry topic, and the ack. If a crash loses only the ack, the marker followed by the copy counts as the ack, so
+    /// that the message is not revived twice.
     #[must_use]
     pub fn revive_marker(&self, key: &CheckpointKey, offset: QueueOffset) -> NewMessage {
         let body = ReviveBody { acked: Some(offset.0), ..self.key_body(key) };

@@ -13,7 +13,7 @@ use crate::store::ReadMode;
 
 const ORDERED: &[(&str, &str)] = &[("order", "true")];
 
-/// The delay of level 1, after which a message that [`send_back`] has sent back appears in the retry topic.
+/// The duration of delay level 1. A message appears in the retry topic this long after [`send_back`].
 pub(super) const RETRY_DELAY_MILLIS: i64 = 1_000;
 
 pub(super) fn call_ok(broker: &mut TestBroker, code: i32, fields: &[(&str, &str)]) {

@@ -1,8 +1,8 @@
 //! Tests of POP on slaves and acting masters, and of the handover to the master.
 //!
-//! An acting master cannot write to the commit log, so it hands its checkpoints and acks over to its master when the
-//! master returns and sends the mqcontainer request `own::STEP_DOWN`. One test broker plays both roles in turn.
-//! Expected results list message bodies, and each apostrophe marks one earlier delivery.
+//! An acting master cannot write to the commit log, so it has to hand its checkpoints and acks over to the returning
+//! master. The master asks for them with STEP_DOWN, a request that only mqcontainer has. One test broker plays both
+//! roles in turn. Expected results list message bodies, and each apostrophe marks one earlier delivery.
 
 use super::*;
 use crate::broker::engine::action::Action;

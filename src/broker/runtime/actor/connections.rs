@@ -20,7 +20,7 @@ use crate::broker::engine::machine::Input;
 use crate::remoting::{Connection, ConnectionId};
 
 impl ActorHost {
-    /// Registers the connection of a request and returns `None`. If the connection is unregistered and already closed,
+    /// Registers the connection of a request and returns `None`. If the connection has closed and is not registered,
     /// returns its id instead, so that the caller can report the close.
     pub(super) fn register_or_return_closed(&mut self, connection: Connection) -> Option<ConnectionId> {
         let id = connection.id();
