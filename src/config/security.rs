@@ -23,9 +23,10 @@ const REQUIRE_CREDENTIALS_KEYS: [&str; 6] = [
     "http.require_credentials",
 ];
 
-/// Moves the keys of `[security]` out of a Java file's table. An entry's `java_format_info` field marks it as coming
-/// from a Java format, in which unknown keys are tolerated. The field is cleared so that these keys are checked as
-/// strictly as TOML keys, because ignoring a misspelled key could leave a port accessible without credentials.
+/// Moves the keys of `[security]` out of a Java file's table.
+///
+/// Unknown keys are tolerated in Java formats, but ignoring a misspelled security key could leave a port accessible
+/// without credentials. Clearing `java_format_info` makes the checks of these keys as strict as in TOML.
 pub(super) fn take_security_keys(table: &mut RawTable) -> Option<RawTable> {
     let entries: Vec<RawEntry> = table
         .entries
@@ -55,19 +56,19 @@ pub(super) fn build(
 }
 
 fn check_credentials(values: &Values, errors: &mut Errors) {
-    const PAIRS: [(&str, &str); 3] = [
+    const NAME_AND_PASSWORD_KEYS: [(&str, &str); 3] = [
         ("access_key", "secret_key"),
         ("alternate_access_key", "alternate_secret_key"),
         ("http.user", "http.password"),
     ];
     let mut report =
         |key: &str, message: String| errors.push(Error::Contradiction { place: values.location(key), what: message });
-    for (index, (name_key, secret_key)) in PAIRS.into_iter().enumerate() {
+    for (index, (name_key, password_key)) in NAME_AND_PASSWORD_KEYS.into_iter().enumerate() {
         let name = values.text(name_key);
-        match (name.is_empty(), values.secret(secret_key)) {
+        match (name.is_empty(), values.secret(password_key)) {
             (true, None) => continue,
-            (true, Some(_)) => report(secret_key, format!("{secret_key} without {name_key}: set both")),
-            (false, None) => report(name_key, format!("{name_key} without {secret_key}: set both")),
+            (true, Some(_)) => report(password_key, format!("{password_key} without {name_key}: set both")),
+            (false, None) => report(name_key, format!("{name_key} without {password_key}: set both")),
             (false, Some(_)) => {}
         }
         // These characters delimit the user name: a colon in HTTP Basic authentication, and a slash or a comma in
@@ -76,7 +77,7 @@ fn check_credentials(values: &Values, errors: &mut Errors) {
             report(name_key, format!("{name_key} must be printable ASCII without spaces, colons, slashes or commas"));
         }
         if let Some((other, _)) =
-            PAIRS[..index].iter().find(|(other, _)| !name.is_empty() && values.text(other) == name)
+            NAME_AND_PASSWORD_KEYS[..index].iter().find(|(other, _)| !name.is_empty() && values.text(other) == name)
         {
             report(name_key, format!("{name_key} is the same as {other}: choose another name"));
         }

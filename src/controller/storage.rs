@@ -43,15 +43,16 @@ pub(super) fn open(disk: &dyn Disk, config: &config::Controller) -> Result<Locke
         _ => dir_error(error),
     })?;
     let mut content = read(disk, &file).map_err(dir_error)?;
-    // `config.id_of(config.me)` is this Controller's member id, such as `n0`.
-    let (java_log_dir, imported_marker) =
-        (config.store.join(format!("dledger-{}/data", config.id_of(config.me))), dir.join("imported"));
+    let own_member_id = config.id_of(config.me);
+    let java_log_dir = config.store.join(format!("dledger-{own_member_id}/data"));
+    let imported_marker = dir.join("imported");
     if disk.exists(&java_log_dir) && !disk.exists(&imported_marker) {
         if content.is_none() {
             let snapshot = java_log::replay(disk, &java_log_dir)
                 .map_err(|source| OpenError::JavaLog { path: java_log_dir.clone(), source })?;
+            let last_java_term = snapshot.position.epoch;
             let hard_state = HardState {
-                term: Term(snapshot.position.epoch.0.saturating_add(IMPORTED_TERM_MARGIN)),
+                term: Term(last_java_term.0.saturating_add(IMPORTED_TERM_MARGIN)),
                 ..initial_hard_state(config)
             };
             disk.replace(&file, content.insert(snapshot.to_file(&hard_state)), None).map_err(dir_error)?;

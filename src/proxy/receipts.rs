@@ -24,7 +24,7 @@ const HANDLE_FIELDS: usize = 8;
 
 /// The optional last field of a receipt handle, after the POP handle and the commit log offset. It marks a message
 /// whose invisible time a Proxy renews.
-const RENEWED_MARKER: &str = "r";
+const AUTO_RENEWED_MARKER: &str = "r";
 
 /// A gRPC receipt handle: the broker's POP handle (Java: `extraInfo`) and the record's commit log offset, in the Java
 /// Proxy's format.
@@ -54,12 +54,12 @@ impl<'a> Receipt<'a> {
         let mut fields = rest.ok_or_else(|| invalid(&"the receipt has no offset"))?;
         let physical_offset =
             PhysicalOffset(fields.next().and_then(|physical_offset| physical_offset.parse().ok()).unwrap_or(-1));
-        Ok(Receipt { handle, physical_offset, is_auto_renewed: fields.next() == Some(RENEWED_MARKER) })
+        Ok(Receipt { handle, physical_offset, is_auto_renewed: fields.next() == Some(AUTO_RENEWED_MARKER) })
     }
 
     pub(super) fn encode(&self) -> String {
         let text = self.handle.encode() + " " + itoa::Buffer::new().format(self.physical_offset.0);
-        if self.is_auto_renewed { text + " " + RENEWED_MARKER } else { text }
+        if self.is_auto_renewed { text + " " + AUTO_RENEWED_MARKER } else { text }
     }
 
     pub(super) fn check_not_expired(&self, now: Millis) -> Result<(), Error> {
@@ -204,7 +204,7 @@ impl<'a> Delivery<'a> {
             return Ok(());
         }
         let master = shared.routes.master(self.receipt.handle.broker_name).await;
-        let master = master.map_err(|error| self.classify_failure(shared, error, None))?;
+        let master = master.map_err(|error| self.error_for_client(shared, error, None))?;
         if !shared.access.must_verify_offset_topic(&master) {
             return Ok(());
         }
@@ -260,8 +260,8 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Returns whether the message's broker may lack a master only because of a failover, so that a retry could
-    /// succeed. That is assumed if the Proxy has called a broker of that name before and the message may still be
+    /// Called when the message's broker has no master. Returns whether a failover may be in progress, so that a retry
+    /// could succeed. That is assumed if the Proxy has called a broker of that name before and the message may still be
     /// invisible.
     fn may_be_failing_over(&self, shared: &Shared) -> bool {
         let Receipt { handle, is_auto_renewed, .. } = self.receipt;
@@ -281,12 +281,12 @@ impl<'a> Delivery<'a> {
             let master = shared.routes.master(self.receipt.handle.broker_name).await?;
             shared.brokers.request(self.requester, &master, request).await
         };
-        call.await.map_err(|error| self.classify_failure(shared, error, error_prefix))
+        call.await.map_err(|error| self.error_for_client(shared, error, error_prefix))
     }
 
     /// Converts errors that no retry can fix to `InvalidReceiptHandle`, because that is the only error after which
     /// clients stop retrying an ack. `prefix` is put before the message of an error response from the broker.
-    fn classify_failure(&self, shared: &Shared, error: Error, prefix: Option<&str>) -> Error {
+    fn error_for_client(&self, shared: &Shared, error: Error, prefix: Option<&str>) -> Error {
         use response::{MESSAGE_ILLEGAL, NO_MESSAGE, TOPIC_NOT_EXIST};
         let is_permanent = match error {
             Error::NoMaster(_) => !self.may_be_failing_over(shared),

@@ -76,9 +76,9 @@ struct ConnectBackoff {
 }
 
 /// A service that drops every request from a server. Dropping a request sends an error response.
-struct NoService;
+struct RejectingService;
 
-impl Service for NoService {
+impl Service for RejectingService {
     fn request(&self, request: Request) {
         drop(request);
     }
@@ -105,7 +105,7 @@ impl Client {
             transport: Arc::clone(transport),
             tasks: tasks.clone(),
             clock,
-            service: service.unwrap_or_else(|| Arc::new(NoService)),
+            service: service.unwrap_or_else(|| Arc::new(RejectingService)),
             counters: Arc::default(),
             open_connections: Arc::default(),
             peers: Mutex::default(),
@@ -279,10 +279,10 @@ impl Client {
             Some(own_port) => vec![own_port],
             None => lookup_host(address).await?.collect(),
         };
-        // `local_excess` and `socket_excess` say by how many connections the limit may be exceeded for a local and for
-        // a socket connection. A local connection takes no file descriptor, so a client that is already connected to
-        // the Proxy may reach this process's brokers even at the limit.
-        let (from, local_excess, socket_excess) = match purpose {
+        // Decide by how many connections the process's limit may be exceeded. A local connection takes no file
+        // descriptor, so a client that is already connected to the Proxy may reach this process's brokers even at the
+        // limit.
+        let (from, local_excess_max, socket_excess_max) = match purpose {
             Purpose::Shared => (None, u64::MAX, u64::MAX),
             Purpose::ForClient(from) => (Some(from), self.shared.transport.limits().connections, 0),
         };
@@ -290,7 +290,7 @@ impl Client {
             // `from` is the source address that a server in this process sees. For a shared connection, it is the
             // server's own IP address, as it would be over a socket, and port 0.
             let from = from.unwrap_or(SocketAddr::new(resolved.ip(), 0));
-            if let Some(connected) = self.open_local_with_excess(resolved, from, service, local_excess) {
+            if let Some(connected) = self.open_local_with_excess(resolved, from, service, local_excess_max) {
                 return connected;
             }
             let connected = match (Stream::connect(resolved).await, &self.shared.transport.security.client) {
@@ -298,7 +298,7 @@ impl Client {
                 (connected, _) => connected,
             };
             match connected {
-                Ok(stream) => return self.spawn_driver(stream, Arc::clone(service), socket_excess),
+                Ok(stream) => return self.spawn_driver(stream, Arc::clone(service), socket_excess_max),
                 Err(error) => last_error = error,
             }
         }

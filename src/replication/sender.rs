@@ -295,9 +295,9 @@ impl Sender {
         if follower_end > log.end || follower_end.0 < 0 {
             return Err(LinkCloseReason::FollowerAhead { follower: follower_end, leader: log.end });
         }
-        // The bytes that the follower needs next have been deleted. In DLedger and Controller mode, where links have a
-        // term, the follower is not rejected: the first frame's offset tells it where to resync from. A follower
-        // running an older release closes the link instead.
+        // Retention may have deleted the bytes that the follower needs next. A static master then closes the link. In
+        // DLedger and Controller mode, where links have a term, the leader sends from the start of its log, and the
+        // follower resyncs from that offset. A follower running an older release closes the link instead.
         if follower_end < log.min_offset && self.term.is_some() {
             return Ok(log.min_offset);
         }

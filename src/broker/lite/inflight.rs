@@ -35,8 +35,8 @@ impl PopClock {
         self.time
     }
 
-    /// Returns the pop time for a further handle of the same delivery, as after a change of its invisible time.
-    /// `previous` is the pop time in the delivery's newest handle so far.
+    /// Returns the pop time for the new handle that an in-flight message gets when its invisible time is changed.
+    /// `previous` is the pop time in the message's newest handle so far.
     pub(super) fn next_after(&mut self, previous: Millis, now: Millis) -> Millis {
         if self.time == previous {
             self.tick();

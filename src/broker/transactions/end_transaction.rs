@@ -128,9 +128,9 @@ impl Transactions {
         let open_half = request.end_request.as_ref().and_then(|end_request| self.table.get(end_request.offset));
         let lookup = HalfLookup {
             physical: request.physical,
-            // Look up whether the transaction has already ended, unless it is certainly open. An entry in the table
-            // does not prove that if it is an inherited copy (stored before this broker became the master), because the
-            // previous master may have written the copy after the transaction was committed.
+            // The reader looks up whether the transaction has already ended, unless the table proves that it is open. A
+            // check-back copy stored before this broker became the master is no proof, because the previous master may
+            // have written it after the transaction was committed.
             needs_outcome: open_half.is_none_or(|half| half.is_inherited && half.is_copy),
         };
         self.read_effect(ReadTarget::RequestedHalf(Box::new(request), lookup))

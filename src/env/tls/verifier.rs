@@ -45,9 +45,9 @@ impl TrustStore {
         })
     }
 
-    /// Verifies a certificate that is itself in the trust file or has X.509 version 1. Returns `None` for any other
-    /// certificate, which rustls must verify.
-    fn verify_java_only_forms(&self, der: &CertificateDer<'_>, now: UnixTime) -> Option<Result<(), Error>> {
+    /// Verifies a certificate that is pinned (is itself in the trust file) or has X.509 version 1. Returns `None` for
+    /// any other certificate, which rustls must verify.
+    fn verify_if_pinned_or_v1(&self, der: &CertificateDer<'_>, now: UnixTime) -> Option<Result<(), Error>> {
         let certificate = pem::parse(der)?;
         let is_in_trust_file = self.certificates.iter().any(|trusted| trusted.as_ref() == der.as_ref());
         if !is_in_trust_file && (certificate.version() != X509Version::V1 || !certificate.extensions().is_empty()) {
@@ -154,7 +154,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if let Some(trust) = &self.trust {
-            trust.verify_java_only_forms(end_entity, now).unwrap_or_else(|| {
+            trust.verify_if_pinned_or_v1(end_entity, now).unwrap_or_else(|| {
                 let (parsed, algorithms) = (ParsedCertificate::try_from(end_entity)?, self.algorithms.all);
                 verify_server_cert_signed_by_trust_anchor(&parsed, &trust.roots, intermediates, now, algorithms)
             })?;
@@ -210,7 +210,7 @@ impl ClientCertVerifier for Verifier {
     ) -> Result<ClientCertVerified, Error> {
         if let Some(trust) = &self.trust {
             let verify_chain = || trust.client_verifier.verify_client_cert(end_entity, intermediates, now).map(drop);
-            trust.verify_java_only_forms(end_entity, now).unwrap_or_else(verify_chain)?;
+            trust.verify_if_pinned_or_v1(end_entity, now).unwrap_or_else(verify_chain)?;
         }
         Ok(ClientCertVerified::assertion())
     }

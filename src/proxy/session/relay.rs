@@ -33,7 +33,7 @@ const CLIENT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of broker requests that may await a response from one client.
 const PENDING_REQUESTS_MAX: usize = 16;
 
-/// Handles the requests that a broker sends over a link, a connection that is dedicated to one client.
+/// Handles the requests that a broker sends over the connection that the Proxy has opened to it for one client.
 pub(super) struct TelemetryRelay {
     pub(super) session: Weak<Session>,
     pub(super) master: Master,

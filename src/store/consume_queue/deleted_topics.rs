@@ -1,8 +1,8 @@
 //! The list of deleted topics whose messages are still in the commit log.
 //!
 //! Recovery rebuilds consume queues from the log, so it would restore a deleted topic, and a recreated topic would
-//! start with old messages. The store therefore keeps the file `deletedTopics`. Each line holds the log's end at the
-//! deletion, the store time of the log's newest message, and the topic. Java and older releases ignore the file.
+//! start with old messages. The store therefore keeps the file `deletedTopics`. Each line holds the log's end offset
+//! and newest store time at the moment of a deletion, followed by the topic. Java and older releases ignore the file.
 //!
 //! The list is saved before the deletion is acknowledged ([`crate::store::Store::persist_deletions`]) and before a
 //! queue directory is deleted. A topic stays listed until retention has deleted its messages.

@@ -8,11 +8,14 @@
 //! - Every 60 s, or after 1 GiB of log, everything buffered is written and fsynced, and a checkpoint is saved.
 //! - Every 10 s, disk usage is checked, and the retention policy chooses the files to delete.
 //!
-//! A queue's buffered entries (units) are called its tail. Pending work is work that the broker has accepted but not
-//! finished, such as a timer message or an open transaction. Pending work pins its log file (keeps it from being
-//! deleted) until the broker has copied the work forward, which means appending its record again. A segment is one
-//! commit log file, and its base is the position at which it starts. The checkpoint records the log position up to
-//! which the queues and the index are durable.
+//! Terms:
+//!
+//! - A queue's *tail* is its buffered entries (units).
+//! - A *segment* is one commit log file, and its *base* is the position at which it starts.
+//! - The *checkpoint* records the log position up to which the queues and the index are durable.
+//! - *Pending work* is work that the broker has accepted but not finished, such as a timer message or an open
+//!   transaction. It *pins* its log file, so that retention does not delete the file.
+//! - The broker releases a pin by *copying the work forward*: it appends the record again at the end of the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,8 +84,8 @@ pub(crate) struct Maintenance {
     /// in `backlog`.
     pinned_from: Option<PhysicalOffset>,
     backlog: Backlog,
-    /// The number of queues that have files on disk. It is counted among all queues that were loaded or created since
-    /// the store was opened. The other queues get their files at the next checkpoint.
+    /// How many of the queues loaded or created since the store was opened have files on disk. The rest of them get
+    /// their files at the next checkpoint.
     queues_with_files: u64,
     /// The value that `queues_with_files` gets once the running checkpoint is done.
     next_queues_with_files: u64,
@@ -100,13 +103,13 @@ pub(crate) struct Maintenance {
     /// Whether writing the queues or the checkpoint failed because the disk is full.
     is_out_of_space: bool,
     /// The planned checkpoint. It is written once the log is durable up to its position.
-    checkpoint_target: Option<QueueTotals>,
+    checkpoint_target: Option<CheckpointTarget>,
     /// Queue files that need an fsync, by the queue's serial (its unique number) and the file's first queue offset.
     pub(crate) unsynced_files: BTreeMap<(u64, i64), QueueFile>,
     /// Names of the index files that need an fsync.
     unsynced_index_files: BTreeSet<u64>,
     /// Queues whose files hold stale entries, because the queue was truncated or restarted at a new offset. The entries
-    /// must be erased (trimmed) before the checkpoint passes the record that made them stale.
+    /// must be erased (trimmed) before a checkpoint covers the commit log record that made them stale.
     pub(crate) queues_to_trim: Vec<Arc<Queue>>,
     /// Queues whose stale entries a job is erasing. They stay here until the job has succeeded.
     queues_being_trimmed: Vec<Arc<Queue>>,
@@ -117,17 +120,17 @@ pub(crate) struct Maintenance {
     segments_to_delete: Vec<i64>,
     /// Start position of the log file that a job is creating ahead of time.
     pub(crate) creating_segment: Option<i64>,
-    /// Whether a job is scanning records for their queue offsets.
+    /// Whether a job is scanning the undispatched records for each queue's next offset, before a promotion to leader.
     pub(crate) is_scanning_offsets: bool,
     /// Start position of the last log file that a job was asked to create ahead of time. There is no second attempt: if
     /// the job failed, the append that needs the file creates it.
     pub(crate) last_preallocated_segment: Option<i64>,
 }
 
-/// The sum of all queues' max offsets when the log was dispatched up to `position`. A checkpoint stores it, so that
-/// recovery can notice missing queue files.
+/// A log position for a checkpoint, with the sum of all queues' max offsets when the log was dispatched up to it. The
+/// checkpoint stores the sum, so that recovery can notice missing queue files.
 #[derive(Clone, Copy, Debug)]
-struct QueueTotals {
+struct CheckpointTarget {
     position: PhysicalOffset,
     max_offset_sum: i64,
     /// Number of topic removals at that time. A later removal invalidates `max_offset_sum`.
@@ -346,7 +349,7 @@ impl Store {
     /// durable data. Records dispatched during that flush are left out, or a busy store would never reach a checkpoint.
     pub(crate) fn plan_checkpoint(&mut self, now: Moment) {
         if self.maintenance.checkpoint_target.is_none() && self.is_checkpoint_due(now) {
-            self.maintenance.checkpoint_target = Some(self.queue_totals());
+            self.maintenance.checkpoint_target = Some(self.target_at_dispatched_position());
         }
         if self.maintenance.checkpoint_target.is_some_and(|target| self.flush.flushed() < target.position) {
             self.flush.request_sync();
@@ -395,9 +398,9 @@ impl Store {
         WriteTails { queues, new_index_file_name, checkpoint_work }
     }
 
-    fn queue_totals(&self) -> QueueTotals {
+    fn target_at_dispatched_position(&self) -> CheckpointTarget {
         let queues = &self.shared.queues;
-        QueueTotals {
+        CheckpointTarget {
             position: self.reput.dispatched(),
             max_offset_sum: queues.max_offset_sum(),
             removal_count: queues.removal_count(),
@@ -405,7 +408,7 @@ impl Store {
     }
 
     /// Returns the checkpoint to save once everything dispatched so far is durable.
-    fn next_checkpoint(&self, planned: Option<QueueTotals>) -> Checkpoint {
+    fn next_checkpoint(&self, planned: Option<CheckpointTarget>) -> Checkpoint {
         // Recovery needs the sum of the queues' max offsets at the checkpoint's position to notice missing queue files.
         // The checkpoint takes the first of these positions that is usable, all of which are record boundaries:
         // 1. The dispatched position with the current sum, if everything dispatched is durable. In a busy store with
@@ -414,12 +417,12 @@ impl Store {
         // 3. The flushed position without a sum.
         let flushed = self.flush.flushed();
         let is_valid =
-            |totals: &QueueTotals| totals.position <= flushed && totals.removal_count == self.shared.queues.removal_count();
-        let totals =
-            if self.reput.dispatched() <= flushed { Some(self.queue_totals()) } else { planned.filter(is_valid) };
-        let position = totals.map_or(flushed, |totals| totals.position);
-        // A store may not track a committed position, for example after it has left a DLedger group. The checkpoint
-        // then keeps the old committed position, because the log still holds the data that was committed.
+            |target: &CheckpointTarget| target.position <= flushed && target.removal_count == self.shared.queues.removal_count();
+        let target =
+            if self.reput.dispatched() <= flushed { Some(self.target_at_dispatched_position()) } else { planned.filter(is_valid) };
+        let position = target.map_or(flushed, |target| target.position);
+        // If the store does not track a committed position, for example because it has left a DLedger group, the
+        // checkpoint keeps the old one. The log still holds the data that was committed.
         let confirm_offset = match self.shared.options.commit_offset_source {
             Some(_) => self.flush.committed().min(self.flush.flushed()).0,
             None => self.maintenance.checkpoint.confirm_offset,
@@ -429,7 +432,7 @@ impl Store {
             log_time: self.reput.newest_time(),
             queues_time: self.reput.newest_time(),
             queues_flushed_up_to: position,
-            extension: Some(CheckpointExtension { max_offset_sum: totals.map(|totals| totals.max_offset_sum) }),
+            extension: Some(CheckpointExtension { max_offset_sum: target.map(|target| target.max_offset_sum) }),
             ..self.maintenance.checkpoint
         }
     }
@@ -486,6 +489,7 @@ impl Store {
         let settings = self.shared.settings();
         let retention = &settings.retention;
         let retained_from = self.flush.flushed().min(self.reput.dispatched());
+        // Also keep the records of metadata changes that are not yet saved in the metadata files.
         let retained_from = self.retained_from.map_or(retained_from, |position| position.min(retained_from));
         let first_retained_base = self.shared.log.base_of(retained_from);
         let is_manual = self.maintenance.manual_checks_left > 0;
@@ -505,9 +509,11 @@ impl Store {
         let copy_forward_before = first_pinned_file_end.filter(|_| is_copying && has_space);
         self.shared.expiring_before.store(copy_forward_before.unwrap_or_default().0, Ordering::Relaxed);
         // Decide whether pending messages are still delivered on a disk that is too full for sends. A delivery appends
-        // a record, but makes the old record deletable. That frees space only if a pinned file awaits deletion, or if
-        // forced cleaning can reclaim the old records. If a file is still pinned after all pending work was copied
-        // forward, deliveries may also use the space that is reserved for such copies (`MustProceed`).
+        // a record, so it helps only if retention can then delete the old record:
+        // - `Proceeds`: a pinned file awaits deletion, or forced cleaning can delete the old records.
+        // - `MustProceed`: a file is still pinned after all pending work was copied forward. Deliveries may then also
+        //   use the space that is reserved for such copies.
+        // - `Waits`: deliveries would free no space.
         let can_reclaim_old_records = disk.is_leader && retention.clean_forcibly && !decision.is_queue_disk_full();
         self.set_byte_limits(disk.limits(match first_pinned_file_end {
             Some(_) if disk.is_leader && !is_copying => PendingWork::MustProceed,

@@ -101,7 +101,8 @@ impl WheelMetrics {
         for counts in [&mut self.totals, self.topics.entry(unit.topic_hash).or_default()] {
             counts.waiting += waiting_count_delta(unit);
             if is_new {
-                let delay_seconds = unit.tick.slot().since(unit.store_time).max(0).unsigned_abs() / 1_000;
+                let slot_time = unit.tick.slot();
+                let delay_seconds = slot_time.since(unit.store_time).max(0).unsigned_abs() / 1_000;
                 counts.enqueued += 1;
                 counts.delay_buckets[DELAY_BOUNDS_SECONDS.partition_point(|bound| *bound < delay_seconds)] += 1;
                 counts.delay_sum_seconds += delay_seconds;
@@ -160,8 +161,9 @@ impl PublishedTimerState {
 }
 
 impl View {
-    /// Returns a time before which all due timers have been delivered and are readable in their target topics. Timers
-    /// that were just sent and are not in the wheel yet are not considered. Returns `i64::MAX` if no timer is waiting.
+    /// Returns a time such that all timers due before it have been delivered and are readable in their target topics.
+    /// Timers that were just sent and are not in the wheel yet are not considered. Returns `i64::MAX` if no timer is
+    /// waiting.
     #[must_use]
     pub fn timers_delivered_until(&self) -> Millis {
         Millis(self.shared.timers.delivered_until.load(Ordering::Acquire))

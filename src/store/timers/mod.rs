@@ -9,10 +9,12 @@
 //! delivered.
 //!
 //! The commit log is the source of truth for both the timers and their delivery. Every replica builds its own wheel, so
-//! the next leader, or this broker after a crash, resumes delivery right after the last delivery that its log records
-//! (`partial_batch.rs`). A Java broker, or a slave that acts as master, delivers timers without writing progress
-//! records. The delivery progress of such a broker is called external progress. It is kept in `config/timercheck` until
-//! a leader has recorded it in the log.
+//! the next leader, or this broker after a crash, resumes right after the last delivery found in its log
+//! (`partial_batch.rs`).
+//!
+//! A Java broker, or a slave that acts as master, delivers timers without writing progress records. The delivery
+//! progress of such a broker is called external progress. It is kept in `config/timercheck` until a leader has recorded
+//! it in the log.
 //!
 //! The files use Java's format, so a Java broker can take them over. Files that a Java broker has modified are rebuilt
 //! from the log. All work is done by one job at a time, in bounded steps. Memory use and startup time (`snapshot.rs`)

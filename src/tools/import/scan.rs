@@ -50,24 +50,24 @@ pub(super) fn scan_entries(
 
 /// Finds the end of the entries by reading only the newest files.
 pub(super) fn find_end(files: &LogFiles) -> Result<ScanEnd, ImportError> {
-    for base in files.file_starts().rev() {
-        let mut reader = files.reader(base);
+    for file_start in files.file_starts().rev() {
+        let mut reader = files.reader(file_start);
         reader.fill(HEADER_BYTES)?;
         if reader.bytes().iter().take(HEADER_BYTES).all(|byte| *byte == 0) {
             continue;
         }
-        let end = scan_entries(files, base, &mut |_, _| Ok(()))?;
+        let end = scan_entries(files, file_start, &mut |_, _| Ok(()))?;
         // If the first entry of this file is torn, the last valid entry is in an earlier file, so the search continues
         // there.
-        if end.last_entry.is_some() || base == files.start() {
+        if end.last_entry.is_some() || file_start == files.start() {
             return Ok(end);
         }
     }
     Ok(ScanEnd { position: files.start(), last_entry: None, corruption: None })
 }
 
-/// Returns the position of the first entry after `end` that is newer than the last valid entry. No entry follows a torn
-/// tail, so finding one means that the log has a hole.
+/// Returns the position of the first entry after `end` that is newer than the last valid entry. If there is one, the
+/// scan stopped at corruption in the middle of the log, because no entry can follow a torn tail.
 pub(super) fn find_entry_after(files: &LogFiles, end: &ScanEnd) -> Result<Option<PhysicalOffset>, Error> {
     // Start one byte later, because the corrupt entry at `end` may have a valid header.
     let mut reader = files.reader(end.position + 1);

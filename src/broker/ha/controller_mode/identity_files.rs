@@ -65,9 +65,10 @@ impl Identity {
     }
 }
 
-/// Returns the saved identity, if any, and whether log loss is suspected. The caller sets `may_have_lost_log` if the
-/// current startup found signs of lost messages. If the replica already has an identity file, the marker file is then
-/// created, so that the suspicion survives a restart. Blocks on disk I/O.
+/// Returns the saved identity, if any, and whether the log loss marker exists. Blocks on disk I/O.
+///
+/// `may_have_lost_log` means that this startup found signs of lost messages. If it is set and the replica already has
+/// an identity file, the marker is created first, so that the suspicion survives a restart.
 ///
 /// # Errors
 /// Fails if a file cannot be read or written, or belongs to another broker.

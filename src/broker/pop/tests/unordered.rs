@@ -1,8 +1,8 @@
 //! Tests of unordered POP consumption: acks, invisible time and redelivery.
 //!
 //! `broker` takes configuration lines and the bodies of the messages to store in topic `t`. The group is `g`. Expected
-//! results list message bodies, and each apostrophe marks one earlier delivery. With `exactHandle`, a request is valid
-//! only with the message's newest receipt handle.
+//! results list message bodies with one apostrophe per earlier delivery, so `c''` is the third delivery of `c`. A
+//! request with the header field `exactHandle` is valid only with the message's newest receipt handle.
 //!
 //! Response codes: 0 is SUCCESS, 1 SYSTEM_ERROR, 13 MESSAGE_ILLEGAL, 17 TOPIC_NOT_EXIST, 23 SUBSCRIPTION_PARSE_FAILED,
 //! 29 INVALID_PARAMETER, 208 NO_MESSAGE and 210 POLLING_TIMEOUT.

@@ -115,7 +115,7 @@ impl Core {
         // The response reports this queue, even if the message is stored in a dead letter or internal topic.
         let mut reported_queue =
             if header.queue_id.0 < 0 { self.next_queue(config.write_queue_nums) } else { header.queue_id };
-        let mut properties = with_capacity_for_broker_properties(&self.turn, client_properties);
+        let mut properties = copy_with_room_for_broker_properties(&self.turn, client_properties);
         crate::broker::lite::attributes::set_dispatch_queue(&self.turn, config, &mut properties)?;
         light_queues::check_dispatch_list(&self.turn, header.topic, &properties)?;
         let dead_letter_queue = redirect_to_dead_letter_queue(
@@ -379,9 +379,9 @@ fn find_or_create_topic(
     Ok((Arc::clone(name), Arc::clone(config)))
 }
 
-/// Copies the client's properties into a string with exactly the capacity that most messages need. Spare capacity would
-/// cost an extra allocation when the string is converted to `Bytes`.
-fn with_capacity_for_broker_properties(turn: &Turn, client_properties: &str) -> String {
+/// Copies the client's properties into a string with exactly enough room for the properties that the broker adds to
+/// every message. Spare capacity would cost an extra allocation when the string is converted to `Bytes`.
+fn copy_with_room_for_broker_properties(turn: &Turn, client_properties: &str) -> String {
     let added_bytes = turn.broker_properties().len();
     let separator_bytes = usize::from(!client_properties.is_empty() && !client_properties.ends_with('\u{2}'));
     let mut properties = String::with_capacity(client_properties.len() + separator_bytes + added_bytes);
@@ -473,8 +473,8 @@ pub(super) fn stored_sys_flag(client_flag: i32, config: &TopicConfig) -> i32 {
 }
 
 /// Returns the queue for a message's priority, even if the topic's message type is not PRIORITY. The queue id equals
-/// the priority, and the last queue also takes all higher priorities. A message that is not of the normal kind loses
-/// its priority property.
+/// the priority, and the last queue also takes all higher priorities. For a FIFO, delayed or transactional message,
+/// removes the priority property and returns `None`.
 fn queue_for_priority(kind: MessageKind, topic: &str, config: &TopicConfig, properties: &mut String) -> Option<QueueId> {
     let priority: i32 = properties::get(properties, key::PRIORITY)?.parse().ok().filter(|priority| *priority >= 0)?;
     if kind != MessageKind::Normal {
