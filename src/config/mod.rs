@@ -12,8 +12,8 @@
 //!
 //! In the diagram, `raw`, `properties`, `values`, `rules`, `checked` and `update` are modules, and `a < b` means that
 //! `b` overrides `a`. Every key is declared once, in `keys/`. The defaults, `mqcontainer check`, `container.toml` and
-//! docs/reference/configuration.md follow those declarations. All problems are reported, each with its file and line.
-//! Options are immutable once built.
+//! docs/reference/configuration.md are based on those declarations. Loading does not stop at the first problem, but
+//! reports each one with its file and line. Options are immutable once built.
 //!
 //! The module does no I/O: files, environment variables and addresses come in through [`HostEnv`]. It must not depend
 //! on the code that uses the options.

@@ -7,7 +7,7 @@
 //! ```text
 //! slave  -> master   1 i32 | from last file i16 | learner i16 | broker id i64
 //! master -> slave    1 i32 | length i32 | max offset i64 | newest epoch i32 | count x (epoch i32 | start i64)
-//! slave  -> master   2 i32 | offset i64       first the start offset, then acknowledgements
+//! slave  -> master   2 i32 | offset i64       the first report says where to start; later ones acknowledge data
 //! master -> slave    2 i32 | length i32 | offset i64 | epoch i32 | epoch start i64 | confirm offset i64 | bytes
 //! ```
 //!
@@ -24,7 +24,7 @@ const TRANSFER: i32 = 2;
 
 const SLAVE_HANDSHAKE_BYTES: usize = 16;
 const OFFSET_REPORT_BYTES: usize = 12;
-const MASTER_HANDSHAKE_BYTES: usize = 20;
+const MASTER_HANDSHAKE_HEADER_BYTES: usize = 20;
 const TRANSFER_HEADER_BYTES: usize = 36;
 
 /// A frame that a slave sends to its master.
@@ -140,7 +140,7 @@ impl MasterFrame {
         let Some(mut prefix) = buffer.get(..8) else { return Ok(None) };
         let (state, declared_length) = (prefix.get_i32(), prefix.get_i32());
         let (header_len, element_len, max_length) = match state {
-            HANDSHAKE => (MASTER_HANDSHAKE_BYTES, EPOCH_BYTES, EPOCHS_MAX * EPOCH_BYTES),
+            HANDSHAKE => (MASTER_HANDSHAKE_HEADER_BYTES, EPOCH_BYTES, EPOCHS_MAX * EPOCH_BYTES),
             TRANSFER => (TRANSFER_HEADER_BYTES, 1, BODY_BYTES_MAX),
             _ => return Err(FrameError::Greeting),
         };

@@ -71,10 +71,12 @@ impl Membership {
 impl Raft {
     /// Returns the membership that would result from `change`, if the change may start now.
     ///
-    /// A majority of the current voters must have saved the current membership in this term, so that a member with an
-    /// older one cannot win an election. A record of this term must be committed, and a majority of the current voters
-    /// must hold all committed records. Otherwise a majority of the new voters could lack records that earlier voters
-    /// committed.
+    /// Two conditions make a change safe:
+    ///
+    /// - A majority of the current voters has saved the current membership in this term. Otherwise a member with an
+    ///   older membership could win an election.
+    /// - A record of this term is committed, and a majority of the current voters holds all committed records.
+    ///   Otherwise a majority of the new voters could lack records that earlier voters committed.
     ///
     /// # Errors
     /// Returns [`ChangeRefused`] if the change is invalid or cannot start now.

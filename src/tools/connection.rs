@@ -127,9 +127,9 @@ impl ConnectionOptions {
 }
 
 impl AccessOptions {
-    /// Returns options with `connection` as the value of `--connection`, and no other flag.
-    pub(super) fn from_file(connection: Option<PathBuf>) -> AccessOptions {
-        AccessOptions { connection, ..AccessOptions::default() }
+    /// Returns the options as if `--connection <path>` were the only flag given.
+    pub(super) fn from_file(path: Option<PathBuf>) -> AccessOptions {
+        AccessOptions { connection: path, ..AccessOptions::default() }
     }
 
     /// Returns whether `--connection` is given.

@@ -1,7 +1,7 @@
 //! Tests of request signatures. The expected values were computed with Python's `hmac` module.
 //!
-//! The "tag" is the text `!code=N;` at the start of the signed content, which binds a signature to the request code N.
-//! The codes used are 10 (SEND_MESSAGE), 26 (GET_BROKER_CONFIG), 31 (GET_MIN_OFFSET), 310 (SEND_MESSAGE_V2) and 3005
+//! mqcontainer starts the signed content with a code tag, `!code=N;`, which binds the signature to request code N. The
+//! codes used are 10 (SEND_MESSAGE), 26 (GET_BROKER_CONFIG), 31 (GET_MIN_OFFSET), 310 (SEND_MESSAGE_V2) and 3005
 //! (AUTH_LIST_USER).
 
 use proptest::prelude::*;
@@ -38,7 +38,7 @@ fn the_signed_content_is_the_header_values_sorted_by_name_followed_by_the_body()
     assert_eq!(request.ext.get("Signature"), Some("kiUHuxN6YyaLkXseUApasUVtrHc="));
     assert_eq!(verify(&request), Ok(()));
 
-    // RocketMQ's own clients send no tag.
+    // RocketMQ's own clients send no code tag.
     request.ext.remove(CODE_FIELD);
     request.ext.set_text("Signature", "voOyKiDgqBT+qTolzJQhTKY1RqY=");
     assert_eq!(verify(&request), Ok(()));
@@ -67,8 +67,8 @@ fn a_signature_stays_bound_to_its_code_when_the_tag_is_split_across_fields() {
         assert_eq!([310, 31, 3005].map(verify_as), [Ok(()), Err(WrongSignature), Err(WrongSignature)], "{fields:?}");
     }
 
-    // A gRPC signature covers only the date header. Passing the tagged content as the date must not make the signature
-    // of a remoting request valid for gRPC.
+    // A gRPC signature covers only the date header. An attacker could try to reuse the signature of a remoting request
+    // by sending that request's signed content as the date. This must fail.
     let content = "!code=310;alicet";
     let header = alice().grpc_authorization(content);
     let as_grpc = Signature::from_grpc(Some(&header), Some(content)).unwrap();

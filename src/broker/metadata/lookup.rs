@@ -90,8 +90,8 @@ impl Catalogue {
         self.get_or_create_group_despite_low_memory(turn, name)
     }
 
-    /// Like [`Catalogue::get_or_create_group`], but ignores a memory shortage, because an accepted message must reach
-    /// its retry or dead letter topic.
+    /// Like [`Catalogue::get_or_create_group`], but ignores a memory shortage, for callers that must move an already
+    /// stored message to the group's retry or dead letter topic.
     ///
     /// # Errors
     /// The group does not exist and may not be created.
@@ -103,9 +103,11 @@ impl Catalogue {
         self.find_or_create_group(turn, name).ok_or_else(|| Error::GroupNotExist { group: name.to_owned() })
     }
 
-    /// Returns a group, creating it if automatic creation is allowed. A slave, or a DLedger leader with too many
-    /// uncommitted metadata changes, does not store a missing group and returns default settings for it. With
-    /// `enableLmq`, every broker treats a missing `%LMQ%` group that way, even if automatic creation is off.
+    /// Returns a group, creating it if automatic creation is allowed. In two cases, the new group is returned with
+    /// default settings but not added to the table:
+    ///
+    /// - The broker is a slave, or a DLedger leader with too many uncommitted metadata changes.
+    /// - It is a `%LMQ%` group and `enableLmq` is set. This applies even if automatic creation is off.
     fn find_or_create_group(&mut self, turn: &Turn, name: &str) -> Option<(Arc<str>, Arc<SubscriptionGroupConfig>)> {
         if turn.serves_lmq_group(name) {
             return self.group_or_lmq_group(turn, name).ok();

@@ -34,7 +34,7 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(3);
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The reason why a registration exceeds a size limit, by broker and NameServer address.
-type SizeFailures = BTreeMap<(BrokerIdentity, String), String>;
+type SizeLimitErrors = BTreeMap<(BrokerIdentity, String), String>;
 
 /// Handle to the registrar; clones share the same task.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ pub struct Registrar {
     masters: watch::Receiver<BTreeMap<BrokerIdentity, Upstream>>,
     members: watch::Receiver<BTreeMap<BrokerIdentity, Members>>,
     duplicate_masters: watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>>,
-    size_failures: watch::Receiver<SizeFailures>,
+    size_limit_errors: watch::Receiver<SizeLimitErrors>,
     /// With `fetchNameSrvAddrByDnsLookup`, the host names that a background task resolves to the list of NameServers.
     names_to_resolve: Option<Arc<watch::Sender<Vec<String>>>>,
     tasks: Tasks,
@@ -88,7 +88,7 @@ impl Registrar {
         let (masters_sender, masters) = watch::channel(BTreeMap::new());
         let (members_sender, members) = watch::channel(BTreeMap::new());
         let (duplicates_sender, duplicates) = watch::channel(BTreeMap::new());
-        let (size_failures_sender, size_failures) = watch::channel(BTreeMap::new());
+        let (size_limit_errors_sender, size_limit_errors) = watch::channel(BTreeMap::new());
         let actor = RegistrarActor {
             plan,
             clock: Arc::clone(&env.clock),
@@ -104,7 +104,7 @@ impl Registrar {
             masters_sender,
             members_sender,
             duplicates_sender,
-            size_failures: size_failures_sender,
+            size_limit_errors: size_limit_errors_sender,
             tasks: tasks.clone(),
             owner: Arc::clone(&owner),
         };
@@ -115,7 +115,7 @@ impl Registrar {
             masters,
             members,
             duplicate_masters: duplicates,
-            size_failures,
+            size_limit_errors,
             names_to_resolve: None,
             tasks,
         }
@@ -198,7 +198,7 @@ impl Registrar {
     /// failure lasts until an operator acts.
     #[must_use]
     pub fn size_limit_error(&self, identity: &BrokerIdentity) -> Option<String> {
-        let failures = self.size_failures.borrow();
+        let failures = self.size_limit_errors.borrow();
         let ((_, server), reason) = failures.iter().find(|((broker, _), _)| broker == identity)?;
         Some(format!("cannot register with the NameServer {server}: {reason}"))
     }
@@ -235,7 +235,8 @@ impl Registrar {
         self.members.clone()
     }
 
-    /// Watches the masters of this container that were refused because another master with their name is alive.
+    /// Watches this container's masters whose registration a NameServer refused because another master with their name
+    /// is alive.
     #[must_use]
     pub fn duplicate_masters(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>> {
         self.duplicate_masters.clone()
@@ -309,7 +310,7 @@ struct RegistrarActor {
     masters_sender: watch::Sender<BTreeMap<BrokerIdentity, Upstream>>,
     members_sender: watch::Sender<BTreeMap<BrokerIdentity, Members>>,
     duplicates_sender: watch::Sender<BTreeMap<BrokerIdentity, DuplicateMaster>>,
-    size_failures: watch::Sender<SizeFailures>,
+    size_limit_errors: watch::Sender<SizeLimitErrors>,
     tasks: Tasks,
     owner: Arc<str>,
 }
@@ -352,7 +353,7 @@ impl RegistrarActor {
             }
             Event::Remove(identity, done) => {
                 self.plan.remove(&identity);
-                self.size_failures.send_modify(|failures| failures.retain(|(broker, _), _| *broker != identity));
+                self.size_limit_errors.send_modify(|failures| failures.retain(|(broker, _), _| *broker != identity));
                 self.removal_waiters.push((vec![identity], done));
             }
             Event::AbandonUnregister(identity) => self.plan.abandon_unregister(&identity),
@@ -368,7 +369,7 @@ impl RegistrarActor {
             Event::SetNameServers(list) => {
                 self.connections.retain(|server, _| list.contains(server));
                 self.warned_networks.retain(|(server, _)| list.contains(server));
-                self.size_failures.send_modify(|failures| failures.retain(|(_, server), _| list.contains(server)));
+                self.size_limit_errors.send_modify(|failures| failures.retain(|(_, server), _| list.contains(server)));
                 self.plan.set_name_servers(&list, now);
             }
             Event::CallCompleted { call, result } => self.complete_call(&call, result, now),
@@ -377,7 +378,7 @@ impl RegistrarActor {
 
     fn complete_call(&mut self, call: &Call, result: CallResult, now: Timestamps) {
         let CallResult { outcome, connection, undefined_networks, size_limit_error } = result;
-        self.update_size_failure(call, &outcome, size_limit_error);
+        self.update_size_limit_error(call, &outcome, size_limit_error);
         let identity = &call.payload.registration.identity;
         for network in undefined_networks {
             if self.warned_networks.insert((call.server.clone(), network.clone())) {
@@ -407,11 +408,11 @@ impl RegistrarActor {
 
     /// Records and logs that a registration failed because of a size limit. A later successful registration clears the
     /// failure.
-    fn update_size_failure(&self, call: &Call, outcome: &Outcome, size_limit_error: Option<String>) {
+    fn update_size_limit_error(&self, call: &Call, outcome: &Outcome, size_limit_error: Option<String>) {
         let key = (call.payload.registration.identity.clone(), call.server.clone());
         let Some(reason) = size_limit_error else {
             if call.kind == CallKind::Register && matches!(outcome, Outcome::Done | Outcome::Master(_)) {
-                self.size_failures.send_modify(|failures| drop(failures.remove(&key)));
+                self.size_limit_errors.send_modify(|failures| drop(failures.remove(&key)));
             }
             return;
         };
@@ -419,10 +420,10 @@ impl RegistrarActor {
         if !self.plan.brokers().contains(&key.0) || self.plan.status().iter().all(|server| server.address != key.1) {
             return;
         }
-        if !self.size_failures.borrow().contains_key(&key) {
+        if !self.size_limit_errors.borrow().contains_key(&key) {
             tracing::error!(broker = %key.0, name_server = key.1, reason, "the broker cannot register, so its new topics have no routes");
         }
-        self.size_failures.send_modify(|failures| drop(failures.insert(key, reason)));
+        self.size_limit_errors.send_modify(|failures| drop(failures.insert(key, reason)));
     }
 
     fn handle_closed_connections(&mut self) {

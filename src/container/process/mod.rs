@@ -47,8 +47,8 @@ pub(crate) struct ProcessOptions {
     pub announcer: Option<Announcer>,
 }
 
-/// The way a process ended, as returned by [`run`]. Unlike `Outcome`, it does not distinguish a forced exit from
-/// unsaved data.
+/// The way a process ended, as returned by [`run`]. It is a coarser form of `Outcome`: its `Forced` also covers
+/// `Outcome::Unsaved`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// The shutdown was graceful, and all data is on disk.

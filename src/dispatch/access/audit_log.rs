@@ -60,7 +60,8 @@ impl AuditLog {
     pub(super) async fn flush(&self, env: &Env) {
         self.write_summaries();
         if let Some(file) = self.0.file.clone() {
-            let pool_share = env.pool.share(1, 1);
+            let (weight, max_jobs) = (1, 1);
+            let pool_share = env.pool.share(weight, max_jobs);
             // The job only waits for the writer thread. If the I/O pool is full or hung, that thread still writes the
             // lines until the process exits.
             let _flush_result =

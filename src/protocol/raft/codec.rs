@@ -12,7 +12,7 @@
 //! HeartbeatAnswer 6  term i32 | sent i64 | id | has disk space u8
 //! TakeOver 7         term i32
 //! log = epoch i32 | end i64      id = term i32 | version u64
-//! membership = id | voters u8 | learners u8 | voters x member u32 | learners x member u32
+//! membership = id | voter count u8 | learner count u8 | voter ids (u32 each) | learner ids (u32 each)
 //! ```
 //!
 //! Member lists must be in ascending order and booleans must be 0 or 1, so that each message has exactly one encoding.

@@ -27,9 +27,9 @@ impl Charges {
 
 /// What happens to the signature of a request from a remoting client.
 pub(in crate::proxy) enum Signing {
-    /// The server verifies the client's signature, so a signed request must not change.
+    /// The client's signature is forwarded for the destination to verify, so a signed request must not change.
     Keep,
-    /// The request is signed again with these credentials. `None` means that the server needs no signature.
+    /// The request is signed again with these credentials. `None` means that the destination needs no signature.
     Replace(Option<Credentials>),
 }
 
@@ -154,8 +154,8 @@ impl Access {
     }
 
     /// Returns whether [`Access::check`] would succeed, but does no I/O and does not write a refusal to the audit log.
-    /// An `Unchecked` requester names no user, so it passes only if neither the Proxy nor a local `master` is
-    /// protected.
+    /// `Requester::Unchecked` is a client that has not been authenticated, so it passes only if neither the Proxy nor a
+    /// local `master` is protected.
     pub(in crate::proxy) fn allows(&self, requester: &Requester, master: &Master) -> bool {
         let is_protected_broker = || self.local_broker(master).is_some_and(|broker| broker.enforced_policy().is_some());
         match requester {

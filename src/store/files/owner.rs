@@ -12,8 +12,8 @@
 //! differ.
 //!
 //! The marker is the file `owner/broker.json`. It is in `storePathRootDir`, and also in the commit log directory if
-//! that is located elsewhere. It has a subdirectory of its own, because a Java broker loads a commit log directory only
-//! if every plain file in it is a log file.
+//! that is located elsewhere. The file needs the subdirectory `owner`, because a Java broker loads a commit log
+//! directory only if every plain file in it is a log file.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -140,7 +140,7 @@ struct StoreDir {
     /// The directory in which to look for the marker.
     marker_root: PathBuf,
     /// Whether a marker is written there. Otherwise an existing marker is only checked.
-    has_own_marker: bool,
+    should_write_marker: bool,
 }
 
 /// Returns the root, plus the commit log and consume queue directories if they are elsewhere (on their own disk or
@@ -148,11 +148,11 @@ struct StoreDir {
 /// checked too.
 fn store_dirs(disk: &dyn Disk, store: &StoreOptions) -> Vec<StoreDir> {
     const ROOT: &str = "storePathRootDir";
-    let store_dir = |key, dir: &Path, marker_root: PathBuf, has_own_marker| StoreDir {
+    let store_dir = |key, dir: &Path, marker_root: PathBuf, should_write_marker| StoreDir {
         key,
         dir: dir.to_owned(),
         marker_root,
-        has_own_marker,
+        should_write_marker,
     };
     let device_and_inode = |path: &Path| (disk.device(path).ok(), disk.inode(path).ok());
     let root = &store.root;
@@ -218,7 +218,7 @@ pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, 
     check(disk, store, opener)?;
     let path = store.lock();
     let lock_inode = disk.inode(&path).map_err(Error::io("inspect", &path))?;
-    for StoreDir { marker_root, .. } in store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.has_own_marker)
+    for StoreDir { marker_root, .. } in store_dirs(disk, store).into_iter().filter(|store_dir| store_dir.should_write_marker)
     {
         let existing = read_marker(disk, &marker_root);
         let marker = new_marker(existing.as_ref(), opener, lock_inode, new_copy_id);

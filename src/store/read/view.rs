@@ -27,7 +27,7 @@ const QUERY_RECORDS_MAX: usize = 64;
 const FIRST_READ_BYTES: usize = 4096;
 
 /// The STORETIMESTAMP field ends within this many bytes from the start of a record, even with an IPv6 born host.
-const STORE_TIME_END_BYTES: usize = 76;
+const BYTES_THROUGH_STORE_TIME: usize = 76;
 
 /// A handle for reading. Clones are cheap.
 #[derive(Clone)]
@@ -173,8 +173,9 @@ impl View {
         !self.shared.is_full.load(Ordering::Relaxed)
     }
 
-    /// Returns the offset below which retention wants to delete the log. It is set only while the deletion waits for
-    /// pending records in that range, such as undelivered delayed messages, to be copied to the end of the log.
+    /// Returns the offset below which retention is waiting to delete the log, or `None` if no deletion is waiting. A
+    /// deletion waits until the records that are still needed, such as undelivered delayed messages, have been copied
+    /// to the end of the log.
     #[must_use]
     pub fn expiring_before(&self) -> Option<PhysicalOffset> {
         self.shared.expiring_before()
@@ -267,7 +268,7 @@ impl View {
 
     /// Returns the store time of the record that a queue entry points to.
     pub(super) fn unit_store_time(&self, unit: &Unit, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
-        let len = usize::try_from(unit.size).unwrap_or(0).min(STORE_TIME_END_BYTES);
+        let len = usize::try_from(unit.size).unwrap_or(0).min(BYTES_THROUGH_STORE_TIME);
         let Some(bytes) = self.shared.log.read(unit.physical, len, read_mode)? else { return Ok(None) };
         Ok(store_time_of(&bytes))
     }
@@ -322,8 +323,8 @@ impl View {
         topics
     }
 
-    /// Returns the max offsets ("ends") of all queues that ever had a message, and a commit log offset. The max offsets
-    /// include at least all records before that commit log offset.
+    /// Returns the max offset ("end") of every queue that ever had a message. These offsets account for at least all
+    /// records before the commit log `position` in the result.
     #[must_use]
     pub fn queue_ends(&self) -> QueueEnds {
         // Read the position first, so that the offsets cover at least all records before it.
@@ -357,7 +358,7 @@ impl View {
         Ok(self
             .shared
             .log
-            .read_up_to(log_start, written, STORE_TIME_END_BYTES, read_mode)?
+            .read_up_to(log_start, written, BYTES_THROUGH_STORE_TIME, read_mode)?
             .as_deref()
             .and_then(store_time_of))
     }

@@ -8,6 +8,8 @@
 //! above it, power loss      see below              end of log
 //! ```
 //!
+//! "The length is known" means that the record's length fields or the checkpoint show where the invalid data ends.
+//!
 //! Unsynced writes reach the disk in any order, so after a power loss valid data can follow a partly written record.
 //! If the invalid record has a sector of only zeros, the log therefore ends there. Otherwise the record is repaired.
 //!
@@ -49,9 +51,9 @@ pub(super) enum OffsetCheck {
     Repaired,
 }
 
-/// The next expected offset of each queue, tracked over records that are read but not yet added to their queues. The
-/// flag says whether the expectation is reliable. It is `false` if the expectation rests on a single record, whose
-/// offset may itself be corrupt.
+/// The next expected offset of each queue, tracked over records that are read but not yet added to their queues. Each
+/// value is `(expected offset, is_reliable)`. An expected offset is unreliable if it is derived from a single record,
+/// whose own offset may be corrupt.
 pub(super) type ExpectedOffsets = BTreeMap<(String, QueueId), (i64, bool)>;
 
 impl Recovery<'_> {
@@ -89,9 +91,11 @@ impl Recovery<'_> {
     }
 
     /// Returns whether a flipped bit in the record's queue offset is the only explanation for the gap. That is the case
-    /// if the found and the expected offset differ in one bit, and the log is a DLedger log that has lost no record.
-    /// Such a log has no real gaps. The lowest bit is excluded, because a gap of one also arises if an earlier
-    /// message's topic or queue id is corrupt.
+    /// if the found and the expected offset differ in one bit, and the log is a DLedger log that has lost no record. In
+    /// such a log, queue offsets are always consecutive.
+    ///
+    /// A difference in the lowest bit does not count. An offset is also off by one if an earlier message is missing
+    /// from the queue because its topic or queue id is corrupt.
     fn is_bit_flip(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let (differing_bits, lost_messages_path) =
             (gap.found.0 ^ gap.expected, self.shared.options.store.lost_messages());
@@ -102,9 +106,9 @@ impl Recovery<'_> {
             && !self.has_filler_record(gap, position)?)
     }
 
-    /// Returns whether a filler record lies between the queue's last message and `position`. An earlier repair writes a
-    /// filler in place of messages that are so corrupt that their queues are unknown. The `lostMessages` file is not
-    /// enough to tell, because it has no entry for a filler that was replicated from another member.
+    /// Returns whether a filler record lies between the queue's last message and `position`. A filler is the
+    /// placeholder with which a repair replaces messages that are too corrupt to tell their queues. The log itself is
+    /// searched, because the `lostMessages` file does not list fillers that were replicated from another member.
     fn has_filler_record(&self, gap: &QueueGap, position: PhysicalOffset) -> Result<bool, Error> {
         let queues = &self.shared.queues;
         let last = queues.get(&gap.topic, gap.queue).map(|queue| queues.last_position(&queue)).transpose()?.flatten();
@@ -248,8 +252,9 @@ impl Recovery<'_> {
         Ok(corruption::framed_len(&bytes, position).map(|len| position + i64::try_from(len).unwrap_or(0)))
     }
 
-    /// Returns the checkpoint's position if it is a known record boundary after `position` in the same file. Only a
-    /// checkpoint with mqcontainer's extension guarantees a record boundary.
+    /// Returns the checkpoint's position if it is a known record boundary after `position` in the same file. The
+    /// position is certain to be a record boundary only if the checkpoint has the `extension` fields, which mqcontainer
+    /// writes and Java does not.
     fn checkpoint_after(&self, position: PhysicalOffset) -> Option<PhysicalOffset> {
         let checkpoint = &self.disk_state.checkpoint;
         let checkpoint_position = checkpoint.queues_flushed_up_to;

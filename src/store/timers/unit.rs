@@ -26,8 +26,8 @@ const MAGIC_DEFAULT: i32 = 1;
 const MAGIC_ROLL: i32 = 2;
 /// Marks a recall: a record that cancels another timer.
 const MAGIC_DELETE: i32 = 4;
-/// Magic for a unit that Java must not deliver. Java treats such a unit as a recall, which has no effect because the
-/// unit's record names no timer to cancel.
+/// The `magic` value that keeps a Java broker from delivering the timer if it later opens this store. Java treats such
+/// a unit as a recall, which has no effect because the unit's record names no timer to cancel.
 pub(super) const MAGIC_DONE: i32 = MAGIC_DEFAULT | MAGIC_DELETE;
 /// Number of slots that the wheel spans: seven days at one slot per second, as in Java.
 pub(super) const SPAN_SLOTS: i64 = 7 * 24 * 3_600;
@@ -54,8 +54,8 @@ pub(super) struct TimerUnit {
     /// Whether the timer is due beyond the wheel's span. At its tick it is appended to the timer topic again instead of
     /// being delivered.
     pub(super) is_beyond_span: bool,
-    /// Whether a Java broker rolled (appended again) this timer. If so, this unit's record supersedes the earlier
-    /// records of the same message.
+    /// Whether a Java broker "rolled" this timer: appended it to the timer topic again because it was due beyond the
+    /// wheel's span. If so, this unit's record supersedes the earlier records of the same message.
     pub(super) is_rolled: bool,
 }
 

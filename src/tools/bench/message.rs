@@ -1,6 +1,5 @@
 //! Construction of send requests: random bodies, the properties that a Java client sets, and the `SEND_MESSAGE_V2`
-//! header. In a run with a fixed message rate, each request has a scheduled time, its "due time", and may be sent later
-//! than that.
+//! header.
 
 use std::fmt::Write as _;
 
@@ -58,8 +57,9 @@ pub(super) const SENT_TIME_PROPERTY: &str = "BENCH_SENT";
 pub(super) struct SendTimes {
     /// The born timestamp of its messages.
     pub(super) born: Millis,
-    /// The time from which the request's latency is measured, in microseconds since the Unix epoch. It is the due time
-    /// if the request was held up by a late response to an earlier one, and otherwise the time of sending.
+    /// The time from which the request's latency is measured, in microseconds since the Unix epoch. This is normally
+    /// the time of sending. In a fixed-rate run, a request that was held up by a late response to an earlier one is
+    /// measured from the time at which it should have been sent.
     pub(super) latency_start_us: i64,
 }
 

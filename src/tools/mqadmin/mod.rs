@@ -44,10 +44,10 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// Parses the words as Java's tool would.
+    /// Parses the command-line arguments as Java's tool would.
     ///
     /// # Errors
-    /// The words are invalid, name a command that only Java's tool has, or request help.
+    /// The arguments are invalid, name a command that only Java's tool has, or request help.
     pub fn parse(&self) -> Result<Invocation, clap::Error> {
         command_line::parse(&self.words)
     }

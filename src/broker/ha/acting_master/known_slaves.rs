@@ -27,7 +27,7 @@ pub struct SlavesFile {
 }
 
 impl SlavesFile {
-    /// Parses the file. Invalid lines are ignored: they name no slave that the master could wait for.
+    /// Parses the file. Invalid lines are ignored, because the master cannot query a slave without its id.
     #[must_use]
     pub fn from_file(content: &[u8]) -> SlavesFile {
         let text = String::from_utf8_lossy(content);

@@ -7,9 +7,9 @@
 //! - The master started with an empty log, and the NameServers report other brokers of its name. The master is not
 //!   ready until each of them has connected or is no longer reported.
 //!
-//! A master that starts empty is ready at once if the NameServers report no other broker with its `brokerName`. The
-//! report is not awaited if the only NameServer runs in the same container and has just started, because that
-//! NameServer cannot know of any slave yet.
+//! A master that starts empty is ready at once if the NameServers report no other broker with its `brokerName`. If the
+//! only NameServer runs in the same container and has just started, it cannot know of any slave yet, so the master does
+//! not wait for its member list.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ struct Handshakes {
     count: u32,
     /// Whether the master can stop waiting for this slave: its log is not longer than the master's, or it is known to
     /// have diverged.
-    is_resolved: bool,
+    may_stop_waiting: bool,
     /// The message for operators, if the slave has a different or longer log.
     divergence_reason: Option<String>,
 }
@@ -95,7 +95,7 @@ impl DivergenceDetector {
     pub(super) fn on_handshake(&mut self, slave: BrokerId, end: PhysicalOffset, local_end: PhysicalOffset) {
         let handshakes = self.handshakes.entry(slave).or_default();
         handshakes.count += 1;
-        handshakes.is_resolved = end <= local_end || handshakes.count >= HANDSHAKES_MAX;
+        handshakes.may_stop_waiting = end <= local_end || handshakes.count >= HANDSHAKES_MAX;
         if handshakes.divergence_reason.is_none() && handshakes.count >= HANDSHAKES_MAX {
             handshakes.divergence_reason = Some(format!(
                 "broker {slave} does not replicate from this master, whose commit log ends at {local_end}: its \
@@ -104,7 +104,7 @@ impl DivergenceDetector {
                  that broker. If broker {slave} is permanently gone, restart this master"
             ));
         }
-        if handshakes.is_resolved {
+        if handshakes.may_stop_waiting {
             self.stop_awaiting(|other, _| other == slave);
         }
     }
@@ -112,7 +112,7 @@ impl DivergenceDetector {
     /// Handles the member list from the NameServers: the members that have not connected yet become `awaited_members`.
     pub(super) fn on_members(&mut self, own_id: BrokerId, Members(members): &Members, progress: &Progress) {
         let has_connected = |id: BrokerId, address: &str| {
-            self.handshakes.get(&id).is_some_and(|handshakes| handshakes.is_resolved)
+            self.handshakes.get(&id).is_some_and(|handshakes| handshakes.may_stop_waiting)
                 || progress.sessions().any(|(_, session)| is_link_of(session.replica, id, address))
         };
         let others = members.iter().filter(|(id, address)| **id != own_id && !has_connected(**id, address));

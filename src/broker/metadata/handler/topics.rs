@@ -1,8 +1,8 @@
 //! Handlers of the topic admin requests (Java: `AdminBrokerProcessor`, `TopicConfigManager`).
 //!
 //! A handler that changes a topic returns a `GatedResponse`, which is held back until the change is durable. A
-//! tombstone is the commit log record that marks the deletion of a topic (`tombstone.rs`). These handlers append no
-//! tombstone in a DLedger group, because its leader appends one together with the change of the topic table
+//! tombstone is the commit log record that marks the deletion of a topic (`tombstone.rs`). In a DLedger group, the
+//! tombstone is not appended here, but by the code that writes topic table changes to the commit log
 //! (`broker/ha/dledger/handler/metadata.rs`).
 
 use std::sync::Arc;
@@ -70,9 +70,9 @@ impl Core {
         self.metadata.check_not_being_deleted(&self.turn, name)?;
         self.consumption.recent_changes.record_offsets_replaced_or_deleted(request_id, None, Some(name));
         lite::handler::admin::delete_lite_topics_of(self, name, actions);
-        // The result lists the topics to delete now: normally the requested one and its POP retry topics. Retry topic
-        // names can collide, so the requested topic may hold both one group's pull retries and another group's POP
-        // retries. Such a topic must stay, and the list is then empty.
+        // The result lists the topics to delete now: normally the requested one and its POP retry topics. It is empty
+        // if the requested topic must stay because two groups share it. For example, `%RETRY%a_b` is both the pull
+        // retry topic of group `a_b` and the POP retry topic of group `a` for topic `b`.
         let topics = RetryTopics::new(self).before_topic_deletion(&name.into());
         let (requested_topics, retry_topics): (Vec<_>, Vec<_>) = topics.into_iter().partition(|topic| **topic == *name);
         let needs_tombstone = self.ha.dledger_member().is_none() && !requested_topics.is_empty();

@@ -62,7 +62,8 @@ impl Host for ActorHost {
     }
 
     /// Carries out an action that the `Machine` does not handle itself. An action's `to` field names the request to
-    /// respond to, or the client or Raft member to send to. Its `then` field says how the result is handled.
+    /// respond to, or the client or Raft member to send to. Its `then` field says what to do with the result of a read
+    /// or call.
     fn execute(&mut self, core: &Core, action: Action) {
         match action {
             Action::Reply { to, response } => self.reply(to, response),

@@ -21,7 +21,7 @@ use crate::protocol::headers::broker_admin::{EpochCacheResponse, ExchangeHaInfo,
 use crate::protocol::ids::PhysicalOffset;
 
 impl HaState {
-    /// Adds this master's HA address and request address to `command`. As `masterFlushOffset`, it adds the offset at
+    /// Adds this master's HA address and client address to `command`, and sets `masterFlushOffset` to the offset at
     /// which the commit log ended at startup.
     pub(in crate::broker) fn encode_ha_info(&self, turn: &Turn, command: &mut Command) {
         let (ha_address, address) = (turn.config.ha_endpoint(), turn.config.client_endpoint());
