@@ -281,8 +281,8 @@ impl AccessTable {
     }
 }
 
-/// Returns the number of bytes that the user takes up in the table's JSON. The type and the status are always counted
-/// with their longest spelling, so that a full table never prevents disabling or demoting a user.
+/// Returns the number of bytes that the user takes up in the table's JSON. The type and the status always count as
+/// their longest values, `Normal` and `disable`, so that demoting or disabling a user cannot exceed the size limit.
 fn json_bytes(user: &User) -> usize {
     let mut record = UserRecord::new(user);
     (record.user.user_status, record.user.user_type) = (Some("disable".to_owned()), Some("Normal".to_owned()));

@@ -43,7 +43,7 @@ pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
     }
     let has_key = |key: &str| key_names().any(|name| name == key);
     // `STANDALONE_CONTAINER_KEYS` are the container keys that a standalone broker's file may also have.
-    let needs_container =
+    let has_container_only_key =
         key_names().any(|name| is_exclusive_to(Section::Container, name) && !STANDALONE_CONTAINER_KEYS.contains(&name));
     match CANDIDATE_SECTIONS.into_iter().filter(has_exclusive_key).collect::<Vec<_>>().as_slice() {
         [section] => Ok(*section),
@@ -52,7 +52,7 @@ pub fn detect_section(table: &RawTable) -> Result<Section, Error> {
             Ok(Section::Container)
         }
         // A standalone broker's file that also has settings of the whole process.
-        [Section::Container, Section::Broker] if !needs_container => Ok(Section::Broker),
+        [Section::Container, Section::Broker] if !has_container_only_key => Ok(Section::Broker),
         matching => {
             let candidates = if matching.is_empty() { CANDIDATE_SECTIONS.as_slice() } else { matching };
             let mut kinds =

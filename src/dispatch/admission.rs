@@ -32,8 +32,7 @@ use super::latency::{Latencies, RpcLabels};
 /// The start of the remark of every rejection, in the Java broker's words.
 const BUSY_REMARK: &str = "[OVERLOAD]system busy, start flow control for a while";
 
-/// Returns the factor for a connection's share of a lane: a connection may have in flight this many times the capacity
-/// that is still free in the lane.
+/// Returns the factor that limits one connection's use of a lane: its share is `factor * the lane's free capacity`.
 ///
 /// The factor is low for pulls, which are held for many seconds, and longer if the client does not read its responses.
 /// It is high for sends, which wait only for the disk, so a single producer may use nearly the whole lane.
@@ -96,8 +95,7 @@ impl Default for AdmissionLimits {
     }
 }
 
-/// Returns the text with which a rejection names the configuration keys that set a lane's limits on the number of
-/// requests and on their bytes.
+/// Describes the configuration keys behind a lane's request limit and byte limit, for use in a rejection's remark.
 fn limit_keys(lane: Lane) -> (&'static str, &'static str) {
     match lane {
         Lane::Send => {
@@ -110,7 +108,7 @@ fn limit_keys(lane: Lane) -> (&'static str, &'static str) {
 
 /// What admission control knows about a request.
 #[derive(Clone, Copy, Debug)]
-struct Candidate {
+struct IncomingRequest {
     lane: Lane,
     /// The length of its frame.
     bytes: usize,
@@ -122,14 +120,14 @@ struct Candidate {
     has_reservation: bool,
 }
 
-/// Returns whether a lane that holds `memory` bytes has no room for `candidate` in its share of the process's memory
+/// Returns whether a lane that holds `memory` bytes has no room for `incoming` in its share of the process's memory
 /// budget.
 ///
 /// Polls (fetch requests) are held for a long time, so the polls of one connection may use only as much memory as
 /// remains free in the lane's share. A connection's first poll is exempt unless it is unusually large. Greedy consumers
 /// thus cannot lock out the others.
-fn exceeds_memory_share(candidate: Candidate, memory: usize) -> bool {
-    let Candidate { lane, bytes, connection_requests, memory_share, .. } = candidate;
+fn exceeds_memory_share(incoming: IncomingRequest, memory: usize) -> bool {
+    let IncomingRequest { lane, bytes, connection_requests, memory_share, .. } = incoming;
     match lane {
         Lane::Fetch if connection_requests == 1 && bytes <= POLL_OVERHEAD_BYTES => false,
         Lane::Fetch => memory + connection_requests * (bytes + POLL_OVERHEAD_BYTES) > memory_share,
@@ -146,7 +144,7 @@ struct LaneUsage {
 }
 
 /// Callback that receives each completed request and its latency.
-type Observer = Box<dyn Fn(RpcLabels, Duration) + Send + Sync>;
+type LatencyObserver = Box<dyn Fn(RpcLabels, Duration) + Send + Sync>;
 
 /// Counts and times the requests of one broker, across all its ports, from arrival to response.
 pub struct Admission {
@@ -158,7 +156,7 @@ pub struct Admission {
     reserved_bytes: Arc<AtomicUsize>,
     large_requests: LargeRequestQueue,
     latencies: Latencies,
-    observer: Option<Observer>,
+    observer: Option<LatencyObserver>,
     clock: Arc<dyn Clock>,
 }
 
@@ -176,7 +174,7 @@ impl Admission {
         port: Port,
         limits: AdmissionLimits,
         clock: Arc<dyn Clock>,
-        observer: Option<Observer>,
+        observer: Option<LatencyObserver>,
     ) -> Arc<Admission> {
         let lane = |limits| LaneUsage {
             limits,
@@ -219,15 +217,15 @@ impl Admission {
     /// Records a request that was answered with the code `response` without reaching admission control. Its latency
     /// counts as zero.
     pub(super) fn record_unadmitted(&self, request: &Command, response: i32) {
-        // `given_up` would mean that the request was dropped without a response.
+        // The request was neither dropped without a response (`given_up`) nor held as a long poll (`suspended`).
         let outcome = RequestOutcome { response, oneway: request.is_oneway(), given_up: false, suspended: false };
         self.latencies.record(RpcLabels::new(request.code, outcome), Duration::ZERO);
     }
 
     /// Admits and counts a request, or returns the reason for its rejection. An empty lane admits a request of any
     /// size, so that none is rejected forever.
-    fn try_admit(&self, candidate: Candidate) -> Result<(), String> {
-        let Candidate { lane, bytes, connection_requests, memory_share, has_reservation } = candidate;
+    fn try_admit(&self, incoming: IncomingRequest) -> Result<(), String> {
+        let IncomingRequest { lane, bytes, connection_requests, memory_share, has_reservation } = incoming;
         let usage = &self.lanes[lane as usize];
         let LaneLimits { requests: requests_max, bytes: bytes_max } = usage.limits;
         let requests = usage.requests.fetch_add(1, Ordering::Relaxed);
@@ -244,7 +242,7 @@ impl Admission {
             return Ok(());
         } else if requests > 0 && lane_bytes + bytes > bytes_max {
             format!("the {server} holds {lane_bytes} bytes of {label} requests in flight, limit {bytes_max} ({bytes_key})")
-        } else if requests > 0 && exceeds_memory_share(candidate, memory) {
+        } else if requests > 0 && exceeds_memory_share(incoming, memory) {
             format!(
                 "the {server} holds {memory} bytes of {label} requests in flight, and its share of the container's \
                  limits.inbound_bytes is {memory_share} now; this connection has {connection_requests} requests in \
@@ -320,7 +318,7 @@ impl Service for AdmissionService {
         let connection_requests = if lane == Lane::Fetch { polls + 1 } else { connection.in_flight().saturating_sub(polls) };
         let (memory_share, has_reservation) =
             (connection.lane_byte_limit(), lane == Lane::Send && connection.has_reservation());
-        if let Err(reason) = self.admission.try_admit(Candidate { lane, bytes, connection_requests, memory_share, has_reservation })
+        if let Err(reason) = self.admission.try_admit(IncomingRequest { lane, bytes, connection_requests, memory_share, has_reservation })
         {
             return request.reply.respond(busy_response(&reason));
         }
@@ -408,11 +406,11 @@ mod tests {
         (bytes, connection_requests): (usize, usize),
         expected: Result<(), &str>,
     ) {
-        assert_eq!(admission.try_admit(candidate(lane, bytes, connection_requests)), expected.map_err(str::to_owned));
+        assert_eq!(admission.try_admit(incoming(lane, bytes, connection_requests)), expected.map_err(str::to_owned));
     }
 
-    fn candidate(lane: Lane, bytes: usize, connection_requests: usize) -> Candidate {
-        Candidate { lane, bytes, connection_requests, memory_share: AMPLE_MEMORY_SHARE, has_reservation: false }
+    fn incoming(lane: Lane, bytes: usize, connection_requests: usize) -> IncomingRequest {
+        IncomingRequest { lane, bytes, connection_requests, memory_share: AMPLE_MEMORY_SHARE, has_reservation: false }
     }
 
     #[test]
@@ -455,7 +453,7 @@ mod tests {
         let admission = Admission::new(Port::Broker, AdmissionLimits { fetch, ..LIMITS }, Arc::new(SystemClock::new()));
         let pulls = |_| {
             (1..)
-                .take_while(|connection_requests| admission.try_admit(candidate(Lane::Fetch, 200, *connection_requests)).is_ok())
+                .take_while(|connection_requests| admission.try_admit(incoming(Lane::Fetch, 200, *connection_requests)).is_ok())
                 .count()
         };
         (0..connections).map(pulls).collect()
@@ -466,7 +464,7 @@ mod tests {
         let admission = Admission::new(Port::Broker, AdmissionLimits::default(), Arc::new(SystemClock::new()));
         let memory_share = 16 * (200 + POLL_OVERHEAD_BYTES);
         let is_admitted = |connection_requests: &usize| {
-            admission.try_admit(Candidate { memory_share, ..candidate(Lane::Fetch, 200, *connection_requests) }).is_ok()
+            admission.try_admit(IncomingRequest { memory_share, ..incoming(Lane::Fetch, 200, *connection_requests) }).is_ok()
         };
         let admitted: [usize; 6] = std::array::from_fn(|_| (1..).take_while(is_admitted).count());
         assert_eq!(admitted, [8, 4, 2, 1, 1, 1]);

@@ -16,7 +16,7 @@ use super::{Error, Finished, names};
 /// Maximum size of one log file in `~/logs/rocketmqlogs`.
 const LOG_FILE_BYTES: u64 = 128 << 20;
 /// Number of such files that a server keeps, including the current one.
-const LOG_FILES: usize = 10;
+const LOG_FILES_KEPT: usize = 10;
 
 /// The keys that `-m` prints.
 const IMPORTANT_KEYS: &str = "
@@ -24,9 +24,9 @@ const IMPORTANT_KEYS: &str = "
     brokerName brokerRole deleteWhen fileReservedTime flushDiskType listenPort namesrvAddr storePathCommitLog
     storePathRootDir";
 
-pub(super) fn run(server: JavaServer, words: &[String], log_filter: Option<&str>) -> Result<Finished, Error> {
-    let flags = arguments::flags(server, words);
-    let arguments = Arguments::parse(flags, words)?;
+pub(super) fn run(server: JavaServer, raw_arguments: &[String], log_filter: Option<&str>) -> Result<Finished, Error> {
+    let flags = arguments::flags(server, raw_arguments);
+    let arguments = Arguments::parse(flags, raw_arguments)?;
     if arguments.has(HELP) {
         return Ok(Finished::Printed(arguments::help(names(server).command, flags)));
     }
@@ -91,7 +91,7 @@ fn start_logging(server: JavaServer, config: &Config, host_env: &HostEnv, filter
         return Ok(logs::start_with_file(Some(file), filter, env_filter.as_deref())?);
     }
     let path = host_env.home().join("logs/rocketmqlogs").join(names(server).log_file);
-    let copy = LogFile { path, size: LOG_FILE_BYTES, files: LOG_FILES };
+    let copy = LogFile { path, size: LOG_FILE_BYTES, files: LOG_FILES_KEPT };
     Ok(logs::start_with_copy(&copy, filter, env_filter.as_deref())?)
 }
 

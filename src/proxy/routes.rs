@@ -204,8 +204,8 @@ impl Routes {
     }
 }
 
-/// Stores the index of the NameServer to query first. It does so on drop, so that a hung NameServer is skipped next
-/// time even if the caller cancels the request.
+/// On drop, makes `index` the NameServer to query first. Until a request gets its response, `index` names the next
+/// NameServer, so a hung one is skipped next time even if the caller cancels the request.
 struct PreferredServerGuard<'a> {
     preferred: &'a AtomicUsize,
     index: usize,

@@ -38,8 +38,9 @@ pub(super) struct TermStart {
 pub(super) struct LeaderState {
     /// When the leader was elected.
     pub(super) elected_at: Moment,
-    /// When the current set of voters took effect. A voter that has never responded counts as having responded at this
-    /// time. New voters thus get one election timeout before the leader steps down for lack of a majority.
+    /// When the current set of voters took effect. It serves as the last response time of a voter that has not
+    /// responded yet. New voters thus have one election timeout to respond before the leader steps down for lack of a
+    /// majority.
     pub(super) voters_since: Moment,
     pub(super) term_start: Option<TermStart>,
     /// Durable offset of the leader's own log, as reported in this term.
@@ -163,7 +164,7 @@ impl Raft {
         }
     }
 
-    /// Handles [`super::Event::Matched`]: the log of `member` matches that of the leader of `term` up to `end`.
+    /// Handles [`super::Event::Matched`]: up to `end`, `member` has the same log as the leader of `term`.
     pub(super) fn on_matched(&mut self, member: MemberId, term: Term, end: PhysicalOffset) {
         let State::Leader(leader_state) = &mut self.state else {
             if member == self.me {

@@ -33,23 +33,23 @@ pub(crate) struct GroupView {
     pub(super) links: Vec<(Option<BrokerId>, Duration)>,
 }
 
-/// How the master is chosen. All lists leave out this broker.
+/// The HA mode of the group. All lists of broker ids leave out this broker.
 #[derive(Clone, Debug)]
 pub(super) enum Mode {
-    /// By the configuration. `required_slaves` is the number of slaves that must save a change. `known_slaves` lists
-    /// the slaves that have connected in the past, and `expects_slave` is whether the master's configuration implies
-    /// that it has a slave.
+    /// Master-slave mode with configured roles. `required_slaves` is the number of slaves that must save a change.
+    /// `known_slaves` lists the slaves that have connected in the past, and `expects_slave` is whether the master's
+    /// configuration implies that it has a slave.
     Static { required_slaves: usize, known_slaves: Vec<BrokerId>, expects_slave: bool },
-    /// By a Controller. `is_fenced` means that this master must not write, because the Controller may have replaced it.
+    /// Controller mode. `is_fenced` means that this master must not write, because the Controller may have replaced it.
     Controller { sync_state_set: Vec<BrokerId>, is_fenced: bool },
-    /// By a Raft election. Half of `voters`, rounded up, form a majority together with this broker.
+    /// DLedger mode. Half of `voters`, rounded up, form a majority together with this broker.
     Dledger { voters: Vec<BrokerId> },
 }
 
 impl GroupView {
-    /// Returns whether a new master that has too few reports at the timeout may serve clients anyway. A DLedger leader
-    /// may do so only if a majority has had the chance to report: enough followers must have replicated its commit log
-    /// for `FIRST_REQUEST_TIMEOUT`.
+    /// Returns whether a new master may serve clients after its wait for the replicas' ledgers has timed out. A DLedger
+    /// leader may do so only if a majority has had the chance to send them: enough followers must have replicated its
+    /// commit log for `FIRST_REQUEST_TIMEOUT`.
     pub(super) fn may_give_up_on_reports(&self) -> bool {
         let Mode::Dledger { voters } = &self.mode else { return true };
         let has_had_time_to_report = |voter: &&BrokerId| {

@@ -15,7 +15,7 @@ const CHANGES_MAX: usize = 10_000;
 /// An uncommitted change whose record is in the commit log or about to be appended.
 #[derive(Debug)]
 pub struct PendingChange {
-    /// The number of this change among those that this DLedger member has made.
+    /// The sequence number that this DLedger member assigned to the change.
     pub(in crate::broker) sequence: u64,
     /// Whether the change concerns a topic rather than a subscription group.
     pub(in crate::broker) is_topic: bool,
@@ -37,18 +37,17 @@ pub struct UnsavedChanges {
 /// A DLedger member's bookkeeping for changes to the tables of topics and subscription groups.
 #[derive(Debug, Default)]
 pub struct UncommittedChanges {
-    /// Responses to the event, such as a request, that the broker is handling now. They are held until the changes made
-    /// by that event are committed.
+    /// The responses produced while handling the current event, such as an admin request. They are held until that
+    /// event's changes are committed.
     pub(in crate::broker) responses: Vec<(RequestId, Command)>,
     pub(in crate::broker) next_sequence: u64,
     /// Changes that are not committed, in log order.
     pub(in crate::broker) pending: VecDeque<PendingChange>,
     /// Topics being deleted. Each accepts no messages until the log is dispatched up to the given offset.
     pub(in crate::broker) being_deleted: BTreeMap<Arc<str>, PhysicalOffset>,
-    /// The commit log offsets of topic deletions that an earlier leader wrote and that were still undispatched when
-    /// this member became leader. The member removed the consumer offsets of those topics at that time. It must not
-    /// repeat that when the store dispatches the records, because the consumer offsets may belong to a recreated topic
-    /// by then.
+    /// The commit log offsets of an earlier leader's topic deletions that this member applied early: on becoming
+    /// leader, before the store had dispatched them. When they are dispatched, the topics' consumer offsets must not be
+    /// removed a second time, because the offsets may belong to a recreated topic by then.
     pub(in crate::broker) adopted_deletions: BTreeSet<PhysicalOffset>,
     /// If the store was converted from master-slave mode, the end of the log that was written before the conversion.
     /// Messages before this offset may belong to topics that are missing from the topic table, and dispatching them

@@ -53,8 +53,8 @@ pub struct Handle {
     pub(crate) collector: Arc<MetricsCollector>,
 }
 
-/// A request in the mailbox. For an ordinary send, `fast_path` holds the message as the connection's task has already
-/// decoded it, so the actor need not decode it.
+/// A request in the mailbox. For an ordinary send, the connection's task has already decoded the message into
+/// `fast_path`, which saves the actor that work.
 pub(crate) struct MailboxRequest {
     pub(crate) request: Request,
     pub(crate) fast_path: Option<Box<FastPathSend>>,

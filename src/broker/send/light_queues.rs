@@ -40,10 +40,10 @@ pub(super) fn check_dispatch_list(turn: &Turn, topic: &str, properties: &str) ->
         }
     }
     check_capacity(turn, lmq::split_list(list))?;
-    // `is_light_queue` is false for the LMQs that store lite topics.
-    let has_light_queue = lmq::split_list(list).any(lmq::is_light_queue);
+    // The size check does not apply if the list names only the queues of lite topics.
+    let has_non_lite_lmq = lmq::split_list(list).any(lmq::is_light_queue);
     let size = properties.len() + lmq::offsets_bytes_max(list) + BROKER_PROPERTIES_BYTES;
-    if has_light_queue && size > properties::LENGTH_MAX {
+    if has_non_lite_lmq && size > properties::LENGTH_MAX {
         let limit = properties::LENGTH_MAX;
         let reason = format!(
             "the properties may grow to {size} bytes with the offsets in the light message queues, but the limit is \

@@ -31,7 +31,7 @@ const RETRY_MILLIS: i64 = 1_000;
 /// The maximum number of half message offsets in one op record, which keeps its body within 1 KiB.
 const OFFSETS_PER_OP_RECORD_MAX: usize = 48;
 
-/// The start of a chunk: the queue offset of a half message, or a commit log offset.
+/// Where a chunk starts: the first at a half message, given by its queue offset, and later ones at a commit log offset.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ReplayStart {
     Half(QueueOffset),
@@ -80,7 +80,7 @@ pub(super) struct Replay {
     due: Option<Moment>,
     /// The fingerprints of copied half messages, by the queue offset of their originals. An op record may name only the
     /// original's offset, and this map then leads to the open copy.
-    fingerprints_of_originals: BTreeMap<QueueOffset, Fingerprint>,
+    fingerprints_by_original_offset: BTreeMap<QueueOffset, Fingerprint>,
     /// Finished half messages that have no op record. A Java broker would check them again.
     missing_op_records: BTreeSet<QueueOffset>,
 }
@@ -96,8 +96,8 @@ impl Replay {
 }
 
 impl Transactions {
-    /// Starts the replay or requests its next chunk. `load_checkpoint` returns the checkpoint, the position from which
-    /// to replay.
+    /// Starts the replay or requests its next chunk. `load_checkpoint` returns the saved offsets in the half message
+    /// queue and the op queue, from which the replay starts.
     pub(super) fn continue_replay(
         &mut self,
         turn: &Turn,
@@ -171,7 +171,7 @@ impl Transactions {
                 .find(|half| half.physical == *half_position)
                 .or_else(|| table.open_copy_of(*fingerprint)),
             ReplayEntry::OpRecord(offset) => {
-                table.get(*offset).or_else(|| table.open_copy_of(replay.fingerprints_of_originals.remove(offset)?))
+                table.get(*offset).or_else(|| table.open_copy_of(replay.fingerprints_by_original_offset.remove(offset)?))
             }
         };
         if let Some(offset) = finished_half.map(|half| half.offset) {
@@ -184,7 +184,7 @@ impl Transactions {
             }
             ReplayEntry::Half(replayed) => {
                 if let Some(original_offset) = replayed.original_offset {
-                    replay.fingerprints_of_originals.insert(original_offset, replayed.fingerprint);
+                    replay.fingerprints_by_original_offset.insert(original_offset, replayed.fingerprint);
                     replay.missing_op_records.remove(&original_offset);
                 }
                 self.inherit_half(turn, replayed);

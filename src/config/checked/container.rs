@@ -333,8 +333,8 @@ pub struct Proxy {
     pub repeats_port: bool,
     /// `topics.auto_create`: whether the Proxy creates an unknown topic that a gRPC client requests.
     pub creates_topics: bool,
-    /// `topics.broker_absence_timeout`: how long a broker group may lack a writable master before the message groups
-    /// (FIFO keys) and lite topics that map to its queues are routed to other queues.
+    /// `topics.broker_absence_timeout`: how long a broker group may lack a writable master. After that, the Proxy
+    /// reassigns its FIFO message groups and lite topics to other queues.
     pub broker_absence: Duration,
     /// `enableTopicMessageTypeCheck`.
     pub checks_message_type: bool,

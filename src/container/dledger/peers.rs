@@ -32,7 +32,7 @@ pub(crate) async fn with_effective_peers(env: &Env, broker: &Arc<Broker>) -> Arc
         return Arc::clone(broker);
     }
     let (disk, config) = (Arc::clone(&env.disk), Arc::clone(broker));
-    // `share(1, 1)` is a share of the I/O pool with weight 1 and room for one job.
+    // Run on the I/O pool, with a scheduling weight of 1 and a limit of one job.
     let effective = env.pool.share(1, 1).run(move || load_effective_peers(&*disk, &config)).await;
     effective.unwrap_or_else(|_pool_full| Arc::clone(broker))
 }

@@ -24,15 +24,16 @@ pub(super) fn parse(text: &str) -> Result<Filter, SyntaxError> {
     if text.len() > LENGTH_MAX {
         return Err(lexer.error(0, "an expression of more than 64 KiB"));
     }
-    let mut parser = Parser { lexer, position: 0, token: Token::End, nesting: 0, names: HashMap::new() };
+    let mut parser = Parser { lexer, position: 0, token: Token::End, nesting: 0, property_indexes: HashMap::new() };
     parser.advance()?;
     let start = parser.position;
     let expression = parser.or_expression()?;
     let condition = parser.require_condition(start, expression)?;
     let ignored_from = (parser.token != Token::End).then(|| text[..parser.position].chars().count());
-    let mut scans = vec![0; parser.names.len()];
+    // `cost` counts how often an evaluation scans the value of each property, and returns the remaining, fixed cost.
+    let mut scans = vec![0; parser.property_indexes.len()];
     let fixed_cost = condition.cost(&mut scans);
-    Ok(Filter { condition, property_indexes: parser.names, scans_per_property: scans, fixed_cost, ignored_from })
+    Ok(Filter { condition, property_indexes: parser.property_indexes, scans_per_property: scans, fixed_cost, ignored_from })
 }
 
 struct Parser<'t> {
@@ -44,7 +45,7 @@ struct Parser<'t> {
     /// The current nesting depth.
     nesting: usize,
     /// The index assigned to each distinct property name.
-    names: HashMap<String, PropertyIndex>,
+    property_indexes: HashMap<String, PropertyIndex>,
 }
 
 impl<'t> Parser<'t> {
@@ -78,9 +79,8 @@ impl<'t> Parser<'t> {
         if self.nesting > NESTING_MAX { Err(self.error("more than 100 levels")) } else { Ok(()) }
     }
 
-    /// Counts chained operators as nesting, because in `a = b = c` each one has the previous one as its operand. Each
-    /// operator of a chain except the first adds one level. Unlike the level of a parenthesis, these levels are not
-    /// subtracted when the chain ends.
+    /// Adds a nesting level for each operator of a chain except the first, because `a = b = c` parses as `(a = b) = c`.
+    /// These levels stay counted after the chain ends, whereas a closing parenthesis removes its level.
     fn count_chained_operator(&mut self, operators_so_far: usize) -> Result<(), SyntaxError> {
         if operators_so_far < 2 { Ok(()) } else { self.enter_nesting() }
     }
@@ -273,8 +273,8 @@ impl<'t> Parser<'t> {
                 inner
             }
             Token::Identifier(name) => {
-                let next_index = self.names.len();
-                Expression::Property(*self.names.entry_ref(name).or_insert(next_index))
+                let next_index = self.property_indexes.len();
+                Expression::Property(*self.property_indexes.entry_ref(name).or_insert(next_index))
             }
             literal => Expression::Literal(self.literal(position, literal)?),
         };

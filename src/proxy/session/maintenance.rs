@@ -2,8 +2,8 @@
 //!
 //! A session is the Proxy's state for one gRPC client. A lease is the session's record of a message that a push
 //! consumer has not acknowledged yet, and renewing the lease extends the message's invisible time at the broker. The
-//! lease time is the invisible time that each renewal sets. A "change" is any change of the invisible time: a renewal,
-//! or a release, which makes the message visible at once.
+//! lease time is the invisible time that each renewal sets. A visibility change is either a renewal or a release, which
+//! makes the message visible at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,14 +27,14 @@ use crate::proxy::{Error, Shared, locked, metadata};
 /// How often sessions are checked. A quarter of the lease time is used instead if that is shorter.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A client without an open stream counts as gone after this time, which is two missed heartbeats.
+/// A client without an open telemetry stream or long poll counts as gone after this long without contact, which is two
+/// missed heartbeats.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 /// The maximum number of concurrent visibility changes for one client's leases on one broker.
-const CONCURRENT_CHANGES_MAX: usize = 16;
+const CONCURRENT_VISIBILITY_CHANGES_MAX: usize = 16;
 
-/// How long `drop_finished_leases` waits for the brokers at most. After a call that drops no lease, further calls do
-/// nothing for the same length of time.
+/// The timeout of `drop_finished_leases`, and also the minimum interval between its checks while they drop no lease.
 const LEASE_CHECK_TIME: Duration = Duration::from_secs(1);
 
 /// Maintains all sessions periodically until the Proxy stops.
@@ -81,7 +81,7 @@ fn maintain_session(shared: &Arc<Shared>, session: &Arc<Session>, now: Duration)
     state.pending_requests.retain(|pending| now < pending.deadline);
     // `renew_max` limits the total time for which a lease is renewed.
     let due_leases = state.leases.begin_due_renewals(now, options.lease_time, options.renew_max);
-    start_changes(shared, session, due_leases, VisibilityChange::renewal(millis(options.lease_time)));
+    spawn_visibility_changes(shared, session, due_leases, VisibilityChange::renewal(millis(options.lease_time)));
     drop(state);
     session.heartbeat_if_due(shared, now);
 }
@@ -129,7 +129,7 @@ pub(in crate::proxy) async fn drop_finished_leases(shared: &Arc<Shared>, session
         state.leases.begin_visibility_changes(&|lease| lease.is_renewable_at(now, options.renew_max))
     };
     let renewals = leases_by_broker.into_iter().map(|leases| {
-        let task = change_leases(
+        let task = apply_visibility_changes(
             Arc::clone(shared),
             Arc::clone(session),
             leases,
@@ -151,7 +151,7 @@ pub(in crate::proxy) async fn renew_before_shutdown(shared: &Arc<Shared>) {
         // With `Duration::MAX`, a cached group configuration of any age is accepted.
         let Ok(group) = metadata::group(shared, &Requester::Proxy, &group, None, Duration::MAX).await else { continue };
         let change = VisibilityChange::renewal(group.consume_timeout_millis().max(millis(shared.options.lease_time)));
-        start_changes(shared, &session, session.state().leases.begin_visibility_changes(&Lease::is_renewable), change);
+        spawn_visibility_changes(shared, &session, session.state().leases.begin_visibility_changes(&Lease::is_renewable), change);
     }
 }
 
@@ -166,20 +166,20 @@ pub(in crate::proxy) fn end_session(shared: &Arc<Shared>, session: &Arc<Session>
     // Notify the client's telemetry streams (`outboxes`), and drop its broker connections (`links`).
     state.outboxes.drain(..).filter_map(|outbox| outbox.upgrade()).for_each(|outbox| outbox.notify.notify_one());
     state.links.clear();
-    start_changes(shared, session, state.leases.begin_visibility_changes(&|_| true), change);
+    spawn_visibility_changes(shared, session, state.leases.begin_visibility_changes(&|_| true), change);
 }
 
-fn start_changes(shared: &Arc<Shared>, session: &Arc<Session>, leases_by_broker: Vec<Vec<Lease>>, change: VisibilityChange) {
+fn spawn_visibility_changes(shared: &Arc<Shared>, session: &Arc<Session>, leases_by_broker: Vec<Vec<Lease>>, change: VisibilityChange) {
     for leases in leases_by_broker {
-        shared.spawn(TaskKind::Proxy, change_leases(Arc::clone(shared), Arc::clone(session), leases, change));
+        shared.spawn(TaskKind::Proxy, apply_visibility_changes(Arc::clone(shared), Arc::clone(session), leases, change));
     }
 }
 
-async fn change_leases(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<Lease>, change: VisibilityChange) {
-    for batch in leases.chunks(CONCURRENT_CHANGES_MAX) {
+async fn apply_visibility_changes(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<Lease>, change: VisibilityChange) {
+    for batch in leases.chunks(CONCURRENT_VISIBILITY_CHANGES_MAX) {
         let mut tasks = Vec::new();
         for lease in batch {
-            let task = change_lease(Arc::clone(&shared), Arc::clone(&session), lease.clone(), change);
+            let task = apply_visibility_change(Arc::clone(&shared), Arc::clone(&session), lease.clone(), change);
             tasks.push(shared.env.tasks.spawn(TaskKind::Proxy, &shared.proxy_name, task));
         }
         for task in tasks {
@@ -190,7 +190,7 @@ async fn change_leases(shared: Arc<Shared>, session: Arc<Session>, leases: Vec<L
 
 /// Applies a visibility change to one lease. If the receipt handle is invalid or access is denied, the lease is
 /// dropped. After any other failure, it keeps its old expiry time, so later maintenance can retry a renewal until then.
-async fn change_lease(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, change: VisibilityChange) {
+async fn apply_visibility_change(shared: Arc<Shared>, session: Arc<Session>, lease: Lease, change: VisibilityChange) {
     let is_held = || session.state().leases.contains(&lease);
     let (true, Ok(delivery)) = (is_held(), lease.delivery()) else { return };
     let expires_at = shared.monotonic_now() + Duration::from_millis(change.invisible_millis.unsigned_abs());

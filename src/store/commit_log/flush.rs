@@ -43,7 +43,7 @@ pub(crate) struct FlushState {
     flushed: PhysicalOffset,
     /// The confirmed offset when `flushDiskType` last changed. After a change to SYNC_FLUSH, records that were already
     /// readable must stay so, even though they are not flushed yet.
-    confirmed_before_switch: PhysicalOffset,
+    confirmed_at_flush_type_change: PhysicalOffset,
     /// End of the range covered by the running fsync, if there is one.
     running_sync_end: Option<PhysicalOffset>,
     last_sync_started_at: Moment,
@@ -51,9 +51,10 @@ pub(crate) struct FlushState {
     thorough_interval_start: Moment,
     /// Whether a caller has requested an immediate fsync of everything written.
     is_sync_requested: bool,
-    /// End of the newest record with a "zero sector": a disk sector in which all of the record's topic or property
-    /// bytes are zero, because the client sent them so. After a power loss, recovery would discard such a record as a
-    /// torn write, unless the offset in the `durable` file shows that it was fsynced.
+    /// End of the newest record with a "zero sector". A client may send zero bytes in a topic or in properties. If the
+    /// part of those fields that lies in one disk sector is all zeros, the sector looks as if it was never written.
+    /// After a power loss, recovery discards such a record as a torn write, unless the offset in the `durable` file
+    /// shows that it was fsynced.
     zero_sector_end: PhysicalOffset,
     /// The offset last saved in the `durable` file.
     saved_durable_offset: PhysicalOffset,
@@ -67,7 +68,7 @@ impl FlushState {
             policy,
             written: end,
             flushed: end,
-            confirmed_before_switch: end,
+            confirmed_at_flush_type_change: end,
             running_sync_end: None,
             last_sync_started_at: now,
             thorough_interval_start: now,
@@ -114,7 +115,7 @@ impl FlushState {
         if policy.disk != self.policy.disk {
             // On a change to SYNC_FLUSH, unflushed records must stay readable. On a change to ASYNC_FLUSH, producers
             // that already wait for an fsync must still get it at once.
-            self.confirmed_before_switch = self.locally_confirmed();
+            self.confirmed_at_flush_type_change = self.locally_confirmed();
             self.request_sync();
         }
         self.policy = policy;
@@ -136,7 +137,7 @@ impl FlushState {
 
     fn locally_confirmed(&self) -> PhysicalOffset {
         match self.policy.disk {
-            FlushDiskType::Sync => self.flushed.max(self.confirmed_before_switch),
+            FlushDiskType::Sync => self.flushed.max(self.confirmed_at_flush_type_change),
             FlushDiskType::Async => self.written,
         }
     }
@@ -168,7 +169,7 @@ impl FlushState {
         );
         assert!(self.committed() <= end, "committed data must not be truncated");
         (self.written, self.flushed) = (end, self.flushed.min(end));
-        self.confirmed_before_switch = self.confirmed_before_switch.min(end);
+        self.confirmed_at_flush_type_change = self.confirmed_at_flush_type_change.min(end);
         (self.zero_sector_end, self.saved_durable_offset) = (self.zero_sector_end.min(end), self.saved_durable_offset.min(end));
         if let Some(commit_state) = &mut self.commit_state {
             commit_state.visible = commit_state.visible.min(end);

@@ -22,10 +22,11 @@ pub(crate) enum Search {
 }
 
 impl Search {
-    /// Finds the boundary at which `is_before` changes from true to false, ignoring blanks. Returns the range of blanks
-    /// at that boundary, which is usually empty. The range starts after the last entry for which `is_before` is true,
-    /// and ends at the first entry for which it is false. A deleted entry (`read` returns `None`) counts as before the
-    /// boundary.
+    /// Finds the boundary at which `is_before` changes from true to false, ignoring blanks. A deleted entry (`read`
+    /// returns `None`) counts as before the boundary.
+    ///
+    /// The returned range starts just after the last message for which `is_before` is true, and ends at the first for
+    /// which it is false. It is therefore empty unless blanks lie between the two.
     pub(crate) fn boundary<E>(
         self,
         mut offsets: Range<i64>,

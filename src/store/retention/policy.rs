@@ -45,9 +45,9 @@ pub(crate) struct ClockJumps {
 }
 
 impl ClockJumps {
-    /// Samples both clocks to detect a jump. Jumps older than `reserved_millis` (`fileReservedTime`) are forgotten,
+    /// Samples both clocks to detect a jump. Jumps older than `retention_millis` (`fileReservedTime`) are forgotten,
     /// since they affect no unexpired file.
-    pub(crate) fn observe(&mut self, now: Now, reserved_millis: i64) {
+    pub(crate) fn observe(&mut self, now: Now, retention_millis: i64) {
         let expected = self
             .last_observed
             .map_or(now.wall, |last_observed| last_observed.wall.plus(now.steady.since(last_observed.steady)));
@@ -67,7 +67,7 @@ impl ClockJumps {
             self.forward.push((expected, now.wall));
         }
         let expired_jump_count =
-            self.forward.iter().take_while(|(_, after)| self.age(*after, now.wall) > reserved_millis).count();
+            self.forward.iter().take_while(|(_, after)| self.age(*after, now.wall) > retention_millis).count();
         self.forward.drain(..expired_jump_count);
     }
 
@@ -82,9 +82,11 @@ impl ClockJumps {
         now.since(modified) - later_jumps.map(|(before, after)| after.since(*before)).sum::<i64>()
     }
 
-    /// Returns a lower bound for the age of each file. A file dated in the future was written while the clock was
-    /// ahead, and gets the age of the next newer file with a plausible date. A file dated in the past always keeps its
-    /// own age, so it does not expire just because a newer file was written while the clock was behind.
+    /// Returns a lower bound for the age of each file.
+    ///
+    /// A file with a modification time in the future was written while the clock was ahead. It gets the age of the next
+    /// file in the log that is not dated in the future. Every other file's age depends only on its own modification
+    /// time. Otherwise, one file written while the clock was behind would make all earlier files expire.
     fn ages(&self, segments: &[SegmentInfo], now: Millis) -> Vec<i64> {
         let mut newer_file_age = 0;
         let mut ages: Vec<i64> = Vec::with_capacity(segments.len());

@@ -32,8 +32,8 @@ pub(super) struct Slot {
     pub(super) first: TimerLogOffset,
     pub(super) last: TimerLogOffset,
     pub(super) unit_count: i32,
-    /// For each of the slot's two ticks, one more than the queue offset that the tick's newest timer has in the timer
-    /// topic.
+    /// For each of the slot's two ticks, where its timers end in the timer topic: the newest timer's queue offset plus
+    /// 1.
     pub(super) tick_end_offsets: [QueueOffset; 2],
 }
 

@@ -116,8 +116,8 @@ impl Source {
         })
     }
 
-    /// Returns the facts by which the import chooses the member with the newest log. They include how many of `members`
-    /// last voted for this one.
+    /// Describes this member for the selection of the newest log. The description includes how many of `members` last
+    /// voted for this member.
     pub(super) fn candidate(&self, members: &[Source]) -> Candidate {
         let votes = members.iter().filter(|other| self.id.is_some() && other.voted_for == self.id).count();
         Candidate {

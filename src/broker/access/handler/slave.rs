@@ -24,8 +24,8 @@ use crate::remoting::CallError;
 
 /// The timeout of a request that is not a long poll.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The delay after a failed request. It is short because a new master delays client requests until it has received the
-/// users of its replicas.
+/// The delay after a failed request. It is short because a new master holds client requests until its replicas have
+/// sent it their users.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The delay after the master has refused the credentials, and between polls of a master without `own::SYNC_USERS`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,14 +67,14 @@ enum Failure {
 impl UserService {
     /// Replicates users from the master at the address `upstream` until the future is dropped.
     pub(super) async fn replicate(&self, id: BrokerId, upstream: Option<&str>) {
-        let Some(credentials) = &self.context.credentials else { return self.set_link(UserSyncState::Unsupported, upstream) };
-        let Some(master) = upstream else { return self.set_link(UserSyncState::Down, upstream) };
+        let Some(credentials) = &self.context.credentials else { return self.publish_sync_state(UserSyncState::Unsupported, upstream) };
+        let Some(master) = upstream else { return self.publish_sync_state(UserSyncState::Down, upstream) };
         let (mut master_state, mut last_failure) = (None, None);
         loop {
             let (reason, delay) = match self.sync_once(id, (master, credentials), master_state.take()).await {
                 Ok(state) => {
                     (master_state, last_failure) = (state, None);
-                    self.set_link(UserSyncState::Synced, upstream);
+                    self.publish_sync_state(UserSyncState::Synced, upstream);
                     continue;
                 }
                 Err(Failure::Unavailable(reason)) => {
@@ -86,7 +86,7 @@ impl UserService {
                     ((!is_unsupported).then_some(reason), POLL_INTERVAL)
                 }
             };
-            self.set_link(UserSyncState::Down, upstream);
+            self.publish_sync_state(UserSyncState::Down, upstream);
             if reason.is_some() && reason != last_failure {
                 tracing::warn!(broker = %self.broker_label, master, reason = reason.as_deref().map(tracing::field::debug), "users are not replicated; this broker's credentials must be a super user of its master");
                 last_failure = reason;
@@ -96,9 +96,9 @@ impl UserService {
     }
 
     /// Publishes the state of the replication, and the master's address unless the state is `Down`.
-    fn set_link(&self, link: UserSyncState, master: Option<&str>) {
-        self.session.send_if_modified(|session| std::mem::replace(&mut session.link, link) != link);
-        self.synced_master.send_replace(master.filter(|_| link != UserSyncState::Down).map(str::to_owned));
+    fn publish_sync_state(&self, state: UserSyncState, master: Option<&str>) {
+        self.session.send_if_modified(|session| std::mem::replace(&mut session.link, state) != state);
+        self.synced_master.send_replace(master.filter(|_| state != UserSyncState::Down).map(str::to_owned));
     }
 
     /// Sends one `own::SYNC_USERS` request and returns the master's new state. If this slave's ledger changes during
@@ -184,7 +184,7 @@ impl UserService {
         let mut is_unsupported = code == response::REQUEST_CODE_NOT_SUPPORTED;
         for poll in 0..POLLS_BEFORE_SYNC_RETRY {
             if is_unsupported {
-                self.set_link(UserSyncState::Unsupported, Some(master));
+                self.publish_sync_state(UserSyncState::Unsupported, Some(master));
             }
             match self.adopt_java_users(master, credentials).await {
                 Ok(true) => is_unsupported = true,

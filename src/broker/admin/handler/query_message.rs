@@ -45,7 +45,7 @@ pub enum Query {
     Message {
         /// The commit log offset of the message.
         physical_offset: PhysicalOffset,
-        /// The messages that the caller may see.
+        /// The messages that access control lets the caller see: those of one topic, or all.
         scope: RecordScope,
     },
     /// QUERY_MESSAGE.

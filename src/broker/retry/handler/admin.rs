@@ -75,7 +75,7 @@ impl<'a> RetryTopics<'a> {
     ) {
         let resets = offsets.iter().map(|&(queue, to)| QueueReset {
             queue,
-            from: self.consumer_offset(topic_group, queue).unwrap_or(to),
+            from: self.consumer_position(topic_group, queue).unwrap_or(to),
             to,
             max_offset: self.turn.view.queue_range(&topic_group.topic, queue).max,
         });
@@ -91,11 +91,12 @@ impl<'a> RetryTopics<'a> {
         }
     }
 
-    /// Returns a group's actual position in a queue, which its committed offset may lag behind. For a group that pops,
-    /// the position comes from POP's cursor for the queue. If there is no cursor, or if the committed offset has been
-    /// changed outside POP, the position is the group's pull offset. Returns `None` until POP has rebuilt its state
-    /// from the revive topic.
-    fn consumer_offset(&self, topic_group: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
+    /// Returns a group's actual position in a queue, which may be ahead of its committed offset. Returns `None` until
+    /// POP has rebuilt its state from the revive topic.
+    ///
+    /// The position comes from POP's cursor, its record of the group's progress in the queue. The group's pull offset
+    /// is used instead if there is no cursor, or if something other than POP has changed the committed offset.
+    fn consumer_position(&self, topic_group: &TopicGroup, id: QueueId) -> Option<QueueOffset> {
         let cursor = self.pop.leases()?.cursor(&GroupQueue { topic_group: topic_group.clone(), id });
         match cursor.filter(|cursor| cursor.committed == self.offsets.committed(topic_group, id)) {
             Some(cursor) => Some(cursor.committable_offset()),
@@ -105,9 +106,10 @@ impl<'a> RetryTopics<'a> {
 
     /// Discards the POP and pull retries that come from these queues.
     fn discard_skipped(&mut self, topic_group: &TopicGroup, queues: Range<i32>) {
-        // A discard without a queue range applies to every queue, including any that were removed when the topic's
-        // queue count was lowered. The reset does not cover removed queues, so their retries must survive. The range is
-        // therefore omitted only if all current queues are skipped and the group has no offset in a removed queue.
+        // Decide whether the discard can omit its queue range, which makes it apply to every queue. That would include
+        // queues that were removed by lowering the topic's queue count. The reset does not affect those, so their
+        // retries must be kept. Omit the range only if all current queues are skipped and the group has no offset in a
+        // removed queue.
         let read_queue_count =
             self.catalogue.topics.get(&topic_group.topic).map_or(0, |(_, topic)| topic.read_queue_nums);
         let covers_all_queues = queues == (0..read_queue_count)
@@ -141,7 +143,7 @@ impl<'a> RetryTopics<'a> {
         let mut topic_groups =
             self.topic_groups_with_retry_topic(RETRY_PREFIX, |(_, owner_topic)| *owner_topic == **topic);
         topic_groups.extend(groups.into_iter().map(|group| TopicGroup { topic: Arc::clone(topic), group }));
-        [vec![Arc::clone(topic)], self.remove_pop_retries(&topic_groups)].concat()
+        [vec![Arc::clone(topic)], self.prepare_pop_retry_deletion(&topic_groups)].concat()
     }
 
     /// Prepares for the deletion of a group. Returns the retry topics to delete with it. A group that keeps its offsets
@@ -160,16 +162,17 @@ impl<'a> RetryTopics<'a> {
             return Vec::new();
         }
         self.discard(&pull_retry_topic, RetryOwner::Pull(None), None);
+        let pop_retry_prefix: &str = &pull_retry_topic;
         let mut topic_groups =
-            self.topic_groups_with_retry_topic(&pull_retry_topic, |(owner_group, _)| *owner_group == **group);
+            self.topic_groups_with_retry_topic(pop_retry_prefix, |(owner_group, _)| *owner_group == **group);
         let topics = self.offsets.topics_of(group);
         topic_groups.extend(topics.map(|topic| TopicGroup { topic: Arc::clone(topic), group: Arc::clone(group) }));
-        self.remove_pop_retries(&topic_groups)
+        self.prepare_pop_retry_deletion(&topic_groups)
     }
 
-    /// Returns the pairs of topic and group that `is_wanted` accepts, derived from the names of existing retry topics.
-    /// The offset table does not list them all, because older releases left retry topics behind when they deleted a
-    /// group. Only the names that start with `prefix` are visited.
+    /// Splits the names of the retry topics that start with `prefix` into group and topic, and returns the pairs that
+    /// `is_wanted` accepts. The offset table may lack some of these pairs, because older releases left retry topics
+    /// behind when they deleted a group.
     fn topic_groups_with_retry_topic(
         &self,
         prefix: &str,
@@ -182,7 +185,7 @@ impl<'a> RetryTopics<'a> {
 
     /// Returns the retry topics that only these pairs of topic and group use, for the caller to delete. In shared retry
     /// topics, discards the pairs' retries instead.
-    fn remove_pop_retries(&mut self, topic_groups: &BTreeSet<TopicGroup>) -> Vec<Arc<str>> {
+    fn prepare_pop_retry_deletion(&mut self, topic_groups: &BTreeSet<TopicGroup>) -> Vec<Arc<str>> {
         let mut unshared = Vec::new();
         for topic_group in topic_groups {
             for retry_topic in self.restore_and_list_pop_retry_topics(topic_group) {

@@ -68,9 +68,10 @@ impl SendBack {
 
     /// Returns whether access control allows the client to send this record back.
     ///
-    /// Before retention deletes a popped message that is still in flight, the broker copies it to the internal topic
-    /// `POP_KEPT`. That copy does not name its original topic. The client may therefore send it back only if the group
-    /// has a lease on it under the topic that the request is authorized for. `leases` holds the in-flight POP messages.
+    /// Records in the internal topic `POP_KEPT` need a special check. They are copies of unacknowledged POP messages,
+    /// made before retention deleted the originals, and do not name their original topic. That topic is therefore
+    /// looked up in `leases`, the table of in-flight POP messages: the group must hold a lease on the copy, and the
+    /// request must be authorized for the lease's topic.
     pub(in crate::broker) fn is_authorized_for_record(&self, record: &[u8], leases: Option<&LeaseTable>) -> bool {
         if self.scope.contains_record(record) {
             return true;
