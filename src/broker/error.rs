@@ -392,7 +392,7 @@ pub enum Error {
     /// A change of a user or policy is invalid or forbidden.
     #[error(transparent)]
     UserEdit(#[from] crate::auth::EditError),
-    /// A request that returns passwords or changes addresses is not signed by a super user.
+    /// The request is not signed by a super user, which is required to read passwords or change configured addresses.
     #[error("this request must be signed by a super user")]
     SuperUserRequired,
     /// Any other failure.

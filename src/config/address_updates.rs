@@ -11,7 +11,7 @@ use super::properties::read_properties;
 use super::rules::{normalize, process_port_numbers};
 use super::update::Change;
 
-/// The keys that decide where clients and servers send their requests and replicate their data.
+/// The configuration keys that set an address or port for requests or replication.
 const ADDRESS_KEYS: [&str; 9] = [
     "brokerIP1",
     "brokerIP2",
@@ -32,7 +32,7 @@ pub(crate) fn contains_address_key(text: &str) -> bool {
     request.iter().any(|entry| ADDRESS_KEYS.contains(&&*entry.key))
 }
 
-/// The facts about the rest of a broker's process that restrict changes at run time.
+/// What a broker must know about the other components of its process to validate a configuration update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct UpdateConstraints {
     /// The ports of the components that are not brokers.

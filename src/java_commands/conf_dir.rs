@@ -16,7 +16,7 @@ pub(super) trait Directories {
     fn exists(&self, path: &Path) -> bool;
     /// Returns the paths of the entries of `dir`, or none if it cannot be read.
     fn list(&self, dir: &Path) -> Vec<PathBuf>;
-    /// Returns whether every user may create entries in `dir`, as in `/tmp`.
+    /// Returns whether every user may create entries in `dir` but remove only their own, as in `/tmp`.
     fn is_world_writable(&self, dir: &Path) -> bool;
 }
 
@@ -54,7 +54,7 @@ impl<'a> ConfDir<'a> {
         let current_dir = &host_env.current_dir;
         let home = (host_env.var)("ROCKETMQ_HOME").filter(|home| !home.is_empty());
         let home = home.map(|home| normalize(&current_dir.join(home)));
-        // Do not look for mounts in a world-writable directory, where another user could create one and so replace the
+        // Do not look for mounts in a directory like `/tmp`, where another user could create one and so replace the
         // configuration.
         let parent = home.as_deref().and_then(Path::parent).filter(|parent| !directories.is_world_writable(parent));
         let mut mounts = parent.map(|parent| directories.list(parent)).unwrap_or_default();

@@ -35,9 +35,9 @@ const CONNECTIONS_MAX: u64 = 64;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The age at which a connection stops accepting new requests, even if it is in use.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(120);
 
-/// Extra time to finish the response that is in progress when `CONNECTION_TIMEOUT` expires.
+/// Extra time to finish the response that is in progress when `CONNECTION_AGE_MAX` is reached.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Length of the listen backlog.
@@ -234,7 +234,7 @@ async fn accept(
         if let Ok(AcceptedConnection { stream, permit }) = accepted {
             let (routes, tls, connection_tasks) = (Arc::clone(&routes), tls.clone(), tasks.clone());
             let connection = async move {
-                if let Some(stream) = negotiate(stream, tls, &connection_tasks).await {
+                if let Some(stream) = negotiate_tls(stream, tls, &connection_tasks).await {
                     let source = stream.remote().ip();
                     serve(stream, source, routes, connection_tasks, permit).await;
                 }
@@ -245,7 +245,7 @@ async fn accept(
 }
 
 /// Performs the TLS handshake if the client starts one. Returns `None` if the connection is refused or ends.
-async fn negotiate(stream: Stream, tls: Option<(TlsMode, TlsServer)>, tasks: &Tasks) -> Option<Stream> {
+async fn negotiate_tls(stream: Stream, tls: Option<(TlsMode, TlsServer)>, tasks: &Tasks) -> Option<Stream> {
     let Some((mode, server)) = tls else { return Some(stream) };
     tokio::select! {
         () = tasks.cancelled() => None,
@@ -270,7 +270,7 @@ where
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
     let serve_with_time_limit = async {
-        if let Ok(result) = tokio::time::timeout(CONNECTION_TIMEOUT, connection.as_mut()).await {
+        if let Ok(result) = tokio::time::timeout(CONNECTION_AGE_MAX, connection.as_mut()).await {
             return result;
         }
         connection.as_mut().graceful_shutdown();
@@ -477,9 +477,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn in_flight_response_gets_limited_extra_time_after_the_connection_timeout() {
-        check_slow_route(CONNECTION_TIMEOUT + Duration::from_secs(1), "all of it").await;
-        check_slow_route(CONNECTION_TIMEOUT + 2 * LAST_RESPONSE_TIMEOUT, "").await;
+    async fn in_flight_response_gets_limited_extra_time_after_the_connection_age_limit() {
+        check_slow_route(CONNECTION_AGE_MAX + Duration::from_secs(1), "all of it").await;
+        check_slow_route(CONNECTION_AGE_MAX + 2 * LAST_RESPONSE_TIMEOUT, "").await;
     }
 
     #[test]

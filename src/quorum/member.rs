@@ -145,9 +145,8 @@ pub struct Member {
     /// The durable offset that was last reported to Raft.
     reported_durable: PhysicalOffset,
     elections_won: u64,
-    /// The disk space state that was last reported to Raft. It is also false if the log has missing messages (see
-    /// `report_disk_space`).
-    has_disk_space: bool,
+    /// Whether the disk has space and the log has no missing messages, as last reported to Raft by `report_disk_space`.
+    is_fit_to_lead: bool,
     /// Whether corruption has removed messages from this log that other members may still have.
     has_missing_messages: bool,
     /// When the leader next checks whether it should change the learners or transfer leadership, because of its
@@ -175,7 +174,7 @@ impl Member {
             stage,
             reported_durable: durable,
             elections_won: 0,
-            has_disk_space: true,
+            is_fit_to_lead: true,
             has_missing_messages: false,
             reconcile_at: now,
             is_discarding_log: false,
@@ -332,11 +331,11 @@ impl Member {
     /// log with missing messages is reported as out of space too, so that this member gives up leadership and is not
     /// chosen as a successor.
     fn report_disk_space(&mut self, log_end: LogEnd, has_disk_space: bool, effects: &mut Vec<Effect>) {
-        let has_disk_space = has_disk_space && !self.has_missing_messages;
-        if self.has_disk_space != has_disk_space {
-            self.has_disk_space = has_disk_space;
+        let is_fit_to_lead = has_disk_space && !self.has_missing_messages;
+        if self.is_fit_to_lead != is_fit_to_lead {
+            self.is_fit_to_lead = is_fit_to_lead;
             self.reconcile_at = self.now;
-            self.handle_event(log_end, Event::DiskSpace { has_disk_space }, effects);
+            self.handle_event(log_end, Event::DiskSpace { has_disk_space: is_fit_to_lead }, effects);
         }
     }
 
@@ -352,12 +351,12 @@ impl Member {
             .map(|change| Event::ChangeMembership { change });
         // Leadership is transferred only to a member that has replicated the log at least up to this offset.
         let min_matched = PhysicalOffset(log_end.end.0 - TRANSFER_LAG_BYTES_MAX);
-        let learner_change_or_transfer = learner_change.or_else(|| match self.has_disk_space {
+        let learner_change_or_transfer = learner_change.or_else(|| match self.is_fit_to_lead {
             true => desired_membership::transfer_to_preferred(&self.raft, self.now, self.me, config, min_matched),
             false => desired_membership::transfer_for_disk_space(&self.raft, self.now, min_matched),
         });
         if let Some(event) = learner_change_or_transfer {
-            let has_disk_space = self.has_disk_space;
+            let has_disk_space = self.is_fit_to_lead;
             tracing::info!(group = %self.group, member = %self.me, ?event, has_disk_space, "changing the leader or the learners because of the configuration or a full disk");
             self.handle_event(log_end, event, effects);
         }

@@ -36,7 +36,7 @@ impl PortAlias {
         PortAlias { transport: Arc::clone(transport), target: SocketAddr::new(ip, bound.port()) }
     }
 
-    /// Makes `advertised` (`host:port`) lead to the port, in place of an earlier alias.
+    /// Sets the port's alias to `advertised` (`host:port`), replacing any earlier one.
     pub(crate) fn set(&self, advertised: String) {
         self.transport.local_ports.aliases().insert(self.target, advertised);
     }

@@ -2,8 +2,8 @@
 //!
 //! - A *reply slot* is the handle through which a request's response is sent.
 //! - A *gate* is an admission controller that counts the requests in flight.
-//! - A *read permit* allows a request to read its response from the store. It is granted only once the peer has
-//!   received most of its earlier responses.
+//! - A *read permit* allows a handler to read messages from the store for a response. It is granted only once the peer
+//!   has received most of its earlier responses.
 
 use std::fmt;
 use std::sync::Arc;
@@ -298,13 +298,13 @@ impl ReplySlot {
         self.filter = Some(Box::new(filter));
     }
 
-    fn finish(&mut self, response: Command, given_up: bool, writer: Writer) {
-        self.deliver(Outgoing::Built(self.echo.apply_to(response)), given_up, writer);
+    fn finish(&mut self, response: Command, was_dropped: bool, writer: Writer) {
+        self.deliver(Outgoing::Built(self.echo.apply_to(response)), was_dropped, writer);
     }
 
-    /// Sends the response unless one was already sent. `given_up` is true if the slot was dropped without a response,
-    /// and `writer` says whether the connection's task or the responder writes it to the socket.
-    fn deliver(&mut self, mut response: Outgoing, given_up: bool, writer: Writer) {
+    /// Sends the response unless one was already sent. `was_dropped` is true if the slot was dropped without a
+    /// response, and `writer` says whether the connection's task or the responder writes it to the socket.
+    fn deliver(&mut self, mut response: Outgoing, was_dropped: bool, writer: Writer) {
         let Some(target) = self.target.take() else {
             return;
         };
@@ -313,7 +313,7 @@ impl ReplySlot {
         }
         if let Some((gate, ticket)) = self.gate.take() {
             let (oneway, suspended) = (self.oneway, self.suspended);
-            gate.leave(&ticket, RequestOutcome { response: response.code(), oneway, given_up, suspended });
+            gate.leave(&ticket, RequestOutcome { response: response.code(), oneway, given_up: was_dropped, suspended });
         }
         match target {
             Target::Connection(connection) => {

@@ -24,11 +24,11 @@ const BASE_UNIX_SECOND: i64 = 1_577_836_800;
 /// The first epoch of a log gets a random number up to this bound, which is lower than any number that is derived from
 /// the current time. A time-based number could repeat if a master restarted with an empty disk within the same second.
 /// Its slave would then assume that their different logs hold the same data.
-const FIRST_EPOCH_RANGE: u64 = 200_000_000;
+const FIRST_EPOCH_NUMBER_MAX: u64 = 200_000_000;
 /// If the time-based number is not greater than the newest epoch's, the next number is the newest one plus a random
 /// step up to this bound. The step is random so that two runs of a broker that start from the same log choose different
 /// numbers.
-const RANDOM_STEP_RANGE: u64 = 1_000;
+const RANDOM_STEP_MAX: u64 = 1_000;
 
 /// The start time and random value from which one incarnation (run) of a broker derives its epoch numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,9 +45,9 @@ impl EpochSeed {
         EpochSeed { seconds_since_base: second, random }
     }
 
-    /// Returns the seed's random number in `1..=range`.
-    fn random_up_to(self, range: u64) -> i32 {
-        i32::try_from(self.random % range).unwrap_or(0) + 1
+    /// Returns the seed's random number in `1..=max`.
+    fn random_up_to(self, max: u64) -> i32 {
+        i32::try_from(self.random % max).unwrap_or(0) + 1
     }
 }
 
@@ -116,9 +116,9 @@ impl Epochs {
     #[must_use]
     pub fn next_number(&self, seed: EpochSeed) -> i32 {
         match self.newest() {
-            None => seed.random_up_to(FIRST_EPOCH_RANGE),
+            None => seed.random_up_to(FIRST_EPOCH_NUMBER_MAX),
             Some(Epoch { number, .. }) if seed.seconds_since_base > number => seed.seconds_since_base,
-            Some(Epoch { number, .. }) => number.saturating_add(seed.random_up_to(RANDOM_STEP_RANGE)),
+            Some(Epoch { number, .. }) => number.saturating_add(seed.random_up_to(RANDOM_STEP_MAX)),
         }
     }
 
@@ -189,7 +189,8 @@ impl Epochs {
         self.common_epoch_end(end, leader, leader_end).or_else(common_start)
     }
 
-    /// Returns the offset up to which both logs hold their newest common epoch.
+    /// Returns the end offset of the newest epoch that both logs have. If it ends at different offsets in the two logs,
+    /// returns the lower one.
     fn common_epoch_end(
         &self,
         end: PhysicalOffset,
@@ -314,7 +315,7 @@ mod tests {
         let first = |random| {
             Epochs::default().next_number(EpochSeed::new(Millis((BASE_UNIX_SECOND + 300_000_000) * 1_000), random))
         };
-        assert_eq!([first(0), first(1_000), first(FIRST_EPOCH_RANGE - 1)], [1, 1_001, 200_000_000]);
+        assert_eq!([first(0), first(1_000), first(FIRST_EPOCH_NUMBER_MAX - 1)], [1, 1_001, 200_000_000]);
         // The slave has data from the master's previous run, and the master has restarted with an empty disk. Whichever
         // has the higher epoch number, no part of the two logs may count as matching.
         let (slave, master) = (epochs(&[(first(7), 0)]), epochs(&[(first(3_000_007), 0)]));

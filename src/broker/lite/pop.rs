@@ -168,11 +168,11 @@ impl Scan for LeasedRead {
     }
 
     fn read(&self, view: &View, read_mode: ReadMode) -> Result<Event, ReadError> {
-        let (mut queue_scans, mut bytes) = (Vec::new(), RESPONSE_BYTES_MAX);
+        let (mut queue_scans, mut bytes_left) = (Vec::new(), RESPONSE_BYTES_MAX);
         for (pair, from, count) in &self.queues {
-            let limit = ScanLimit { messages: if bytes == 0 { 0 } else { *count }, bytes };
+            let limit = ScanLimit { messages: if bytes_left == 0 { 0 } else { *count }, bytes: bytes_left };
             let queue_scan = view.scan_queue(&pair.topic, LMQ_QUEUE_ID, *from, limit, read_mode)?;
-            bytes = bytes
+            bytes_left = bytes_left
                 .saturating_sub(queue_scan.entries.iter().flat_map(|entry| &entry.record).map(bytes::Bytes::len).sum());
             queue_scans.push(queue_scan);
         }
@@ -244,8 +244,8 @@ impl Lite {
         }
     }
 
-    /// Serves the consumers of a wildcard group one by one, and stops as soon as the group has no ready queue left. The
-    /// cost of delivering a message therefore does not depend on the size of the group.
+    /// Serves the consumers of a group with a wildcard subscription one by one, and stops as soon as the group has no
+    /// ready queue left. The cost of delivering a message therefore does not depend on the size of the group.
     fn serve_wildcard(&mut self, context: &mut LiteContext<'_>, wildcard: TopicGroup, examined_limit: usize) {
         // No subscriber has an empty client id, so this sorts before all subscribers of the group.
         let mut previous = LiteConsumer { group: Arc::clone(&wildcard.group), client: Arc::default() };
@@ -279,12 +279,12 @@ impl Lite {
         poll: LitePoll,
         examined_limit: usize,
     ) -> LeasedRead {
-        let (now, mut capacity, mut queues) = (context.turn.time, poll.messages_max, Vec::new());
+        let (now, mut messages_left, mut queues) = (context.turn.time, poll.messages_max, Vec::new());
         let pop_time = self.leases.clock.issue(now.wall);
         let Some(ready_queues) = self.subscriptions.ready_queues_for(&consumer, &poll.topic) else {
             return LeasedRead { consumer, poll, queues };
         };
-        while capacity > 0
+        while messages_left > 0
             && self.examined_queues < examined_limit
             && let Some(topic) = ready_queues.take_next()
         {
@@ -315,13 +315,13 @@ impl Lite {
                 }
             };
             let in_flight: Vec<InFlightMessage> =
-                (from.0..end.0).take(capacity).map(QueueOffset).map(to_in_flight).collect();
+                (from.0..end.0).take(messages_left).map(QueueOffset).map(to_in_flight).collect();
             let (count, end) = (in_flight.len(), in_flight.last().map_or(from, |last| last.offset + 1));
             self.leases.insert(
                 &pair,
                 QueueLease { unacked: in_flight, end, poll_id: poll.request_id, client: Arc::clone(&consumer.client) },
             );
-            capacity -= count;
+            messages_left -= count;
             queues.push((pair, from, count));
         }
         if let Some(id) = poll.attempt_id.clone().filter(|_| !queues.is_empty())

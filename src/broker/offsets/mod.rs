@@ -4,7 +4,7 @@
 //! master or of a slave that was acting master. A DLedger leader also writes its changes to the commit log, as *offset
 //! records*. A change is "unlogged" until it has been written there.
 //!
-//! The table is keyed by topic and consumer group, called a pair. An entry is a pair's offset in one queue. This is a
+//! The table's key is a *pair* of a topic and a consumer group. An entry is a pair's offset in one queue. This is a
 //! shared module, which every feature of the broker may use. `reset_plan.rs` classifies a reset as a skip (forwards) or
 //! a rewind (backwards); the request that resets offsets is in `handler/reset.rs`.
 //!
@@ -118,8 +118,8 @@ pub struct ConsumerOffsets {
     log_position: Option<PhysicalOffset>,
     /// On a DLedger leader, the entries whose changes have not been written to the commit log yet.
     unlogged: Option<UnloggedEntries>,
-    /// Incremented whenever an offset record is appended and no unlogged change remains. If it has grown since some
-    /// moment, all changes from before that moment are in the commit log.
+    /// The number of times that appending an offset record has left no change unlogged. Each increment means that all
+    /// earlier changes are in the commit log.
     fully_logged_count: u64,
 }
 
@@ -363,7 +363,8 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Removes the pairs that `select` finds in the committed offsets, the pull offsets and the pending resets.
+    /// Removes pairs from three tables: the committed offsets, the pull offsets and the pending resets. `select`
+    /// returns the pairs to remove from each.
     fn remove_pairs(&mut self, now: Millis, select: impl Fn(&PairTable) -> BTreeSet<TopicGroup>) {
         let removed = select(&self.committed);
         for key in &removed {

@@ -27,8 +27,9 @@ use crate::store::{Append, NewMessage};
 /// How many of the latest pending acks are searched when a new ack is to be merged with one for the same checkpoint.
 const ACK_MERGE_WINDOW: usize = 32;
 
-/// Bounds the replay at startup to this many revive records, plus [`RECORDS_PER_CHECKPOINT`] for each live checkpoint.
-/// A live checkpoint whose record is further back is written again at the end of the topic.
+/// At startup, the broker should have to replay at most this many revive records, plus [`RECORDS_PER_CHECKPOINT`] for
+/// each checkpoint in flight. A checkpoint whose record is further back is therefore written again at the end of the
+/// topic.
 pub(super) const REPLAY_RECORDS_BASE: i64 = 8_192;
 const RECORDS_PER_CHECKPOINT: i64 = 4;
 
@@ -44,7 +45,7 @@ struct PendingAck {
     options: AckOptions,
 }
 
-/// The effects that the end of a lease has in addition to its ack record.
+/// What to do, besides writing the ack record, when a lease ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct AckOptions {
     /// Whether the ack is also written as a timer message, because the checkpoint or a copy of it may still be waiting

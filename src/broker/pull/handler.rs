@@ -48,8 +48,8 @@ const HOLD_MILLIS_MAX: i64 = 120_000;
 
 /// The grace period for a pull whose subscription version is newer than the one that the broker knows. For this long
 /// after the client's last heartbeat, such a pull is rejected, because the heartbeat with the new subscription is
-/// probably in transit. Afterwards the pull is served without tag filtering, which is safe because clients filter by
-/// tag again.
+/// probably in transit. After the grace period, the pull is served without tag filtering, which is safe because clients
+/// filter by tag again.
 ///
 /// A Java broker rejects such pulls until the next heartbeat. However, Java clients skip the heartbeat after a
 /// rebalance if another one is in progress, and then receive nothing for 30 s (apache/rocketmq#3434). These clients
@@ -181,8 +181,8 @@ impl Core {
 }
 
 impl HaState {
-    /// Returns whether another broker of the group may have delivered messages that this one does not have in its
-    /// queues yet. If so, a consumer that is ahead of this broker must not be rewound.
+    /// Returns whether this broker's queues may still lack messages that another broker of the group has already
+    /// delivered to consumers. If so, a consumer that is ahead of this broker must not be rewound.
     ///
     /// In Controller mode, this is the case while the broker may not act as master (is fenced), or has not yet
     /// dispatched the records of earlier masters to its consume queues.

@@ -391,7 +391,7 @@ impl Host for TestHost<'_> {
             }
             Action::SaveEpochs { .. } => Event::EpochsSaved { result: Ok(()) },
             Action::SaveSlaves { .. } => Event::SlavesSaved { result: Ok(()) },
-            action => match self.read(action) {
+            action => match self.try_execute_read(action) {
                 Ok(event) => event,
                 Err(action) => return self.recorded_actions.push(*action),
             },
@@ -407,7 +407,7 @@ impl TestHost<'_> {
     }
 
     /// Performs a read action as a reader task would. Any other action is returned as the error.
-    fn read(&mut self, action: Action) -> Result<Event, Box<Action>> {
+    fn try_execute_read(&mut self, action: Action) -> Result<Event, Box<Action>> {
         let (view, read_mode) = (&self.view, ReadMode::Blocking);
         *self.reads += usize::from(matches!(action, Action::Pull { .. } | Action::Scan(_)));
         Ok(match action {

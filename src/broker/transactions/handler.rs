@@ -78,7 +78,8 @@ pub(crate) fn handle(
             group: header.producer_group.into(),
             ids: [header.transaction_id.unwrap_or_default().into(), header.msg_id.into()],
             is_check_response: header.from_transaction_check,
-            // If access control has authorized only the named topic, the producer must know the transaction's id.
+            // If access control has checked only the topic that the request names, the offset could still point to
+            // another topic's half message. The producer must then prove that it knows the transaction's id.
             requires_matching_id: RecordScope::is_bound_to_named_topic(command),
         };
         (header.commit_log_offset, Some(end_request))
@@ -87,7 +88,7 @@ pub(crate) fn handle(
     crate::broker::requests::deferred(transactions.handle_request(
         turn,
         request,
-        &|topic, queue, at| catalogue.destination_queue(turn, topic, queue, at),
+        &|topic, queue, physical_offset| catalogue.destination_queue(turn, topic, queue, physical_offset),
         actions,
     ))
 }
@@ -95,7 +96,7 @@ pub(crate) fn handle(
 /// Handles the result of a store read.
 pub(in crate::broker) fn on_read_done(core: &mut Core, result: TransactionReadResult, actions: &mut Vec<Action>) {
     let Core { transactions, metadata: catalogue, turn, .. } = core;
-    let destination_queue = |topic: &str, queue, at| catalogue.destination_queue(turn, topic, queue, at);
+    let destination_queue = |topic: &str, queue, physical_offset| catalogue.destination_queue(turn, topic, queue, physical_offset);
     match transactions.on_read_done(turn, result, &destination_queue, actions) {
         // The request repeats a decision that is already in the commit log.
         Some(Request { request_id: to, expects_response: true, .. }) => respond_to_duplicate(core, to, ok(), actions),
@@ -120,7 +121,8 @@ pub(in crate::broker) fn on_write_done(
         stats.record_put(turn.time.steady, topic, None, 1, appended.bytes() - op_record_bytes);
     }
     if write.is_give_up() && result.is_ok() {
-        catalogue.topics.get_or_create(turn.time.wall, TRANSACTION_CHECK_MAX_TIME, 1, false, 0);
+        let (queue_count, is_ordered, topic_sys_flag) = (1, false, 0);
+        catalogue.topics.get_or_create(turn.time.wall, TRANSACTION_CHECK_MAX_TIME, queue_count, is_ordered, topic_sys_flag);
     }
     if let (false, Err(error)) = (write.expects_response, &result) {
         tracing::warn!(broker = %turn.identity, %error, "cannot write a transaction record; the transaction stays open until the next check round");

@@ -67,13 +67,13 @@ pub(super) struct StoredHalf {
     pub(super) outcome: TransactionOutcome,
 }
 
-/// The outcome of a transaction. If several apply, the variant declared last wins, because a given-up transaction can
-/// still be committed or rolled back.
+/// The outcome of a transaction. The variants are in ascending order of precedence. Several may apply, because a
+/// given-up transaction can still be committed or rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TransactionOutcome {
-    /// The key index has no outcome: the transaction is open, was handed to another master, or was rolled back while
-    /// its half message was still cached in memory. Such a rollback cannot be found because its op record has no index
-    /// key. `Unknown` is also used if the index was not queried or is disabled.
+    /// The key index has no outcome: the transaction is open, was forwarded to another master by an acting master, or
+    /// was rolled back while its half message was still cached in memory. Such a rollback cannot be found because its
+    /// op record has no index key. `Unknown` is also used if the index was not queried or is disabled.
     Unknown,
     GivenUp,
     RolledBack,

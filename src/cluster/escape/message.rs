@@ -57,8 +57,8 @@ impl EscapeMessage {
         topic = retry_topic.unwrap_or(topic);
         // This broker treats the message as delivered once the other master responds, so it must be safely stored by
         // then. Removing the property `WAIT=false` makes that master wait for its usual flush and replication. The
-        // exception is a message that a consumer sent back (a dead letter or a delayed retry), because a send-back
-        // waits for neither.
+        // exception is a message that a consumer sent back (a dead letter or a delayed retry), because the response to
+        // a send-back waits for neither the flush nor replication.
         if !is_dead_letter && *message.topic != *topic_name::SCHEDULE {
             properties::remove(&mut properties, key::WAIT_STORE_MSG_OK);
         }

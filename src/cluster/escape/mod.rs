@@ -15,7 +15,7 @@
 //!
 //! Invariants: per broker, at most 256 messages are queued and 16 are in flight. Each master is tried once per message.
 //! A message may be duplicated if a master stored it and the response was lost, but it is never reported as stored when
-//! it is not. This module does not depend on why a message is forwarded.
+//! it is not. The caller decides which messages to forward.
 
 mod bridge;
 mod candidates;

@@ -18,8 +18,8 @@ pub const BODY_BYTES_MAX: usize = MAX_FRAME - (64 << 10);
 /// The maximum size of a body after decompression.
 const INFLATED_BYTES_MAX: u64 = 256 << 20;
 
-/// How long a broker waits for another broker's table. The response may queue behind other large tables before it is
-/// serialized and compressed.
+/// How long a broker waits for another broker to send a metadata table, such as all topics. The response may queue
+/// behind other large tables before it is serialized and compressed.
 pub const TABLE_TIMEOUT_MILLIS: u64 = 30_000;
 
 /// The request field that permits a compressed response.

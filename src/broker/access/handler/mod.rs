@@ -54,7 +54,7 @@ pub(crate) struct UserService {
     actor: Sender<Control>,
     /// The channels from which the broker's current role is derived.
     sources: RoleSources,
-    /// The replication state, which is reset whenever the broker's role changes.
+    /// The state of user replication, which is reset whenever the broker's role changes.
     session: watch::Sender<Session>,
     /// The newest term in which this broker, as master, is known to have every acknowledged change of users and
     /// policies, or -1 if there is none.
@@ -133,8 +133,8 @@ impl UserService {
         let container_credentials = &self.context.container_credentials;
         // `authenticates` covers only ACL 2.0. ACL 1.0 has no super users, and has already limited this request to
         // admin accounts.
-        let has_credentials = self.config.access.authenticates || self.context.credentials.is_some();
-        let is_denied = has_credentials
+        let uses_authentication = self.config.access.authenticates || self.context.credentials.is_some();
+        let is_denied = uses_authentication
             && contains_address_key(&String::from_utf8_lossy(&command.body.to_bytes()))
             && !Caller::identify(command, &self.storage.snapshot().table, container_credentials).is_super();
         if is_denied { Err(Error::SuperUserRequired) } else { Ok(()) }
@@ -152,9 +152,9 @@ impl UserService {
     }
 }
 
-/// Returns the credentials with which a master signs its response to the request with this nonce. The signature proves
-/// that the master knows the slave's secret key. The signature cannot be reused for a request, because the signing key
-/// differs from that secret key.
+/// Returns the credentials with which a master signs its response to a slave's SYNC_USERS request, given that request's
+/// nonce. The signature proves that the master knows the slave's secret key. The signature cannot be reused for a
+/// request, because the signing key differs from that secret key.
 fn response_credentials(slave: &Credentials, nonce: i64) -> Credentials {
     let secret_key = Secret::new(format!("{}\0response {nonce}", slave.secret_key.expose()));
     Credentials { access_key: slave.access_key.clone(), secret_key }

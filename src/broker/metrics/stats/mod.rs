@@ -5,8 +5,8 @@
 //! "slot", that is, their own series in the exported Prometheus metrics. The other keys share one set of series.
 //!
 //! Short-lived keys do not leak memory: a key loses its windowed counters after two days without activity, and all its
-//! counts when its topic or group is deleted. A total never decreases while its key exists, and neither does the shared
-//! total of the keys that have no series of their own.
+//! counts when its topic or group is deleted. A key's totals never decrease while the key exists. The shared totals of
+//! the keys without a slot never decrease at all.
 //!
 //! A "put" is one write of a message or of a batch of messages.
 
@@ -201,7 +201,7 @@ pub struct DailyTotals {
     pub delivered_at_start_of_yesterday: u64,
     /// Messages delivered before the start of today.
     pub delivered_at_start_of_today: u64,
-    /// The number of the current local day, or 0 before the first sample.
+    /// A number that identifies the current calendar day in local time, or 0 before the first sample.
     day: i64,
 }
 
@@ -236,7 +236,7 @@ impl Stats {
     pub fn record_put(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, messages: u64, bytes: u64) {
         self.put.add(now, messages);
         self.put_bytes += bytes;
-        let stats = self.topics.entry(series_name(topic)).or_insert_with_key(|name| {
+        let stats = self.topics.entry(stats_key_name(topic)).or_insert_with_key(|name| {
             self.topic_names.insert(Arc::clone(name));
             new_topic_stats(&mut self.topic_slots, name)
         });
@@ -294,7 +294,7 @@ impl Stats {
     }
 
     fn add_group_totals(&mut self, topic: &Arc<str>, group: &Arc<str>, delta: &GroupTotals) -> &mut GroupStats {
-        let key = TopicGroup { topic: series_name(topic), group: series_name(group) };
+        let key = TopicGroup { topic: stats_key_name(topic), group: stats_key_name(group) };
         let counts = self.pairs.entry(key).or_insert_with_key(|pair| {
             self.pairs_by_group.insert(group_topic_key(pair));
             new_pair_stats(&mut self.pair_slots_used)
@@ -475,8 +475,9 @@ impl Stats {
         self.minute_window_sampled_at.map_or_else(Moment::default, |last| last.plus(pause))
     }
 
-    /// Takes the samples that are due. `day` is the number of the local day. `exists(topic, None)` reports whether a
-    /// topic still exists, and `exists(topic, Some(pair))` whether the pair still has consumer offsets.
+    /// Takes the samples that are due. `day` identifies the current calendar day in local time. `exists(topic, None)`
+    /// reports whether a topic still exists, and `exists(topic, Some(pair))` whether the pair still has consumer
+    /// offsets.
     pub fn run_maintenance(&mut self, now: Moment, day: i64, exists: impl Fn(&str, Option<&TopicGroup>) -> bool) {
         self.roll_day(day);
         if self.sampling.is_none() {
@@ -547,7 +548,7 @@ impl Stats {
 
 /// Returns the name under which a topic or group is counted. Light message queues and `%LMQ%` groups are too many to
 /// count separately, so they share the name `%LMQ%` (Java: `LmqBrokerStatsManager`).
-fn series_name(name: &Arc<str>) -> Arc<str> {
+fn stats_key_name(name: &Arc<str>) -> Arc<str> {
     if is_lmq(name) { LMQ_PREFIX.into() } else { Arc::clone(name) }
 }
 
