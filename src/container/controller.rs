@@ -149,8 +149,8 @@ fn request_recorder(config: &config::Controller, metrics: ProcessMetrics) -> imp
         metrics.histogram(&series::CONTROLLER_REQUEST_LATENCY, &labels).record(latency.as_micros() as f64);
         // As in Java, a rejection with a Controller-specific response code counts as a success.
         let has_failed = matches!(rpc.response, response::SYSTEM_ERROR | response::SYSTEM_BUSY);
-        // Increment the other status by 0, so that both series exist from the first request on. Prometheus' `increase`
-        // would miss the first failure if the `failed` series were created by that failure.
+        // Increment the counter of the status that does not apply by 0, so that both series exist from the first
+        // request on. Prometheus' `increase` would miss the first failure if that failure created the `failed` series.
         for (status, is_match) in [("success", !has_failed), ("failed", has_failed)] {
             let labels = [&labels[..], &[status.into()]].concat();
             metrics.counter(&series::CONTROLLER_REQUESTS, &labels).increment(is_match.into());

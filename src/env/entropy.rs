@@ -32,7 +32,8 @@ impl Entropy for SystemEntropy {
     }
 }
 
-/// There is no fallback value, because nonces are made of these numbers and must never be predictable.
+/// Converts the bytes to a number. Panics on an error instead of using a fallback value, because these numbers serve as
+/// nonces and must never be predictable.
 fn number_or_panic(random_bytes: std::io::Result<[u8; 8]>) -> u64 {
     match random_bytes {
         Ok(bytes) => u64::from_le_bytes(bytes),

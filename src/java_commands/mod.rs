@@ -99,8 +99,9 @@ pub(crate) fn run(command: Command, log_filter: Option<&str>) -> Result<Finished
     }
 }
 
-/// Returns the host environment for `mqadmin`. If a deployment mounts the credentials file `conf/tools.yml` under the
-/// directory of another RocketMQ version (`conf_dir.rs`), ROCKETMQ_HOME is set to that directory.
+/// Returns the host environment for `mqadmin`. A deployment written for the official Docker image may mount the
+/// credentials file outside ROCKETMQ_HOME, for example as `rocketmq-5.3.1/conf/tools.yml` (see `conf_dir.rs`).
+/// ROCKETMQ_HOME is then set to that versioned directory.
 pub(crate) fn mqadmin_host_env() -> Result<HostEnv, Error> {
     Ok(plan::with_mounted_tools_file(container::host_env(), &SystemDisk)?)
 }

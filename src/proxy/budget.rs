@@ -1,6 +1,6 @@
 //! Memory budgets for the requests and responses that the Proxy buffers for client connections. Each connection has an
-//! account that tracks its part of a budget. A connection may hold only as many bytes as remain free in the budget. One
-//! connection can thus take about half of the budget, so a stuck connection cannot starve the others.
+//! account that tracks its part of a budget. A connection's total may not exceed the part of the budget that is still
+//! free. One connection thus stops at about half of the budget, so a stuck connection cannot starve the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -14,7 +14,7 @@ const GUARANTEED_BYTES: usize = 64 * 1024;
 
 /// How many small streamed responses a connection may have queued without being charged for them. A transaction check
 /// can thus reach a producer even while large messages fill the connection's account.
-const SMALL_RESPONSES_MAX: usize = 32;
+const UNCHARGED_BUFFERS_MAX: usize = 32;
 
 /// A byte limit shared by all connections, and the bytes that they hold in total. `limit_name` is the configuration key
 /// that errors cite.
@@ -67,11 +67,11 @@ impl Account {
         Ok(charge.attach(content))
     }
 
-    /// Like `charge_buffer`, but up to [`SMALL_RESPONSES_MAX`] buffers at a time are not charged.
+    /// Like `charge_buffer`, but up to [`UNCHARGED_BUFFERS_MAX`] buffers at a time are not charged.
     pub(super) fn charge_small_buffer(self: &Arc<Self>, content: Vec<u8>) -> Result<Bytes, Error> {
         match self
             .uncharged_small_buffers
-            .fetch_update(Relaxed, Relaxed, |count| (count < SMALL_RESPONSES_MAX).then_some(count + 1))
+            .fetch_update(Relaxed, Relaxed, |count| (count < UNCHARGED_BUFFERS_MAX).then_some(count + 1))
         {
             Ok(_) => Ok(Bytes::from_owner(UnchargedBuffer { content, account: Arc::clone(self) })),
             Err(_) => self.charge_buffer(content),
@@ -168,8 +168,8 @@ mod tests {
         let account = Budget::new("key", GUARANTEED_BYTES).new_account();
         let _large = account.charge_buffer(vec![0; GUARANTEED_BYTES]).unwrap();
         let mut small: Vec<_> =
-            std::iter::from_fn(|| account.charge_small_buffer(vec![0]).ok()).take(2 * SMALL_RESPONSES_MAX).collect();
-        assert_eq!(small.len(), SMALL_RESPONSES_MAX);
+            std::iter::from_fn(|| account.charge_small_buffer(vec![0]).ok()).take(2 * UNCHARGED_BUFFERS_MAX).collect();
+        assert_eq!(small.len(), UNCHARGED_BUFFERS_MAX);
         small.pop();
         assert!(account.charge_small_buffer(vec![0]).is_ok());
     }

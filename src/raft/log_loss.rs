@@ -12,10 +12,10 @@
 //! votes of all voters. A unanimous election is safe because only the most up-to-date remaining log can win it. It lets
 //! a group recover by itself after all its members have lost power.
 //!
-//! A leader elected this way has every committed byte that still exists. The member recovers by copying its leader's
-//! log up to the end that the log had at some time after the member's restart. This restores all committed data that
-//! the member had acknowledged, for the following reason. A member never follows a leader of an older term than its
-//! own, so its current leader is at least as recent as every leader that received those acknowledgements. (The recovery
+//! A leader elected under these rules has every committed byte that still exists. A member never follows a leader of an
+//! older term than its own, so its leader is at least as recent as every leader to which it has acknowledged data. The
+//! member therefore regains all committed data that it had acknowledged by copying its leader's log. It copies up to
+//! the end that this log had when the replication link opened, which is after the member's restart. (The recovery
 //! protocol of Viewstamped Replication Revisited, 4.3, is similar, but assumes that more state is lost.)
 //!
 //! While the member catches up, the offsets that it reports are accurate and count towards commits. Offsets that it
@@ -25,10 +25,10 @@ use super::core::State;
 use super::{LogEnd, MemberId, Membership, Raft, Term};
 use crate::protocol::ids::{Moment, PhysicalOffset};
 
-/// The number of election timeouts (`election_max_millis`) after startup during which a member with `Tail` loss has a
-/// vote that counts only in a unanimous election. If there is still no leader by then, a majority must have lost power,
-/// and a machine that never returns would block a unanimous election forever. The member's vote then counts normally
-/// again. That may lose the newest messages, which ASYNC_FLUSH permits when a majority loses power.
+/// For this many election timeouts (`election_max_millis`) after startup, the vote of a member with `Tail` loss counts
+/// only in a unanimous election. Afterwards it counts normally, because a machine that never returns would otherwise
+/// block elections forever. The newest messages may then be lost. However, a group that has no leader for so long must
+/// have lost power on a majority, and ASYNC_FLUSH permits the loss in that case.
 const TAIL_LOSS_ELECTION_TIMEOUTS: i64 = 20;
 
 /// The extent of the acknowledged data that a member may have lost.
@@ -86,10 +86,12 @@ impl Raft {
         }
     }
 
-    /// Returns whether this member has never known a leader. Its membership (the list of voters) is then still from
-    /// term 0. A voter that has known a leader has a membership from a later term, and refuses candidates with an older
-    /// membership. If a majority still votes for this member, then the group never had a leader and has no data to
-    /// lose.
+    /// Returns whether this member has no record of any leader: its membership (the list of voters) is still from term
+    /// 0.
+    ///
+    /// Any majority may elect such a member, even one whose voters suspect log loss, as all members of a new group do.
+    /// This is safe because a voter that has known a leader has a newer membership and refuses this candidate. If a
+    /// majority votes for it, the group never had a leader and has no data to lose.
     pub(super) fn has_never_known_leader(&self) -> bool {
         self.hard_state.suspected_log_loss == Some(SuspectedLogLoss::Unknown)
             && self.saved_hard_state.membership.id.term == Term(0)

@@ -51,7 +51,7 @@ pub(super) enum ReservationState {
     NotRequested,
     Waiting(PendingReservation),
     /// The frame may be read. The reservation is stored only to keep its memory reserved.
-    Finished {
+    ReadyToRead {
         _reservation: Option<Box<Reservation>>,
     },
 }
@@ -72,11 +72,11 @@ impl ReservationState {
         if matches!(self, ReservationState::NotRequested) {
             *self = match service.reserve(connection, frame_bytes) {
                 Some(pending) => ReservationState::Waiting(pending),
-                None => ReservationState::Finished { _reservation: None },
+                None => ReservationState::ReadyToRead { _reservation: None },
             };
         }
         self.poll(context);
-        matches!(self, ReservationState::Finished { .. })
+        matches!(self, ReservationState::ReadyToRead { .. })
     }
 
     /// Advances a waiting reservation. The connection's task must call this whenever it runs, even if it does not read,
@@ -85,7 +85,7 @@ impl ReservationState {
         if let ReservationState::Waiting(pending) = self
             && let Poll::Ready(reservation) = pending.as_mut().poll(context)
         {
-            *self = ReservationState::Finished { _reservation: reservation.map(Box::new) };
+            *self = ReservationState::ReadyToRead { _reservation: reservation.map(Box::new) };
         }
     }
 

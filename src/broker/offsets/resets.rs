@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use super::TopicGroup;
 use crate::protocol::ids::Millis;
 
-/// When `Rewinds` holds more than twice this many rewinds, only this many of the newest are kept. If a broker misses
-/// more rewinds than this while it is offline, merging its offset table may undo a rewind that has been forgotten.
+/// The number of newest rewinds that trimming keeps. `Rewinds` is trimmed when it exceeds twice this size. If a broker
+/// misses more than this many rewinds while it is offline, merging its offset table may undo one that was trimmed.
 const REWINDS_RETAINED: usize = 500;
 
 /// The time of the last rewind or deletion of each topic-group pair.

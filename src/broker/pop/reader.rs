@@ -1,8 +1,9 @@
-//! The store read that serves the polls (waiting pops, notifications and peeks) of a group. It is a `Scan`, that is, it
-//! runs outside the broker's actor. Each poll reads the queues that its `PollPlan` lists, in order, and takes the
-//! messages that earlier polls have not taken. A *lease* is the broker's state for one in-flight message, that is, one
-//! that was popped but not yet acknowledged. A *checkpoint* is a set of leases in one queue that share an invisible
-//! time.
+//! The store read that serves a consumer group's *polls*: its waiting pop, notification and peek requests. The read
+//! implements `Scan`, so it runs outside the broker's actor. Each poll reads the queues that its `PollPlan` lists, in
+//! order, and takes the messages that earlier polls have not taken.
+//!
+//! A message is *in flight* if it was popped but not yet acknowledged. A *lease* is the broker's state for one such
+//! message. A *checkpoint* is a set of leases in one queue that share an invisible time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -82,7 +83,7 @@ pub(super) struct PollPlan {
     pub poll: Arc<Poll>,
     /// Indexes into `ReadMessages::backlogs`.
     pub backlog_indexes: Vec<usize>,
-    /// Whether the poll is a repeated pop, which gets the messages already delivered under its attempt id.
+    /// Whether the client has repeated a pop with the same `attemptId`. It gets the messages of that attempt again.
     pub is_repeated_attempt: bool,
 }
 
@@ -177,9 +178,9 @@ impl Scan for ReadMessages {
         for NewQueue { queue, range } in &self.new_queues {
             initial_offsets.push((queue.clone(), initial_offset_by_age(view, queue, *range, read_mode)?));
         }
-        let budget = FilterBudget::new(read_mode);
+        let filter_budget = FilterBudget::new(read_mode);
         let mut reader =
-            Reader { view, read_mode, budget, bytes_read: 0, scanned_messages: 0, messages_left: 0, response_bytes: 0 };
+            Reader { view, read_mode, filter_budget, bytes_read: 0, scanned_messages: 0, messages_left: 0, response_bytes: 0 };
         let mut backlogs = self.backlogs.clone();
         let mut batches = Vec::with_capacity(self.plans.len());
         for PollPlan { poll, backlog_indexes, is_repeated_attempt } in &self.plans {
@@ -234,7 +235,7 @@ struct Reader<'a> {
     view: &'a View,
     read_mode: ReadMode,
     /// Limits the work that this read spends on SQL92 filters.
-    budget: FilterBudget,
+    filter_budget: FilterBudget,
     bytes_read: usize,
     scanned_messages: i64,
     /// The number of messages that the current poll may still take.
@@ -248,7 +249,7 @@ impl Reader<'_> {
             && self.response_bytes < RESPONSE_BYTES_MAX
             && self.bytes_read < READ_BYTES_MAX
             && self.scanned_messages < SCANNED_MESSAGES_MAX
-            && !self.budget.is_spent()
+            && !self.filter_budget.is_spent()
     }
 
     /// Takes messages from a backlog for a poll: first the redeliveries, then unread messages.
@@ -309,12 +310,12 @@ impl Reader<'_> {
             let is_taken = messages.iter().any(|message| message.lease.offset == offset);
             let next_offset = offset + 1;
             if !is_taken
-                && poll.filter.as_ref().map_or(Ok(true), |filter| self.budget.evaluate_and_charge(filter, &parsed_record))?
+                && poll.filter.as_ref().map_or(Ok(true), |filter| self.filter_budget.evaluate_and_charge(filter, &parsed_record))?
             {
                 let lease = Lease { offset, physical_offset: parsed_record.physical_offset, ..Lease::default() };
                 self.add_message(PoppedMessage { lease, previous_checkpoint: None, record }, messages);
             }
-            if self.budget.is_spent() {
+            if self.filter_budget.is_spent() {
                 return Ok(next_offset.max(request.from + 1).min(read.next));
             }
         }

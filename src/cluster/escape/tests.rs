@@ -89,8 +89,8 @@ fn flush_and_replication_timeouts_count_as_stored() {
 #[test]
 fn the_send_request_preserves_the_fields_delay_and_retry_state_of_the_message() {
     let check = |message: NewMessage, expected: SendRequest<'_>| {
-        let escape = EscapeMessage::new(&message, &identity(), 8);
-        let command = escape.command(escape.queue);
+        let escape_message = EscapeMessage::new(&message, &identity(), 8);
+        let command = escape_message.command(escape_message.queue);
         let actual = SendRequest::decode(&command.ext).unwrap();
         // Request code 310 is SEND_MESSAGE_V2.
         assert_eq!((command.code, actual, command.body.to_bytes()), (310, expected, message.body));

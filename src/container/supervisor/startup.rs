@@ -30,7 +30,7 @@ pub(super) async fn start_broker(
         (Arc::clone(config), Arc::clone(other_roots), Arc::clone(progress), env.clone());
     let task = async move {
         let (job_config, disk) = (Arc::clone(&config), Arc::clone(&task_env.disk));
-        // A share of the I/O pool with weight 1 and room for one job.
+        // Jobs reach the I/O pool through a share. This one has the scheduling weight 1 and accepts one job.
         let pool_share = task_env.pool.share(1, 1);
         let check_result = pool_share.run(move || check_empty_store(&*disk, &job_config, &other_roots)).await;
         check_result.map_err(|pool_full| pool_full.to_string())?.map_err(|error| error.to_string())?;

@@ -70,7 +70,7 @@ impl<T> fmt::Debug for Computation<T> {
 /// Runs a limited number of computations at a time. Clones share the limit. Threads are started on demand.
 #[derive(Clone, Debug)]
 pub struct ComputePool {
-    threads: Arc<Semaphore>,
+    thread_permits: Arc<Semaphore>,
 }
 
 impl Default for ComputePool {
@@ -83,7 +83,7 @@ impl ComputePool {
     /// Creates a pool that runs at most `threads` computations at a time.
     #[must_use]
     pub fn new(threads: usize) -> ComputePool {
-        ComputePool { threads: Arc::new(Semaphore::new(threads)) }
+        ComputePool { thread_permits: Arc::new(Semaphore::new(threads)) }
     }
 
     /// Returns the result of a computation. A short one runs at once in the caller's task, so it never waits behind a
@@ -92,7 +92,7 @@ impl ComputePool {
         if computation.is_short() {
             return computation.run();
         }
-        let permit = Arc::clone(&self.threads).acquire_owned().await;
+        let permit = Arc::clone(&self.thread_permits).acquire_owned().await;
         #[expect(clippy::disallowed_methods, reason = "the permit bounds the number of threads")]
         let thread = tokio::task::spawn_blocking(move || {
             let _permit = permit;
@@ -139,7 +139,7 @@ mod tests {
         let busy = queue.running.lock().await;
         let mut large = std::pin::pin!(queue.run(Computation::for_json((64 << 10) + 1, || ())));
         assert!(large.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_pending());
-        assert_eq!(queue.pool.threads.available_permits(), 1);
+        assert_eq!(queue.pool.thread_permits.available_permits(), 1);
         queue.run(Computation::for_json(64 << 10, || ())).await;
         drop(busy);
         large.await;

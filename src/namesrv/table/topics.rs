@@ -1,4 +1,6 @@
 //! Admin operations on topics: listing, deletion, registration of a single topic, and write permission.
+//!
+//! A group here is the set of brokers that share a broker name, and a member is one of those brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -140,8 +142,8 @@ impl Table {
     /// # Errors
     /// [`TopicRefused`]. Java ignores such a request and responds with success, so the caller only logs the error.
     pub fn register_topic(&mut self, topic: &str, queue_datas: &[QueueData]) -> Result<(), TopicRefused> {
-        let capacity = self.limits.queues.saturating_sub(self.queue_count);
-        if topic.is_empty() || topic.len() > super::NAME_BYTES_MAX || queue_datas.len() > capacity {
+        let free_entries = self.limits.queues.saturating_sub(self.queue_count);
+        if topic.is_empty() || topic.len() > super::NAME_BYTES_MAX || queue_datas.len() > free_entries {
             return Err(TopicRefused::InvalidOrFull { topic: topic.to_owned() });
         }
         let mut validated = Vec::with_capacity(queue_datas.len());

@@ -14,8 +14,8 @@ header! {
         life: i64 => "life",
         /// The newest master epoch that the replica has accepted.
         known_epoch: i32 => "knownEpoch",
-        /// The newest master epoch that the replica has given up ("spent"). The replica will never again write as
-        /// master in this epoch or an earlier one.
+        /// The newest master epoch in which the replica has given up the right to be master. It will never again write
+        /// as master in this epoch or an earlier one.
         spent_epoch: i32 => "spentEpoch",
         /// Whether the replica suspects log loss (is "in doubt"): it may have lost data that it has acknowledged.
         in_doubt: bool => "inDoubt" or false,
@@ -72,8 +72,8 @@ pub type AlterFence = FencingFlag;
 
 header! {
     /// Extra fields of request 906 EXCHANGE_BROKER_HA_INFO and its response, with which two mqcontainer replicas
-    /// identify themselves to each other (a "greeting"). A master also uses them to obtain a peer's promise not to
-    /// become master.
+    /// identify themselves to each other. A master also sends them repeatedly to obtain a peer's promise not to become
+    /// master.
     ReplicaGreeting<'a> = "ReplicaGreeting" {
         /// The sender's broker id.
         broker_id: BrokerId => "brokerId",

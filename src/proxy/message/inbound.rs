@@ -252,11 +252,11 @@ fn build_properties(
     for (name, number) in numbers.into_iter().filter_map(|(name, number)| Some((name, number?))) {
         builder.add(name, itoa::Buffer::new().format(number));
     }
-    let system_len = builder.text.len();
+    let system_properties_end = builder.text.len();
     for (name, value) in &message.user_properties {
         // Skip a user property that would override a system property added above. Validation does not prevent this,
         // because it rejects only reserved names, and some of those system properties are not reserved.
-        if properties::get(&builder.text[..system_len], name).is_none() {
+        if properties::get(&builder.text[..system_properties_end], name).is_none() {
             builder.add(name, value);
         }
     }

@@ -161,8 +161,8 @@ impl Session {
 
     async fn send_heartbeats(self: Arc<Self>, shared: Arc<Shared>, profile: ClientProfile) {
         let (mut masters, mut master_names, mut has_failed) = (Vec::<Master>::new(), BTreeSet::new(), false);
-        // If no topic is known, use the group's retry topic, because every broker that knows a member of the group has
-        // that topic.
+        // If no topic is known, find the brokers through the route of the group's retry topic. Every broker with which
+        // a consumer of the group has registered has that topic.
         let fallback_topic = profile.group.as_deref().filter(|_| profile.topics.is_empty()).map(topic_name::retry_topic);
         for topic in profile.topics.iter().map(|subscription| &subscription.topic).chain(&fallback_topic) {
             match heartbeat_targets(&shared, topic, profile.group.is_some()).await {

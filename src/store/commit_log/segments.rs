@@ -137,9 +137,10 @@ impl CommitLog {
     /// Creates the file that starts at `base` and makes its name and length durable, so that a crash cannot leave a
     /// later file without this one.
     ///
-    /// Both the writer and the preallocation job may call this for the same file, and only the first call fsyncs. The
-    /// kernel reports a writeback error only once, so a second fsync here could consume the error for messages appended
-    /// in the meantime. The regular flush would then succeed and acknowledge sends whose data was lost.
+    /// Both the writer and the preallocation job may call this for the same file, and only the first call fsyncs. By
+    /// the second call, the file may hold messages. If writing them to disk had failed, the kernel would report that
+    /// only to the next fsync. Were that fsync made here, the regular flush would succeed and acknowledge lost
+    /// messages.
     pub(crate) fn create(&self, base: i64) -> Result<Arc<dyn File>, Error> {
         let mut newest_created_base = self.newest_created_base.lock().unwrap_or_else(PoisonError::into_inner);
         if *newest_created_base >= Some(base) {

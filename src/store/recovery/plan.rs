@@ -94,10 +94,9 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
     }
 }
 
-/// Chooses how recovery searches for consume queue files in its first attempt to load them. `AssumeSingleFile` is
-/// faster than listing every queue's directory, but may overlook entries of light message queues. That is harmless if
-/// the check against `expected_offset_sum` reveals the omission, or if the replay starts at offset 0 and so restores
-/// every entry that was ever written.
+/// Chooses how recovery finds the files of light message queues in its first attempt to load them. `AssumeSingleFile`
+/// is faster than listing each queue's directory, but may overlook entries. It is therefore used only if there was no
+/// power loss, and either `expected_offset_sum` would reveal missing entries or a replay from offset 0 restores them.
 pub(super) fn file_search(disk_state: &DiskState, plan: &Plan) -> FileSearch {
     let is_omission_harmless = plan.expected_offset_sum.is_some() || plan.start == PhysicalOffset(0);
     if is_omission_harmless && !disk_state.power_lost { FileSearch::AssumeSingleFile } else { FileSearch::ListAll }

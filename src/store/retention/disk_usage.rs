@@ -29,9 +29,8 @@ pub(crate) struct DiskCheckInput {
     pub(crate) started_at: Moment,
     /// The write position of the commit log.
     pub(crate) written: PhysicalOffset,
-    /// The number of consume queues that have files on disk, among all that were loaded or created since the store was
-    /// opened. A queue without files gets them at the next checkpoint, so the measured inode usage does not include
-    /// that queue yet.
+    /// How many of the consume queues loaded or created since the store was opened have files on disk. The others get
+    /// their files at the next checkpoint, so the measured inode usage does not include them yet.
     pub(super) queues_with_files: u64,
     pub(super) backlog: Backlog,
 }

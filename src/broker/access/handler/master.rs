@@ -45,7 +45,7 @@ impl UserService {
         }
         // Register the replica before the snapshot for the response is taken. A concurrent change of users then either
         // is in that snapshot or waits for this replica in `await_replicas`.
-        let (mut snapshots, mut sessions) = (self.storage.subscribe(), self.session.subscribe());
+        let (mut snapshot_watch, mut session_watch) = (self.storage.subscribe(), self.session.subscribe());
         let snapshot = self.storage.snapshot();
         let (has_same_ledger, knows_session) = (request.digest == snapshot.digest, request.session == Some(session));
         // The revision that the replica is known to have saved. If the ledgers differ, that is the revision in the
@@ -61,8 +61,8 @@ impl UserService {
             // Mark the request as a long poll, so that its latency is recorded separately.
             reply.suspend();
             tokio::select! {
-                _ = snapshots.changed() => {}
-                _ = sessions.wait_for(|current| current.id != session) => {}
+                _ = snapshot_watch.changed() => {}
+                _ = session_watch.wait_for(|current| current.id != session) => {}
                 () = tokio::time::sleep(LONG_POLL_TIMEOUT) => {}
             }
         }
@@ -101,16 +101,17 @@ impl UserService {
         }
     }
 
-    /// Waits until enough replicas have saved `revision`, which was created in `session`, so that the change can be
-    /// acknowledged. It also waits for all other connected replicas, but succeeds without them after `CONFIRM_TIMEOUT`.
+    /// Waits until the change with this `revision`, which was made in `session`, can be acknowledged. The required
+    /// replicas must save it within `CONFIRM_TIMEOUT`, or the call fails. Other connected replicas are awaited until
+    /// the same deadline, but the call then succeeds without them.
     pub(super) async fn await_replicas(&self, session: i64, revision: i64) -> Result<(), Error> {
         let deadline = self.env.clock.monotonic() + CONFIRM_TIMEOUT;
-        let mut sessions = self.session.subscribe();
+        let mut session_watch = self.session.subscribe();
         loop {
             let view = self.group_view().await?;
             let now = self.env.clock.monotonic();
             let (is_same_session, is_master, replicas) = {
-                let current = sessions.borrow_and_update();
+                let current = session_watch.borrow_and_update();
                 (current.id == session, matches!(current.role, SyncRole::Master { .. }), current.replicas.clone())
             };
             // A broker without credentials for other brokers does not replicate users, so it waits for no replica.
@@ -128,7 +129,7 @@ impl UserService {
                               failover may lose it; repeat it when they are back";
                 return Err(Error::Failed { reason: reason.to_owned() });
             }
-            let _wait_result = tokio::time::timeout(GROUP_POLL_INTERVAL, sessions.changed()).await;
+            let _wait_result = tokio::time::timeout(GROUP_POLL_INTERVAL, session_watch.changed()).await;
         }
     }
 }
