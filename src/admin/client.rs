@@ -23,7 +23,8 @@ use crate::remoting::{CallError, Client, Limits, PushError, Transport};
 /// The time limit of a request, unless [`AdminClient::with_timeout`] sets another. `mqadmin` uses the same.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a master may wait for its replicas before it responds to a change. It is added to the timeout of a change.
+/// How long a master may wait for its replicas before it responds to a metadata change. It is added to the timeout of
+/// such requests.
 const REPLICATION_WAIT: Duration = Duration::from_secs(3);
 
 /// How long a query waits for the other NameServers after the first has responded. A NameServer that has just started

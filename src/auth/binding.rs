@@ -10,7 +10,8 @@ use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::{lite, topic_name};
 
-/// The topics in which a broker holds messages that are destined for the topic in their `REAL_TOPIC` property.
+/// The system topics that hold delayed, timer and uncommitted transactional messages. Such a message's `REAL_TOPIC`
+/// property names its destination.
 const HOLDING_TOPICS: [&str; 4] = [
     topic_name::SCHEDULE,
     topic_name::WHEEL_TIMER,

@@ -70,7 +70,8 @@ impl fmt::Display for Verdict<'_> {
     }
 }
 
-/// The first right of a request that a user lacks. The `Display` text is the remark for the client, in Java's words.
+/// A failed authorization: the first right that a request needs and its user lacks. The `Display` text is the remark
+/// for the client, in Java's words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refusal<'a> {
     /// The user's name.

@@ -52,7 +52,7 @@ impl Kind {
                 RawValue::Int(rate) => self.read(&RawValue::Text(rate.to_string())),
                 other => parse_validated_list(other, |text| parse_rate(text).is_some()),
             },
-            _ => self.read_text(as_text(raw)?),
+            _ => self.parse_text(as_text(raw)?),
         }
     }
 
@@ -74,7 +74,7 @@ impl Kind {
         Some((min, max, parsed?))
     }
 
-    fn read_text(&self, text: &str) -> Option<Value> {
+    fn parse_text(&self, text: &str) -> Option<Value> {
         match *self {
             // The value must be exactly one of the allowed words.
             Kind::Words(words) => words.contains(&text).then(|| Value::Text(text.to_owned())),

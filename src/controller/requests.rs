@@ -93,6 +93,7 @@ impl LeaderHandler<'_> {
 
     fn renew_lease(&mut self, header: &BrokerHeartbeatRequest<'_>, report: &ReplicaReport) -> Result<Command, Error> {
         let mut election = self.election(header.broker_name)?;
+        // The incarnation identifies one run of the broker, so it changes when the broker restarts.
         let incarnation = report.life;
         match header.broker_id.filter(|id| election.group.replica(id.0).is_some()) {
             Some(id) => Ok(election.renew_lease_and_respond(id.0, incarnation)),

@@ -30,7 +30,7 @@ pub enum Error {
     /// The request is rejected with this code and message.
     #[error("{1}")]
     Refused(Code, String),
-    /// The limit with this configuration key has been reached.
+    /// A configurable limit has been reached. The value is the limit's configuration key.
     #[error("the Proxy has reached {0}, try again later")]
     Busy(&'static str),
     /// A fixed limit, which has no configuration key, has been reached. The fields are the limit and what it counts.

@@ -65,7 +65,8 @@ pub struct Session {
     pub start_offset: PhysicalOffset,
     /// The highest offset that the follower has reported.
     pub acknowledged: PhysicalOffset,
-    /// The term of the link; `None` if the configuration fixes the master and slave roles.
+    /// The Raft term or master epoch in which the link was opened; `None` if the configuration fixes the master and
+    /// slave roles.
     pub term: Option<Term>,
 }
 

@@ -69,7 +69,7 @@ pub(super) enum Work {
     Prefault { file: Arc<dyn File>, range: Range<u64> },
     /// Write in-memory queue entries and index keys to their files.
     WriteTails(WriteTails),
-    /// Read records back from the log for dispatch, because they did not fit in memory.
+    /// Read records back from the log for dispatch, because they did not fit in the buffer of undispatched records.
     ReadBack { from: PhysicalOffset, to: PhysicalOffset, len: usize },
     /// Check the ages of the log files and the disk usage, for retention.
     CheckDisk(DiskCheckInput),
@@ -109,8 +109,8 @@ pub(super) struct WriteTails {
 pub(super) struct CheckpointWork {
     pub(super) queue_files: Vec<QueueFile>,
     pub(super) index_files: Vec<u64>,
-    /// Queues that were truncated or restarted at a new offset, and whose files still hold dropped entries that must be
-    /// erased.
+    /// Queues that were truncated or reset to start at a new offset, and whose files still hold dropped entries that
+    /// must be erased.
     pub(super) queues_to_trim: Vec<Arc<Queue>>,
     /// The checkpoint to save. The job fills in its `index_time` after it has fsynced the index.
     pub(super) checkpoint: Checkpoint,

@@ -25,7 +25,7 @@ pub enum ResetTarget {
     End,
     /// The first message from this time on.
     Time(Millis),
-    /// Explicit offsets, or those of another group.
+    /// Offsets that the request specifies, or that are copied from another group.
     Offsets,
 }
 

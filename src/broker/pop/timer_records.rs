@@ -3,8 +3,8 @@
 //! second copy, the twin, as a timer message, in case a Java broker later uses the store.
 //!
 //! An ack's timer is due after that of its checkpoint, but when many timers share a slot, the timer wheel may deliver
-//! later timers first. An ack that finds no checkpoint (an *early ack*) is therefore kept until every earlier timer has
-//! been read.
+//! later timers first. An ack that finds no checkpoint (an *early ack*) is therefore kept until all earlier timers have
+//! fired and their records have been read from the revive topic.
 //!
 //! A *lease* is the record of one in-flight message, and the *lease table* holds all leases. A message is *finished*
 //! once it is no longer in flight. The *journal* collects the records that are to be written to the revive topic. A
@@ -59,8 +59,8 @@ impl TimerRecords {
         !self.early_acks.is_empty()
     }
 
-    /// Remembers that a message that was popped before this run of the service is no longer in flight, so that neither
-    /// its receipt handle nor its checkpoint's twin puts it in flight again.
+    /// Remembers that a message that was popped before this run of the service is no longer in flight, so that it is
+    /// not put in flight again when a client presents its old receipt handle or its checkpoint's twin arrives.
     pub fn mark_finished(&mut self, key: &CheckpointKey, offset: QueueOffset) {
         if self.finished.len() < FINISHED_MESSAGES_MAX {
             let latest = self.finished.entry((key.queue.clone(), offset)).or_insert(key.pop_time);
@@ -98,7 +98,8 @@ impl PopService {
         }
     }
 
-    /// Removes the messages that are known to be finished from a checkpoint that came out of a timer.
+    /// Filters a checkpoint that a timer delivered: removes the leases of messages that are known to be finished, or
+    /// all leases if the checkpoint is a redundant twin.
     pub fn drop_finished(&mut self, checkpoint: &mut Checkpoint, timer_origin: TimerOrigin) {
         let key = &checkpoint.key;
         // A twin that this run of the service wrote is redundant, because the lease table already has all leases of
@@ -116,7 +117,8 @@ impl PopService {
         });
     }
 
-    /// Drops the early acks for which all earlier timers have been read.
+    /// Drops the early acks whose checkpoints can no longer arrive, because all earlier timers have fired and their
+    /// records have been read from the revive topic.
     pub fn forget_early_acks(&mut self, progress: BrokerProgress) {
         let Some(oldest) = self.timer_records.early_acks.values().map(|timer_origin| timer_origin.stored_at).min()
         else {

@@ -1,5 +1,5 @@
-//! Reports the state of the process to the outside: to `mqcontainer health`, to systemd, and in lines on stdout when
-//! components have started.
+//! Reports the state of the process to systemd and, through a status file, to `mqcontainer health`. Also prints a line
+//! to stdout when a component has started.
 
 use std::time::Duration;
 

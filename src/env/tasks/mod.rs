@@ -76,7 +76,8 @@ pub enum TaskKind {
     /// Maintains the sessions of the Proxy's clients. Cancel: ends once the brokers have responded to its pending
     /// requests.
     Proxy,
-    /// Applies changed access rules to open connections, or writes the audit log's summaries. Cancel: ends.
+    /// Reloads ACL files, applies changed access rules to open connections, or writes the audit log's summaries of
+    /// repeated events. Cancel: ends.
     Access,
     /// Produces load in `mqcontainer bench`.
     Load,
@@ -179,14 +180,16 @@ impl Tasks {
     /// Runs `work`, which may block on a disk, on the calling thread. However long it blocks, other tasks keep running
     /// on other threads, provided that `start_spare_worker` was called on this [`Tasks`] or an ancestor.
     pub fn run_disk_io<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.disk_watchdog.run(true, work)
+        let always_wake_worker = true;
+        self.disk_watchdog.run(always_wake_worker, work)
     }
 
     /// Like `run_disk_io`, but cheaper at low load. `run_disk_io` always wakes another thread to take over the tasks of
     /// this one. This variant does so only if a task waits in this thread's LIFO slot, where tokio keeps the most
     /// recently woken task and no other thread can steal it.
     pub fn run_disk_io_at_low_load<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.disk_watchdog.run(false, work)
+        let always_wake_worker = false;
+        self.disk_watchdog.run(always_wake_worker, work)
     }
 
     /// Reserves one worker thread as a spare for when a disk hangs, for as long as the runtime lives. Call it once per

@@ -1,7 +1,7 @@
 //! The gRPC server over HTTP/2, with the standard health and reflection services.
 //!
 //! ```text
-//! listener --> methods --> service, health, reflection
+//! Path of a call: listener --> methods --> the Proxy's service, health or reflection
 //!
 //! listener         accepts connections and runs one task for each
 //! methods          dispatches a connection's calls, which run in that task

@@ -105,18 +105,18 @@ impl Relay {
         }
         match may_wait {
             true => self.spawn_in_order(Arc::clone(&self).prepare_in_order(command, reply)),
-            false => self.route(ForwardRequest { command, reply, requester: Requester::Unchecked }),
+            false => self.dispatch(ForwardRequest { command, reply, requester: Requester::Unchecked }),
         }
     }
 
-    /// Prepares and routes a request, and then the backlog that has built up meanwhile.
+    /// Prepares and dispatches a request, and then the backlog that has built up meanwhile.
     async fn prepare_in_order(self: Arc<Self>, command: Command, reply: ReplySlot) {
         let mut next = Some((command, reply));
         while let Some((command, reply)) = next {
             let frame_bytes = reply.request_bytes();
             let prepared = self.prepare(&command, frame_bytes).await;
             match prepared {
-                Ok(requester) => self.route(ForwardRequest { command, reply, requester }),
+                Ok(requester) => self.dispatch(ForwardRequest { command, reply, requester }),
                 Err(refusal) => reply.respond(*refusal),
             }
             next = self.next_from_backlog();
@@ -164,10 +164,10 @@ impl Relay {
         Ok(requester)
     }
 
-    fn route(self: &Arc<Self>, forward_request: ForwardRequest) {
+    fn dispatch(self: &Arc<Self>, forward_request: ForwardRequest) {
         match destination::resolve(&forward_request.command) {
             Ok(Destination::Broker(broker)) => self.forward(&broker, forward_request),
-            Ok(destination) => self.spawn_in_order(Arc::clone(self).serve(destination, forward_request)),
+            Ok(destination) => self.spawn_in_order(Arc::clone(self).look_up_or_broadcast(destination, forward_request)),
             Err(refusal) => forward_request.reply.respond(*refusal),
         }
     }
@@ -200,8 +200,8 @@ impl Relay {
         self.shared.spawn(TaskKind::Connection, task);
     }
 
-    /// Polls `task` once before spawning it, so that requests are forwarded in order. Spawned tasks may start in any
-    /// order.
+    /// Runs `task` in the caller until it first has to wait, and only then spawns it. Spawned tasks may start in any
+    /// order, so spawning it directly could reorder requests.
     pub(super) fn spawn_in_order(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut task = Box::pin(task);
         if task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
@@ -232,14 +232,14 @@ impl Relay {
                 format!("this client already has {QUEUED_MAX} requests waiting for broker {broker}"),
             );
         }
-        // The client has disconnected, so let the link end once it has handled this request.
+        // If the client has disconnected, drop the link's sender, so that the link ends after this request.
         if state.is_closed {
             state.links.clear();
         }
     }
 
     /// Forwards the request immediately, and returns a receiver for the response.
-    fn request_broker(
+    fn call_broker(
         self: &Arc<Self>,
         broker: &str,
         command: Command,
@@ -250,8 +250,8 @@ impl Relay {
         response
     }
 
-    /// Handles a request whose destination takes a route lookup or a broadcast.
-    async fn serve(
+    /// Handles a request that needs a route lookup or a broadcast.
+    async fn look_up_or_broadcast(
         self: Arc<Self>,
         destination: Destination,
         ForwardRequest { command, reply, requester }: ForwardRequest,
@@ -290,7 +290,7 @@ impl Relay {
         };
         for broker in others {
             if let Ok(response) =
-                self.request_broker(broker, forward_request.command.clone(), &forward_request.requester).await
+                self.call_broker(broker, forward_request.command.clone(), &forward_request.requester).await
                 && response.code == response::SUCCESS
             {
                 return forward_request.reply.respond(response);
@@ -403,7 +403,7 @@ impl Relay {
     ) -> Command {
         brokers.extend(self.state().links.keys().cloned());
         let responses: Vec<_> =
-            brokers.iter().map(|broker| self.request_broker(broker, command.clone(), requester)).collect();
+            brokers.iter().map(|broker| self.call_broker(broker, command.clone(), requester)).collect();
         let all_responses = async {
             for response in responses {
                 let _response = response.await;

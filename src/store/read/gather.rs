@@ -46,8 +46,8 @@ impl<'a> RecordGatherer<'a> {
     }
 
     /// Appends the `len` bytes at `start`. `units` holds the consume queue entry for `start`, followed by the entries
-    /// that will be read next. The more of those records share a block, the more it is worth caching. Returns `false`
-    /// and adds nothing if any part of the range is outside the log.
+    /// that will be read next. These entries only help to decide whether to cache a block: the more of their records it
+    /// holds, the more reads it saves. Returns `false` and adds nothing if any part of the range is outside the log.
     pub(crate) fn add(&mut self, start: PhysicalOffset, len: usize, units: &[Unit]) -> Result<bool, ReadError> {
         if !self.log.contains(start, len) {
             return Ok(false);

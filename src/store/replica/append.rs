@@ -161,8 +161,8 @@ impl ReplicaStream {
             if new_bytes.len() < missing_len {
                 return Ok(None);
             }
-            // A record's header (size and magic) has `BLANK_SIZE` bytes. If `partial` is longer, it now holds a whole
-            // record.
+            // `partial` now holds either a whole record or only its header (size and magic), which is as long as a
+            // blank.
             if self.partial.len() > BLANK_SIZE {
                 let record = self.partial.split().freeze();
                 self.partial = BytesMut::new();
@@ -304,11 +304,11 @@ impl Store {
                 Some(AppendError::Busy)
             }
             Role::Following { promotion: Promotion::NotRequested, .. } => self.write_rejection().or_else(|| {
-                // Accept the master's data even above `diskSpaceWarningLevelRatio`, up to `pending_work_limit_offset`,
-                // the higher limit for finishing work that was already accepted. Otherwise the replica could never free
-                // space, because retention keeps a file while it holds pending messages, such as timers. The replica
-                // can delete such a file only after it has replicated the records with which the master delivers these
-                // messages or copies them to the end of the log.
+                // Accept the master's data even above `diskSpaceWarningLevelRatio`, because the replica may need that
+                // data to free space. Retention keeps a file while it holds pending messages, such as timers. They stay
+                // pending until the master delivers them or copies them to the end of its log, and the replica receives
+                // the resulting records. The limit here is therefore `pending_work_limit_offset`, the higher one for
+                // finishing accepted work.
                 let is_admitted = self.written() < self.admission.byte_limits.pending_work_limit_offset;
                 self.admission.disk_full_reason.clone().filter(|_| !is_admitted).map(AppendError::DiskFull)
             }),

@@ -6,8 +6,8 @@
 //!
 //! ```text
 //! queue offset  |#########   #######                 # marks timers that are done
-//!               |###################                 the burst is only partly delivered
-//!               |############################        the oldest timers were copied forward, whatever their tick
+//!               |###################                 the gap above: the burst's undelivered timers
+//!               |############################        low offsets are done in every tick (copied forward)
 //!               '---------^burst----^now------> tick
 //! ```
 //!
@@ -22,7 +22,7 @@ use std::ops::Range;
 use crate::protocol::ids::{Millis, QueueOffset};
 
 /// The first or the second half of a slot's time span. Each half is delivered when it ends, so that no timer is delayed
-/// by a whole slot. The value is twice the slot's time in milliseconds, plus 1 for the second half.
+/// by a whole slot. The value is twice the slot's start time in milliseconds, plus 1 for the second half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Tick(i64);
 

@@ -245,7 +245,8 @@ fn common_settings(common: &CommonArguments) -> Settings {
     }
 }
 
-/// Describes only the first `TARGETS_LISTED_MAX` queues, because ten thousand topics can have forty thousand queues.
+/// Returns the queues' names for the report. Lists only the first `TARGETS_LISTED_MAX`, because ten thousand topics can
+/// have forty thousand queues.
 fn target_names(targets: &[TargetQueue]) -> Vec<String> {
     let name =
         |target: &TargetQueue| format!("{} {} {} queue {}", target.broker, target.address, target.topic, target.queue);

@@ -1,20 +1,17 @@
 //! `mqcontainer import`: converts the directory of a Java broker in DLedger mode into an ordinary store, one with the
 //! commit log format of a broker without DLedger.
 //!
-//! ```text
-//!  --from ROOT --source--> log_files (read-only): [commitlog/ ...] dledger-n0/data/ ...
-//!  --from ROOT --source--> ...
-//!                 |  selection: picks the log with the highest last term, then last index, as in an election
-//!                 v
-//!  scan: validates each entry --record--> relocate: new PHYSICALOFFSET --> target: commitlog/
-//!                 |                          '--> stats: counts            config/*.json copied
-//!                 '-- the end: a torn tail, or corruption with entries after it        |
-//!  report <-- rename <to>.importing to <to> <-- graceful shutdown <-- Store::open builds queues and index
-//! ```
+//! Each `--from` names the directory of one member of the DLedger group. The submodules work in this order:
 //!
-//! In the diagram, `source`, `log_files`, `selection`, `scan`, `relocate`, `stats`, `target` and `report` are
-//! submodules. Each `--from` names the directory of one member of the DLedger group. A torn tail is an incomplete last
-//! entry left by a crash, and PHYSICALOFFSET is the field in which a record stores its own commit log offset.
+//! 1. `source` and `log_files` open each member's log: `dledger-n0/data/`, preceded by `commitlog/` if there is one.
+//! 2. `selection` picks the log with the highest last term, then the highest last index, as an election would.
+//! 3. `scan` validates each entry. It distinguishes a torn tail (an incomplete last entry left by a crash) from
+//!    corruption, which has valid entries after it.
+//! 4. `relocate` rewrites PHYSICALOFFSET, the field in which a record stores its own commit log offset, and `stats`
+//!    counts the records.
+//! 5. `target` writes the records to `commitlog/` in `<to>.importing`, and `config/*.json` is copied there.
+//!    `Store::open` builds the queues and the index. After a graceful shutdown, the directory is renamed to `<to>`.
+//! 6. `report` describes the result.
 //!
 //! A DLedger log is a sequence of entries, each with a 48-byte header before the message. A consume queue entry points
 //! past that header, at the message. Removing the headers moves the messages, which changes their PHYSICALOFFSET and

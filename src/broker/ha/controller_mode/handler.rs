@@ -1,9 +1,9 @@
 //! Connects a [`Replica`], the state machine of Controller mode, to the broker. Passes the broker's state to the
 //! replica, and turns the replica's effects (the operations that it requests) into broker actions.
 //!
-//! `Core` is the state of the whole broker, and `Turn` is the context of the current batch of events. A `Term` is a
-//! master epoch here. The confirm offset is the offset up to which consumers may read the log. A revision is a
-//! metadata table's change count.
+//! `Core` is the state of the whole broker, and `Turn` holds its configuration, identity, store view and the current
+//! time. A `Term` is a master epoch here. The confirm offset is the offset up to which consumers may read the log. A
+//! revision is a metadata table's change count.
 
 use smallvec::SmallVec;
 
@@ -89,8 +89,8 @@ impl Core {
                 // Fail the requests that wait for metadata to reach the slaves, because the next master may not know
                 // their topics.
                 let refusal = self.ha.not_leader_error(&self.turn);
-                for (to, ..) in self.responses.slave_sync.take_waiters_on_step_down() {
-                    actions.push(Action::Reply { to, response: refusal.to_response() });
+                for (request_id, ..) in self.responses.slave_sync.take_waiters_on_step_down() {
+                    actions.push(Action::Reply { to: request_id, response: refusal.to_response() });
                 }
                 self.step_down_as_leader(now, (term, has_led), is_handover, actions);
             }
@@ -283,8 +283,8 @@ pub(in crate::broker) fn handle_replica_greeting(
     };
     replica.on_greeting(&greeting).encode(&mut response.ext);
     // A master sets `promise` to ask its peer not to become master for a short time. A greeting without it comes from a
-    // slave that is connecting and will soon start to poll for metadata changes (a "watch"). From now on, responses
-    // that wait for metadata to reach the slaves wait for this slave too.
+    // slave that is connecting and will soon start to poll for metadata changes (a "watch"). From now on, this slave
+    // also counts among those that must receive a metadata change before it is acknowledged.
     if replica.is_leading() && !greeting.promise {
         responses.slave_sync.expect_watch(turn.time.steady, greeting.broker_id);
     }
