@@ -62,7 +62,7 @@ struct SweepRules {
 }
 
 /// Updates a connection's history with a new sample and returns the reason to close it, if any.
-fn evaluate(history: SweepHistory, sample: ActivitySample, rules: SweepRules) -> (SweepHistory, Option<CloseReason>) {
+fn check_timeouts(history: SweepHistory, sample: ActivitySample, rules: SweepRules) -> (SweepHistory, Option<CloseReason>) {
     // A connection is not idle while the peer waits for a response, because this side is then the slow one. The
     // exception is a peer that has stopped reading, so that writes are blocked.
     let is_idle = sample.io_count == history.io_count && (sample.is_write_blocked || !sample.has_requests_in_flight);
@@ -147,7 +147,7 @@ impl OpenConnections {
                 is_write_blocked: activity.is_write_blocked.load(Ordering::Relaxed),
                 has_requests_in_flight: entry.connection.has_requests_in_flight(),
             };
-            let (history, reason) = evaluate(entry.history, sample, rules);
+            let (history, reason) = check_timeouts(entry.history, sample, rules);
             activity.is_stalled.store(sample.is_write_blocked && history.idle_sweeps > 0, Ordering::Relaxed);
             entry.history = history;
             closing.extend(reason.map(|reason| (entry.connection.clone(), reason)));
@@ -166,12 +166,12 @@ impl OpenConnections {
         }
     }
 
-    /// Lets every connection write its responses for at most `limit`, then closes the rest.
-    pub(super) async fn drain(&self, limit: Duration) {
+    /// Lets every connection write its responses for at most `timeout`, then closes the rest.
+    pub(super) async fn drain(&self, timeout: Duration) {
         for connection in self.connections() {
             connection.drain();
         }
-        if tokio::time::timeout(limit, self.wait_until_empty()).await.is_err() {
+        if tokio::time::timeout(timeout, self.wait_until_empty()).await.is_err() {
             for connection in self.connections() {
                 connection.close_with_reason(CloseReason::Stopped);
             }
@@ -235,7 +235,7 @@ mod tests {
         let mut history = SweepHistory::default();
         let mut closed = None;
         for (number, sample) in samples.into_iter().enumerate() {
-            let (new_history, reason) = evaluate(history, sample, rules);
+            let (new_history, reason) = check_timeouts(history, sample, rules);
             history = new_history;
             if closed.is_none() {
                 closed = reason.map(|reason| (number + 1, reason));

@@ -146,7 +146,7 @@ impl LeaderTask {
                 () = &mut cancelled => return,
                 () = self.link_events.closed() => return,
                 Some(connect_request) = local_connects.recv() => {
-                    if self.accepts_connections() && let Ok(permit) = self.connection_limit.admit(&self.broker_label, None) {
+                    if self.accepts_hellos() && let Ok(permit) = self.connection_limit.admit(&self.broker_label, None) {
                         self.spawn_session(permit, Arc::clone(&self).serve_local(connect_request));
                     }
                 }
@@ -177,7 +177,7 @@ impl LeaderTask {
     }
 
     fn on_accepted(self: &Arc<Self>, AcceptedConnection { stream, permit }: AcceptedConnection) {
-        match self.accepts_connections() {
+        match self.accepts_hellos() {
             true => self.spawn_session(permit, Arc::clone(self).serve_tcp(stream)),
             false => {
                 tracing::debug!(broker = %self.broker_label, remote = %stream.remote(), "a follower connected before this broker accepts followers")
@@ -185,10 +185,10 @@ impl LeaderTask {
         }
     }
 
-    /// Returns whether new connections may start a handshake. A master whose role comes from the configuration has no
-    /// term. It always allows handshakes, because it must learn of its slaves from their hellos before it starts
-    /// replicating to them. A DLedger member that is not the leader has no use for a follower's hello.
-    fn accepts_connections(&self) -> bool {
+    /// Returns whether a new connection may send its hello. A master with a configured role (and so no term) reads
+    /// hellos even before it accepts followers, because it must learn of its slaves before it replicates to them. A
+    /// DLedger member reads them only while it is the leader.
+    fn accepts_hellos(&self) -> bool {
         let log = self.log_state.borrow();
         log.accepts_followers || log.term.is_none()
     }

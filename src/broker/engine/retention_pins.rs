@@ -33,12 +33,13 @@ impl HaState {
     /// Returns the offset up to which the commit log is flushed, committed by the group, and replicated to every
     /// connected slave. A disconnected slave is ignored, or it would block retention.
     ///
-    /// When a new record, such as a copy, replaces a message, a consumer or delivery offset moves past that message.
-    /// The moved offset may be saved only once the new record lies below the returned offset. Slaves matter because
-    /// they sync saved offsets separately from the log, and could otherwise get the moved offset without the new
-    /// record.
+    /// This offset limits which progress may be saved. For example, when a delayed message is copied forward, its delay
+    /// level's offset advances past the original. That progress may be saved only once the copy lies below the returned
+    /// offset. Slaves matter because they sync saved progress separately from the log, and could otherwise skip the
+    /// original without having the copy.
     pub(crate) fn safe_end_offset(&self, turn: &Turn) -> PhysicalOffset {
         let local_end = turn.view.flushed().min(turn.view.dispatched());
+        // The offsets are sorted highest first, so the last one is the slowest slave's.
         let slowest_slave_end = self.log.progress.replica_offsets().pop().filter(|_| self.dledger_member().is_none());
         slowest_slave_end.map_or(local_end, |replicated| replicated.min(local_end))
     }

@@ -10,9 +10,10 @@
 //! As in Java, subscriptions and leases are kept in memory only. Clients repeat their subscriptions every 30 s, and
 //! after a restart or failover a group resumes from its consumer offset. The *journal* (`journal.rs`), an internal
 //! topic, records what the next master must know: expired lite topics (`expiry.rs`) and clients that lost a lite topic
-//! to another client (`evictions.rs`). `ack.rs` checks receipt handles, `offset_reset.rs` and `handler/admin.rs` handle
-//! resets and deletions, and `admin_queries.rs` serves mqadmin. A *turn* is one batch of events processed by the
-//! broker's actor.
+//! to another client (`evictions.rs`).
+//!
+//! `ack.rs` checks receipt handles, `offset_reset.rs` and `handler/admin.rs` handle resets and deletions, and
+//! `admin_queries.rs` serves mqadmin. A *turn* is one batch of events processed by the broker's actor.
 //!
 //! Invariants:
 //! - A group has at most one lease per queue, and receives no later message while that lease lasts.

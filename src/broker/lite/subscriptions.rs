@@ -74,7 +74,7 @@ pub(super) struct Subscriptions {
 }
 
 /// Returns the name prefix that stands for all lite topics of a parent topic.
-fn wildcard_of(parent: &str) -> Arc<str> {
+fn wildcard_prefix_of(parent: &str) -> Arc<str> {
     lite::queue_name(parent, "").into()
 }
 
@@ -118,7 +118,7 @@ impl Subscriptions {
 
     /// Returns the consumers that receive a queue's messages, directly or by wildcard, in one group or in all groups.
     pub(super) fn consumers_of(&self, queue: &Arc<str>, group: Option<&str>) -> Vec<LiteConsumer> {
-        let names = [Arc::clone(queue), wildcard_of(lite::topic_of(queue))];
+        let names = [Arc::clone(queue), wildcard_prefix_of(lite::topic_of(queue))];
         names.iter().flat_map(|name| self.direct_subscribers(name, group)).map(|(consumer, _)| consumer).collect()
     }
 
@@ -181,7 +181,7 @@ impl Subscriptions {
 
     /// Returns the ready queues that serve this client's polls for this parent topic.
     pub(super) fn ready_queues_for(&mut self, consumer: &LiteConsumer, parent: &str) -> Option<&mut ReadyQueues> {
-        let (subscriber, topic) = (self.subscribers.get_mut(consumer)?, wildcard_of(parent));
+        let (subscriber, topic) = (self.subscribers.get_mut(consumer)?, wildcard_prefix_of(parent));
         match subscriber.queues.contains(&topic) {
             true => self.wildcards.get_mut(&TopicGroup { topic, group: Arc::clone(&consumer.group) }),
             false => Some(&mut subscriber.ready_queues),
@@ -199,7 +199,7 @@ impl Subscriptions {
         if self.wildcards.is_empty() {
             return;
         }
-        let range_start = TopicGroup { topic: wildcard_of(lite::topic_of(queue)), group: Arc::default() };
+        let range_start = TopicGroup { topic: wildcard_prefix_of(lite::topic_of(queue)), group: Arc::default() };
         for (wildcard, ready_queues) in
             self.wildcards.range_mut(&range_start..).take_while(|(key, _)| key.topic == range_start.topic)
         {

@@ -40,7 +40,7 @@ const COLD_READ_BATCH_MAX: usize = 16;
 pub(crate) struct MetricsCollector {
     /// The pairs that have their own lag series. A collection holds this lock while it runs, so only one runs at a
     /// time.
-    slots: Arc<Mutex<SeriesSlots>>,
+    series_slots: Arc<Mutex<SeriesSlots>>,
     latest: watch::Sender<LatestSnapshot>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct SnapshotStart {
 impl Handle {
     /// Collects a new snapshot, however long that takes. Returns `None` if the broker has stopped.
     pub async fn snapshot(&self) -> Option<Arc<Snapshot>> {
-        self.collect_and_publish(Arc::clone(&self.collector.slots).lock_owned().await).await
+        self.collect_and_publish(Arc::clone(&self.collector.series_slots).lock_owned().await).await
     }
 
     /// Starts a collection unless one is running, and returns its snapshot. Returns the previous snapshot if the broker
@@ -73,7 +73,7 @@ impl Handle {
     pub async fn metrics(&self, env: &Env) -> Option<Arc<Snapshot>> {
         let mut latest = self.collector.latest.subscribe();
         let collections_before = latest.borrow().collection_count;
-        if let Ok(slots) = Arc::clone(&self.collector.slots).try_lock_owned() {
+        if let Ok(slots) = Arc::clone(&self.collector.series_slots).try_lock_owned() {
             let (handle, owner) = (self.clone(), self.identity().to_string().into());
             drop(env.tasks.spawn(TaskKind::Http, &owner, async move { handle.collect_and_publish(slots).await }));
         }
@@ -191,7 +191,7 @@ impl<'a> SnapshotBuilder<'a> {
     /// Returns the snapshot, and the pairs whose message ages must still be read from disk.
     pub(crate) fn finish(mut self) -> (Snapshot, Vec<GroupProgress>) {
         self.snapshot.incoming.sort_by(|one, other| (&one.topic, one.kind).cmp(&(&other.topic, other.kind)));
-        // With `true`, a sum gets series of its own while slots are free, even if its lag is zero.
+        // Passing `true` for `all_pairs_fit` lets a sum take a free series slot even if its lag is zero.
         self.lite_sums.into_values().for_each(|sum| self.lags.add(sum, true));
         self.snapshot.lags = self.lags.finish();
         (self.snapshot, self.cold_pairs)

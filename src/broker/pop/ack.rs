@@ -120,33 +120,33 @@ impl PopService {
         let (offset, now) = (header.offset, cx.turn.time);
         let handle_key =
             key_from_handle(header.extra_info, group_queue(header.topic, header.consumer_group, header.queue_id, cx))?;
-        let lease_ended =
+        let lease_ended_error =
             || Error::NoMessage { reason: "the message was acknowledged, or its invisible time is over".to_owned() };
-        let is_exact_handle = ExactHandle::decode(&command.ext)?.exact_handle;
+        let requires_exact_handle = ExactHandle::decode(&command.ext)?.exact_handle;
         let (previous_key, lease, attempt_id) = match self.leases.find(&handle_key.queue, offset) {
             // The handle belongs to an earlier delivery of the message.
-            Some((.., lease)) if handle_key.pop_time < lease.delivered_at => return Err(lease_ended()),
+            Some((.., lease)) if handle_key.pop_time < lease.delivered_at => return Err(lease_ended_error()),
             Some((_, checkpoint, lease)) if self.is_ordered_handle_stale(checkpoint, lease) => {
-                return Err(lease_ended());
+                return Err(lease_ended_error());
             }
-            Some((_, checkpoint, _)) if is_exact_handle && checkpoint.key.visible_at() != handle_key.visible_at() => {
-                return Err(lease_ended());
+            Some((_, checkpoint, _)) if requires_exact_handle && checkpoint.key.visible_at() != handle_key.visible_at() => {
+                return Err(lease_ended_error());
             }
-            // The checkpoint that is created below keeps the attempt id of an ordered pop. A consumer that missed the
-            // pop's response repeats the pop with that id to get the same messages, and a Proxy may extend their
-            // invisible time in between. If the extension dropped the id, the repeated pop would get nothing, and the
-            // unacknowledged messages would keep blocking the queue.
+            // An ordered pop's attempt id carries over to the new checkpoint. A consumer that missed the pop's response
+            // repeats the pop with that id to get the same messages, and a Proxy may have extended their invisible time
+            // by then. Without the id, the repeated pop would get nothing, and the messages would keep blocking the
+            // queue.
             Some((_, checkpoint, lease)) => {
                 (checkpoint.key.clone(), lease, checkpoint.attempt_id.clone().filter(|_| checkpoint.key.is_ordered))
             }
             // There is no lease, but the handle may come from a Java broker whose checkpoint is still in a timer.
             None => {
                 check_message_exists(&handle_key.queue, offset, cx)?;
-                if is_exact_handle
+                if requires_exact_handle
                     || handle_key.visible_at() <= now.wall
                     || !self.ack_timer_checkpoint(&handle_key, offset, cx)
                 {
-                    return Err(lease_ended());
+                    return Err(lease_ended_error());
                 }
                 self.init_cursor_from_committed(&handle_key.queue, cx);
                 (handle_key.clone(), Lease { offset, delivered_at: handle_key.pop_time, ..Lease::default() }, None)

@@ -24,7 +24,8 @@ impl PopService {
     /// new group gets no cursor yet if its initial offset has to be read from disk; see [`initial_offset_by_age`].
     pub fn ensure_cursor(&mut self, queue: &GroupQueue, range: Range, from_oldest: bool, cx: &mut Context<'_>) {
         let (GroupQueue { topic_group, id }, now) = (queue, cx.turn.time.wall);
-        // An offset reset blocks further commits to the queue until a consumer takes it, so take any pending one.
+        // After an offset reset, commits to the queue are blocked until a consumer has picked up the new offset. This
+        // pop picks it up, so unblock them.
         cx.offsets.take_reset(&topic_group.topic, &topic_group.group, *id);
         let committed = cx.offsets.committed(topic_group, *id);
         match self.leases.cursor(queue) {
@@ -50,8 +51,9 @@ impl PopService {
     pub fn start_new_group_at(&mut self, queue: &GroupQueue, start: QueueOffset, cx: &mut Context<'_>) {
         let is_new = self.leases.cursor(queue).is_none()
             && cx.offsets.committed(&queue.topic_group, queue.id).is_none_or(|offset| offset.0 < 0);
-        // A slave, or a DLedger leader with too many uncommitted metadata changes, cannot create groups. Such a broker
-        // serves a group that is missing from its table, so a missing entry does not mean that the group was deleted.
+        // A group that is missing from the table has normally been deleted. The exception is a broker that cannot
+        // create groups and so serves them without an entry: a slave, or a DLedger leader with too many uncommitted
+        // metadata changes.
         let cannot_create_groups = cx.turn.is_slave() || cx.catalogue.uncommitted.is_full();
         let group_and_queue_exist = (cannot_create_groups
             || cx.catalogue.group_or_lmq_group(cx.turn, &queue.topic_group.group).is_ok())
@@ -76,11 +78,11 @@ impl PopService {
     /// Moves the cursor to the committed offset. The leases of ordered messages are released. Other in-flight messages
     /// keep their leases and are redelivered if those expire, as in Java.
     pub fn reset_to_committed(&mut self, queue: &GroupQueue, cx: &Context<'_>) {
-        self.reset_to_committed_keeping(queue, QueueOffset(0), cx);
+        self.reset_to_committed_keeping_leases_before(queue, QueueOffset(0), cx);
     }
 
     /// Moves the cursor like `reset_to_committed`, but also keeps the ordered messages before `keep_before` in flight.
-    fn reset_to_committed_keeping(&mut self, queue: &GroupQueue, keep_before: QueueOffset, cx: &Context<'_>) {
+    fn reset_to_committed_keeping_leases_before(&mut self, queue: &GroupQueue, keep_before: QueueOffset, cx: &Context<'_>) {
         let Some(offset) = cx.offsets.committed(&queue.topic_group, queue.id) else { return self.drop_cursor(queue) };
         let cursor = self.leases.cursor_mut(queue);
         (cursor.next, cursor.committed) = (offset.max(QueueOffset(0)), Some(offset));
@@ -105,7 +107,7 @@ impl PopService {
         match change {
             AdminChange::Reset { queue, keep_before } if self.leases.cursor(queue).is_some() => {
                 self.end_deliveries(queue, *keep_before, cx);
-                self.reset_to_committed_keeping(queue, *keep_before, cx);
+                self.reset_to_committed_keeping_leases_before(queue, *keep_before, cx);
             }
             AdminChange::Reset { .. } => {}
             // A new DLedger leader may see a topic deletion that an earlier leader has already applied. If a message

@@ -170,7 +170,7 @@ impl DledgerTransport {
         &self,
         group_member: &GroupMember,
         peers: Vec<Peer>,
-        member: Arc<dyn MemberSink>,
+        sink: Arc<dyn MemberSink>,
         local_link: &LocalLink,
     ) {
         self.local_links.send_modify(|local_links| {
@@ -179,7 +179,7 @@ impl DledgerTransport {
                 .or_default()
                 .insert(group_member.member, local_link.clone());
         });
-        self.send_event(Event::MemberStarted { group_member: group_member.clone(), peers, member }).await;
+        self.send_event(Event::MemberStarted { group_member: group_member.clone(), peers, member: sink }).await;
     }
 
     /// Replaces the peers of a member.

@@ -129,12 +129,12 @@ impl ContainerRoutes {
             .brokers()
             .iter()
             .map(|broker| {
-                let registered_at: Vec<&str> = servers
+                let registered_namesrvs: Vec<&str> = servers
                     .iter()
                     .filter(|server| server.registered.contains(&broker.identity))
                     .map(|server| server.address.as_str())
                     .collect();
-                broker_json(broker, &broker.detail(now), &registered_at)
+                broker_json(broker, &broker.detail(now), &registered_namesrvs)
             })
             .collect();
         let mut document = json!({ "brokers": brokers });
@@ -187,7 +187,7 @@ fn negotiate_format(accept: &str) -> (Format, &'static str) {
 }
 
 /// Returns the entry of one broker in `/brokers`.
-fn broker_json(broker: &BrokerStatus, detail: &str, registered_at: &[&str]) -> Value {
+fn broker_json(broker: &BrokerStatus, detail: &str, registered_namesrvs: &[&str]) -> Value {
     let mut json = json!({
         "cluster": broker.identity.cluster,
         "name": broker.identity.name,
@@ -198,7 +198,7 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered_at: &[&str]) -> V
         "state": broker.state.name(),
         "detail": detail,
         "restarts": broker.restarts,
-        "registered_at": registered_at,
+        "registered_at": registered_namesrvs,
     });
     if broker.role == Role::Slave {
         json["master"] = json!(broker.upstream.address);
@@ -224,6 +224,7 @@ fn broker_json(broker: &BrokerStatus, detail: &str, registered_at: &[&str]) -> V
         });
     }
     if let Some(replication) = broker.replication_progress() {
+        // `copy` describes this replica's copy of the log, and `of` names the broker that it replicates from.
         json["copy"] = json!({
             "of": broker.replication_source(),
             "end": replication.end.0,

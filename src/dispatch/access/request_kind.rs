@@ -35,7 +35,7 @@ impl RequestKind {
     pub(super) fn classify(port: Port, command: &Command) -> RequestKind {
         let lane = port.policy(command.code).map(|policy| policy.lane);
         match (port, command.code) {
-            (Port::Broker, SEND_MESSAGE | SEND_MESSAGE_V2) if awaits_reply(command) => RequestKind::Registration,
+            (Port::Broker, SEND_MESSAGE | SEND_MESSAGE_V2) if is_request_reply_send(command) => RequestKind::Registration,
             (Port::Broker, HEART_BEAT | LITE_SUBSCRIPTION_CTL) => RequestKind::Registration,
             (Port::Broker, own::WATCH_TABLES | own::SYNC_USERS) => RequestKind::Poll,
             _ if lane == Some(Lane::Fetch) => RequestKind::Poll,
@@ -45,7 +45,7 @@ impl RequestKind {
     }
 }
 
-fn awaits_reply(command: &Command) -> bool {
+fn is_request_reply_send(command: &Command) -> bool {
     // SEND_MESSAGE_V2 abbreviates the header field `properties` to `i`.
     let properties = command.ext.get("i").or_else(|| command.ext.get("properties"));
     properties.is_some_and(|properties| properties.contains(REPLY_TO_CLIENT))

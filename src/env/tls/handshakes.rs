@@ -22,8 +22,8 @@ const TLS_HANDSHAKES_MAX: usize = 1024;
 /// Deadline of a TLS handshake, measured from its first byte.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The shortest pause with which handshakes are throttled. Once handshakes have used this much CPU time, they pause for
-/// the same length of time. Timers are too coarse for shorter pauses.
+/// Handshakes are throttled by pausing for as long as they have computed. They pause only once this much computation
+/// time has accumulated, because timers are too coarse for shorter pauses.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The longest pause. The CPU time of a handshake is estimated from the elapsed time. A measurement above this limit

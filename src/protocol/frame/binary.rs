@@ -68,14 +68,14 @@ fn read_fields(mut reader: Reader<'_>) -> Result<ExtFields, FrameError> {
 /// A cursor over the unread header bytes. The `field` argument of its methods names the value in errors.
 struct Reader<'h> {
     bytes: &'h [u8],
-    /// Whether text that is not UTF-8 is repaired instead of rejected. The repair replaces invalid bytes with U+FFFD,
-    /// which can triple the size of the text.
-    repairs_text: bool,
+    /// Whether bytes that are not UTF-8 are replaced with U+FFFD instead of rejected. Replacing them can triple the
+    /// size of the text.
+    replaces_invalid_utf8: bool,
 }
 
 impl<'h> Reader<'h> {
     fn new(header: &'h [u8]) -> Self {
-        Reader { bytes: header, repairs_text: header.len() <= REPAIR_BYTES_MAX }
+        Reader { bytes: header, replaces_invalid_utf8: header.len() <= REPAIR_BYTES_MAX }
     }
 
     fn read_array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], FrameError> {
@@ -113,7 +113,7 @@ impl<'h> Reader<'h> {
         let bytes = self.take(field, length)?;
         match std::str::from_utf8(bytes) {
             Ok(text) => Ok(Cow::Borrowed(text)),
-            Err(_) if self.repairs_text => Ok(String::from_utf8_lossy(bytes)),
+            Err(_) if self.replaces_invalid_utf8 => Ok(String::from_utf8_lossy(bytes)),
             Err(_) => Err(FrameError::NotUtf8 { field }),
         }
     }

@@ -1,7 +1,7 @@
 //! Incremental decoding and encoding of remoting frames.
 //!
 //! ```text
-//! | length i32 | word i32                      | header        | body ...  |
+//! | length i32 | header word i32               | header        | body ...  |
 //! |            | serialize type u8, length u24 | JSON / binary | raw bytes |
 //! ```
 //!

@@ -102,40 +102,40 @@ impl Expression {
         }
     }
 
-    /// Returns an upper bound on the part of an evaluation's cost that does not depend on the message. The rest depends
-    /// on the lengths of the property values: `scans[property]` is increased by the number of times that the property's
-    /// value may be read in full.
-    pub(super) fn cost(&self, scans: &mut [usize]) -> usize {
-        let sum = |parts: &[Expression], scans: &mut [usize]| parts.iter().map(|part| part.cost(scans)).sum::<usize>();
+    /// Estimates the worst-case cost of an evaluation, in two parts. The return value is the fixed part. The other part
+    /// depends on the lengths of a message's property values: `scan_counts[property]` is increased by the number of
+    /// times that the property's value may be read in full.
+    pub(super) fn cost(&self, scan_counts: &mut [usize]) -> usize {
+        let sum = |parts: &[Expression], scan_counts: &mut [usize]| parts.iter().map(|part| part.cost(scan_counts)).sum::<usize>();
         let operand_cost = match self {
             Expression::Literal(Some(Value::Text(text))) => text.len(),
             Expression::Literal(_) | Expression::Condition(_) => 0,
             Expression::Property(property) => {
-                scans[*property] += 1;
+                scan_counts[*property] += 1;
                 0
             }
             Expression::Negative(operand) | Expression::Not(operand) | Expression::IsNull(operand) => {
-                operand.cost(scans)
+                operand.cost(scan_counts)
             }
-            Expression::And(conditions) | Expression::Or(conditions) => sum(conditions, scans),
+            Expression::And(conditions) | Expression::Or(conditions) => sum(conditions, scan_counts),
             Expression::Equal(operands) => match &**operands {
                 // The comparison reads at most as many bytes as the literal has, however long the property is.
-                [Expression::Property(_), literal @ Expression::Literal(Some(Value::Text(_)))] => literal.cost(scans),
-                operands => sum(operands, scans),
+                [Expression::Property(_), literal @ Expression::Literal(Some(Value::Text(_)))] => literal.cost(scan_counts),
+                operands => sum(operands, scan_counts),
             },
-            Expression::Comparison(_, operands) => sum(&**operands, scans),
+            Expression::Comparison(_, operands) => sum(&**operands, scan_counts),
             Expression::Between { operands, .. } => {
                 // The value is parsed once for each bound.
                 if let Expression::Property(property) = operands[0] {
-                    scans[property] += 1;
+                    scan_counts[property] += 1;
                 }
-                sum(&**operands, scans)
+                sum(&**operands, scan_counts)
             }
             Expression::In { texts, .. } => {
                 let comparisons = texts.len().checked_ilog2().unwrap_or(0) as usize + 1;
                 comparisons * (NODE_COST + texts.iter().map(String::len).max().unwrap_or(0))
             }
-            Expression::Substring { operand, pattern, .. } => operand.cost(scans) + pattern.len(),
+            Expression::Substring { operand, pattern, .. } => operand.cost(scan_counts) + pattern.len(),
         };
         NODE_COST + operand_cost
     }

@@ -32,19 +32,18 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of a link's requests in flight at the broker, not counting long polls. Further requests wait.
 const CALLS_MAX: u32 = 256;
 
-/// When a client has more requests in flight than this, each of its polls first waits for space in the client's
-/// response buffer. Up to this number, no wait is needed, because the buffer can hold this many responses of 4 MiB
-/// each.
+/// Backpressure applies only to a client with more requests in flight than this: each of its polls then waits for a
+/// read permit. Other clients need none, because a response buffer can hold this many responses of 4 MiB each.
 const BACKPRESSURE_THRESHOLD: usize = 8;
 
 /// How long a poll may hold the client's read permit while its broker is slow. The client's polls to other brokers wait
 /// for that permit, so this bounds their delay.
 const READ_PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// Replaces `READ_PERMIT_HOLD_MAX` for a poll that keeps the client's signature. The Proxy cannot change such a poll
-/// into one that returns at once, because that would invalidate the signature. A late response therefore usually means
-/// that the broker is holding the poll for lack of messages.
-const SIGNED_POLL_HOLD_MAX: Duration = Duration::from_millis(20);
+/// How long a poll that keeps the client's signature may hold the read permit. Other polls are first forwarded with
+/// long polling turned off, but that edit would invalidate the signature. The limit is short because a late response to
+/// such a poll usually means that the broker has no messages for it.
+const CLIENT_SIGNED_READ_PERMIT_HOLD_MAX: Duration = Duration::from_millis(20);
 
 /// A client request that is waiting to be forwarded to a broker.
 pub(super) struct ForwardRequest {
@@ -57,7 +56,7 @@ pub(super) struct ForwardRequest {
 /// The state of the task that serves one link.
 pub(super) struct Link {
     relay: Arc<Relay>,
-    broker: String,
+    broker_name: String,
     broker_connection: Option<BrokerConnection>,
     call_permits: Arc<Semaphore>,
 }
@@ -70,9 +69,9 @@ struct BrokerConnection {
 }
 
 impl Link {
-    pub(super) fn new(relay: &Arc<Relay>, broker: &str) -> Link {
+    pub(super) fn new(relay: &Arc<Relay>, broker_name: &str) -> Link {
         let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));
-        Link { relay: Arc::clone(relay), broker: broker.to_owned(), broker_connection: None, call_permits: calls }
+        Link { relay: Arc::clone(relay), broker_name: broker_name.to_owned(), broker_connection: None, call_permits: calls }
     }
 
     /// Forwards requests until the client has disconnected and its last requests have completed. The task also ends
@@ -95,7 +94,7 @@ impl Link {
                 }
             }
             if self.broker_connection.is_none() {
-                self.relay.forget_link_if(&self.broker, || queued_requests.is_empty());
+                self.relay.forget_link_if(&self.broker_name, || queued_requests.is_empty());
             }
         }
         // Wait for the requests in flight, by acquiring the permits that they hold.
@@ -108,7 +107,7 @@ impl Link {
     /// Returns a connection to the current master, after making sure that the client's latest heartbeat was sent over
     /// it.
     async fn ensure_connection(&mut self) -> Result<(Master, Connection), Command> {
-        let master = self.relay.shared.routes.master(&self.broker).await;
+        let master = self.relay.shared.routes.master(&self.broker_name).await;
         let master = master.map_err(|error| error_response(response::SYSTEM_ERROR, error))?;
         let address = Arc::clone(&master.address);
         if let Some(current) = self.broker_connection.take_if(|current| current.address != address) {
@@ -236,7 +235,7 @@ async fn forward_long_poll(
         }
         if !signing.allows_changes(&command) {
             let call = broker.call(command, RESPONSE_TIMEOUT + poll_time);
-            return await_with_read_permit(call, reply, SIGNED_POLL_HOLD_MAX).await;
+            return await_with_read_permit(call, reply, CLIENT_SIGNED_READ_PERMIT_HOLD_MAX).await;
         }
         let call = broker.call(signing.apply(immediate_poll), RESPONSE_TIMEOUT);
         let response = await_with_read_permit(call, reply, READ_PERMIT_HOLD_MAX).await?;

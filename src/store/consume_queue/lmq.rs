@@ -83,8 +83,8 @@ pub(crate) fn with_queue_offsets(shared: &Shared, append: &Append) -> Option<App
 /// Returns a message's properties with its offsets in the LMQs of `list`. `assigned_counts` holds the number of offsets
 /// that earlier messages of the same append take in each LMQ.
 ///
-/// A message that cannot be added to all of its LMQs gets no offsets, and reaches only its topic. The broker rejects
-/// such a send, but it may have accepted a delayed message earlier, under other settings.
+/// A message that cannot be added to all of its LMQs gets no offsets, and reaches only its topic. The broker normally
+/// rejects such a message when it is sent, but the settings may change while a delayed message waits for delivery.
 fn properties_with_offsets<'a>(
     shared: &Shared,
     message: &NewMessage,

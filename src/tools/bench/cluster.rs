@@ -110,15 +110,15 @@ impl Cluster {
         Ok(queues)
     }
 
-    /// Runs `fetch` for every item, at most [`CONTROL_CALLS_MAX`] at a time.
+    /// Runs `operation` for every item, at most [`CONTROL_CALLS_MAX`] at a time.
     pub(super) async fn map_concurrently<Item, T>(
         &self,
         items: &[Item],
-        fetch: impl AsyncFn(&Item) -> Result<T, Error>,
+        operation: impl AsyncFn(&Item) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
         let mut results = Vec::with_capacity(items.len());
         for batch in items.chunks(CONTROL_CALLS_MAX) {
-            let mut calls: Vec<_> = batch.iter().map(|item| (Box::pin(fetch(item)), None)).collect();
+            let mut calls: Vec<_> = batch.iter().map(|item| (Box::pin(operation(item)), None)).collect();
             std::future::poll_fn(|context| {
                 for (call, result) in calls.iter_mut().filter(|(_, result)| result.is_none()) {
                     if let Poll::Ready(done) = call.as_mut().poll(context) {
@@ -286,7 +286,7 @@ impl Cluster {
             address: Arc::clone(address),
             credentials: self.credentials.clone(),
             tls: self.tls.clone(),
-            heartbeat: heartbeat(role, client),
+            heartbeat: heartbeat_request(role, client),
             unregister: unregister_request(role, client),
         };
         let mut pipeline = Pipeline::new(endpoint, request_timeout, &self.env.clock);
@@ -329,7 +329,7 @@ fn client_id(role: &Role, index: usize) -> String {
     format!("bench@{run_id:016x}#{index}")
 }
 
-fn heartbeat(role: &Role, index: usize) -> Command {
+fn heartbeat_request(role: &Role, index: usize) -> Command {
     let mut data = HeartbeatData { client_id: client_id(role, index), ..HeartbeatData::default() };
     match role {
         Role::Producer { group, .. } => data.producer_data_set.push(ProducerData { group_name: group.clone() }),

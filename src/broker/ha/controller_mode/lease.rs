@@ -2,9 +2,8 @@
 //!
 //! The Controller elects no other replica while the lease lasts. If the lease is not renewed, the master repeatedly
 //! asks every electable slave for a promise not to become master for a short time, and may keep writing while it holds
-//! all their promises. The group therefore stays writable even if all Controllers are down. The master counts the
-//! duration of a lease or promise from the time at which it asked for it, which is never later than the time at which
-//! it was granted.
+//! all their promises. The group therefore stays writable even if all Controllers are down. The master measures a lease
+//! or promise from the time of its request, so that it expires no later at the master than at the grantor.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,8 +4,8 @@
 //! has accepted. The set has its own epoch, which is separate from the master epoch. A link is a slave's replication
 //! connection.
 //!
-//! - Adding a slave: once the slave keeps up, sends start to wait for it. It is proposed when it has everything up to
-//!   the confirm offset.
+//! - Adding a slave: once the slave keeps up, send responses start to wait for it. It is proposed when it has
+//!   everything up to the confirm offset.
 //! - Removing a slave whose link is closed or too slow: the master first flushes its log up to the confirm offset, and
 //!   then proposes the smaller set. Sends stop waiting for the slave once the Controller has agreed.
 //!
@@ -19,8 +19,8 @@ use super::ReplicaIds;
 use crate::protocol::body::controller::SyncStateSet;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 
-/// How long a new master waits for a member to connect. It is also how far a member may lag before it is removed if the
-/// Controller considers it dead.
+/// The grace period before a slave is removed from the set. It applies to a slave that has not yet connected to a new
+/// master, and to a lagging slave that the Controller considers dead.
 const GRACE_MILLIS: i64 = 300;
 
 /// The largest lag with which a slave may join the set. Producers wait for the slave from then on.
@@ -66,10 +66,10 @@ pub(super) struct SyncStateTracker {
     max_lag_millis: i64,
     min_in_sync: usize,
     agreed: ReplicaIds,
-    set_epoch: i32,
+    sync_state_set_epoch: i32,
     desired: ReplicaIds,
     /// The slaves in all proposals that may still be accepted, and whether one of those proposals removes a member.
-    proposed: Option<(ReplicaIds, bool)>,
+    unresolved_proposals: Option<(ReplicaIds, bool)>,
     /// The proposal that awaits the Controller's response.
     proposal_in_flight: Option<ReplicaIds>,
     next_proposal_at: Moment,
@@ -87,7 +87,7 @@ pub(super) struct SyncStateTracker {
 
 impl SyncStateTracker {
     pub fn new(own_id: BrokerId, max_lag_millis: i64, min_in_sync: usize) -> SyncStateTracker {
-        SyncStateTracker { own_id, max_lag_millis, min_in_sync, set_epoch: -1, ..SyncStateTracker::default() }
+        SyncStateTracker { own_id, max_lag_millis, min_in_sync, sync_state_set_epoch: -1, ..SyncStateTracker::default() }
     }
 
     /// Opens the master epoch, after which slaves may connect. `start` is the current end of the log. An earlier master
@@ -98,10 +98,10 @@ impl SyncStateTracker {
 
     /// Adopts the set reported by the Controller, if its epoch is newer.
     pub fn apply_controller_set(&mut self, set: &SyncStateSet) {
-        if set.sync_state_set_epoch > self.set_epoch {
+        if set.sync_state_set_epoch > self.sync_state_set_epoch {
             self.agreed = set.sync_state_set.iter().copied().map(BrokerId).filter(|id| *id != self.own_id).collect();
             self.agreed.sort_unstable();
-            (self.set_epoch, self.proposed) = (set.sync_state_set_epoch, None);
+            (self.sync_state_set_epoch, self.unresolved_proposals) = (set.sync_state_set_epoch, None);
         }
     }
 
@@ -115,7 +115,7 @@ impl SyncStateTracker {
 
     /// Returns the slaves that the Controller could elect: those in the agreed set or in an outstanding proposal.
     pub fn electable_slaves(&self) -> impl Iterator<Item = BrokerId> {
-        let proposed = self.proposed.iter().flat_map(|(ids, _)| ids).filter(|id| !self.agreed.contains(id));
+        let proposed = self.unresolved_proposals.iter().flat_map(|(ids, _)| ids).filter(|id| !self.agreed.contains(id));
         self.agreed.iter().chain(proposed).copied()
     }
 
@@ -145,7 +145,7 @@ impl SyncStateTracker {
     /// Returns whether a member is about to be removed. The confirm offset then covers only flushed data, because after
     /// a power failure of the master the removed member might be the only one with the unflushed data.
     pub fn is_shrinking(&self) -> bool {
-        matches!(self.proposed, Some((_, true))) || self.agreed.iter().any(|id| !self.desired.contains(id))
+        matches!(self.unresolved_proposals, Some((_, true))) || self.agreed.iter().any(|id| !self.desired.contains(id))
     }
 
     /// Updates the slaves' progress, the desired set and the confirm offset from `links`. The links must be ordered
@@ -206,17 +206,17 @@ impl SyncStateTracker {
             return None;
         }
         let other_electable_slaves = self.electable_slaves().filter(|id| !self.desired.contains(id));
-        self.proposed = Some((other_electable_slaves.chain(self.desired.iter().copied()).collect(), shrinks));
+        self.unresolved_proposals = Some((other_electable_slaves.chain(self.desired.iter().copied()).collect(), shrinks));
         self.proposal_in_flight = Some(self.desired.clone());
         let sync_state_set = self.desired.iter().chain([&self.own_id]).map(|id| id.0).collect();
-        Some(SyncStateSet { sync_state_set, sync_state_set_epoch: self.set_epoch })
+        Some(SyncStateSet { sync_state_set, sync_state_set_epoch: self.sync_state_set_epoch })
     }
 
     pub fn on_proposal_outcome(&mut self, now: Moment, outcome: ProposalOutcome) {
         let proposal_in_flight = self.proposal_in_flight.take();
         match outcome {
             ProposalOutcome::Agreed(set) => return self.apply_controller_set(&set),
-            ProposalOutcome::Unchanged if proposal_in_flight.as_ref() == Some(&self.agreed) => self.proposed = None,
+            ProposalOutcome::Unchanged if proposal_in_flight.as_ref() == Some(&self.agreed) => self.unresolved_proposals = None,
             ProposalOutcome::Refused => self.next_expansion_at = now.plus(REJECTION_BACKOFF_MILLIS),
             ProposalOutcome::Unchanged | ProposalOutcome::Unknown => {}
         }
@@ -224,7 +224,7 @@ impl SyncStateTracker {
     }
 
     fn is_settled(&self) -> bool {
-        self.desired == self.agreed && self.proposed.is_none()
+        self.desired == self.agreed && self.unresolved_proposals.is_none()
     }
 
     /// Returns when `update` must next be called, given that the log now ends at `written`.

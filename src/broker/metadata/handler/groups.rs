@@ -117,7 +117,8 @@ pub(crate) fn all_groups(catalogue: &Catalogue, command: &Command) -> Result<Com
     let (version, group_count) = (groups.configs.version, groups.configs.entry_count());
     let page =
         requested_page(command, version, group_count, header.data_version, header.group_seq, header.max_group_num);
-    Ok(Computation::new(page.as_ref().map_or(group_count, Page::entries_visited).min(group_count), move || {
+    let entries_to_visit = page.as_ref().map_or(group_count, Page::entries_visited).min(group_count);
+    Ok(Computation::new(entries_to_visit, move || {
         let mut response = ok_json(&groups.to_table(page.as_ref()));
         let total = i32::try_from(group_count).unwrap_or(i32::MAX);
         AllGroupConfigResponse { total_group_num: Some(total) }.encode(&mut response.ext);
@@ -180,23 +181,23 @@ pub(crate) fn clone_group_offset(
         }
     };
     for topic in topics {
-        let source_pair = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
+        let source_topic_group = TopicGroup { topic: Arc::clone(&topic), group: source.into() };
         // The request's `offline` flag turns off the check of the source group's subscriptions.
         let is_subscribed = header.offline || is_subscribed_or_offline(&core.clients, source, &topic);
-        if !is_subscribed || source == target || !core.consumption.offsets.contains(&source_pair) {
+        if !is_subscribed || source == target || !core.consumption.offsets.contains(&source_topic_group) {
             continue;
         }
         let Ok((_, config)) = core.metadata.topic_or_lmq(&core.turn, &topic) else { continue };
         let offset_in = |id| {
             core.consumption
                 .offsets
-                .committed(&source_pair, id)
+                .committed(&source_topic_group, id)
                 .unwrap_or_else(|| core.turn.view.queue_range(&topic, id).max)
         };
         let offsets: Vec<_> = (0..config.read_queue_nums).map(QueueId).map(|id| (id, offset_in(id))).collect();
-        let target_pair = TopicGroup { topic, group: target.into() };
-        RetryTopics::new(core).before_offset_reset(&target_pair, ResetTarget::Offsets, &offsets);
-        core.consumption.offsets.clone_group(core.turn.time.wall, &target_pair.topic, source, target);
+        let target_topic_group = TopicGroup { topic, group: target.into() };
+        RetryTopics::new(core).before_offset_reset(&target_topic_group, ResetTarget::Offsets, &offsets);
+        core.consumption.offsets.clone_group(core.turn.time.wall, &target_topic_group.topic, source, target);
     }
     core.pop.on_offsets_replaced();
     if source != target {

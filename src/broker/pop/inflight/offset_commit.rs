@@ -26,8 +26,8 @@ pub struct CommitRound {
     pub replay_starts: Vec<RevivePosition>,
     /// The end of the commit log including the round's records. It is known once they are appended.
     end: Option<PhysicalOffset>,
-    /// The value of `OffsetCommits::oldest_copied_offset` when the round began.
-    oldest_copied_offset: Option<PhysicalOffset>,
+    /// The value of `OffsetCommits::oldest_retained_offset` when the round began.
+    oldest_retained_offset: Option<PhysicalOffset>,
 }
 
 /// The commit rounds of a broker. At most one round is in progress.
@@ -35,9 +35,9 @@ pub struct CommitRound {
 pub struct OffsetCommits {
     /// The queues whose cursors have moved since the last round began.
     moved_queues: BTreeSet<GroupQueue>,
-    /// The commit log offset of the oldest message that was copied (to a retry topic, for example) since the last round
-    /// began.
-    oldest_copied_offset: Option<PhysicalOffset>,
+    /// The commit log offset of the oldest message that must be kept until the next round has finished, for example
+    /// because its copy in a retry topic is not durable yet.
+    oldest_retained_offset: Option<PhysicalOffset>,
     round: Option<CommitRound>,
     rounds_started: u64,
     rounds_finished: u64,
@@ -65,7 +65,7 @@ impl OffsetCommits {
     /// copied to a retry topic is needed until the copy is durable.
     pub fn retain_until_next_round(&mut self, cursor: &mut Cursor, message_offset: PhysicalOffset) {
         cursor.durable_in_round = self.rounds_started + 1;
-        self.oldest_copied_offset = Some(self.oldest_copied_offset.map_or(message_offset, |from| from.min(message_offset)));
+        self.oldest_retained_offset = Some(self.oldest_retained_offset.map_or(message_offset, |from| from.min(message_offset)));
     }
 
     /// Drops the offset noted for a queue, because something other than POP, such as a reset, changed the group's
@@ -80,7 +80,7 @@ impl OffsetCommits {
     /// from there on.
     #[must_use]
     pub fn retention_pin(&self) -> Option<PhysicalOffset> {
-        self.oldest_copied_offset.into_iter().chain(self.round.as_ref().and_then(|round| round.oldest_copied_offset)).min()
+        self.oldest_retained_offset.into_iter().chain(self.round.as_ref().and_then(|round| round.oldest_retained_offset)).min()
     }
 
     /// Returns the number of offsets that wait for this round or the next.
@@ -98,20 +98,20 @@ impl OffsetCommits {
     /// Returns whether there are changes for another round to commit.
     #[must_use]
     pub fn has_changes(&self) -> bool {
-        !self.moved_queues.is_empty() || self.oldest_copied_offset.is_some()
+        !self.moved_queues.is_empty() || self.oldest_retained_offset.is_some()
     }
 
     /// Starts a round with the current offsets of the cursors that moved, plus the offsets of any round in progress,
     /// which it replaces. The caller must append the checkpoints and acks of these cursors before the next
     /// [`OffsetCommits::finish_if_durable`].
     pub fn begin(&mut self, leases: &LeaseTable, replay_starts: Vec<RevivePosition>) {
-        let oldest_copied_offset = self.retention_pin();
+        let oldest_retained_offset = self.retention_pin();
         let mut offsets = self.round.take().map(|round| round.offsets).unwrap_or_default();
         let moved_queues = std::mem::take(&mut self.moved_queues).into_iter();
         offsets
             .extend(moved_queues.filter_map(|queue| leases.cursor(&queue).map(|cursor| (queue, cursor.committable_offset()))));
-        self.round = Some(CommitRound { offsets, replay_starts, end: None, oldest_copied_offset });
-        self.oldest_copied_offset = None;
+        self.round = Some(CommitRound { offsets, replay_starts, end: None, oldest_retained_offset });
+        self.oldest_retained_offset = None;
         self.rounds_started += 1;
     }
 

@@ -19,16 +19,16 @@ pub struct Cursor {
     /// The committed offset that POP last saw. A different value in the offset table means that something else, such as
     /// a reset, changed it.
     pub committed: Option<QueueOffset>,
-    /// The number of the commit round after which the copies of this queue's messages, such as those in a retry topic,
-    /// are durable. The committed offset must not pass a message whose copy may still be lost. Until that round has
-    /// finished, the queue's offset is therefore committed only in commit rounds, never immediately.
+    /// The number of the commit round that must finish before this queue's offset may be committed outside a round. It
+    /// is set when a message is copied, for example to a retry topic. The committed offset must not pass that message
+    /// until the copy is durable, which is certain once the round has finished.
     pub(super) durable_in_round: u64,
     leases: BTreeMap<QueueOffset, CheckpointId>,
     pinned: BTreeSet<QueueOffset>,
     /// The in-flight messages that the next pop redelivers.
     visible: BTreeSet<QueueOffset>,
     /// The number of ordered messages that are still invisible, and so block the queue.
-    blocking_leases: usize,
+    blocking_lease_count: usize,
 }
 
 impl Cursor {
@@ -56,7 +56,7 @@ impl Cursor {
     /// Returns whether an ordered pop has to wait, because ordered messages of this queue are still invisible.
     #[must_use]
     pub fn is_blocked(&self) -> bool {
-        self.blocking_leases > 0
+        self.blocking_lease_count > 0
     }
 
     /// Returns whether some lease is not pinned. The committed offset may pass such a message, so after a restart only
@@ -81,7 +81,7 @@ impl Cursor {
         if checkpoint.phase == Phase::Visible {
             self.visible.insert(offset);
         } else if checkpoint.key.is_ordered {
-            self.blocking_leases += 1;
+            self.blocking_lease_count += 1;
         }
     }
 
@@ -89,7 +89,7 @@ impl Cursor {
         self.leases.remove(&offset);
         self.pinned.remove(&offset);
         if !self.visible.remove(&offset) && checkpoint.key.is_ordered {
-            self.blocking_leases -= 1;
+            self.blocking_lease_count -= 1;
         }
     }
 }
@@ -213,15 +213,15 @@ impl LeaseTable {
         debug_assert!(!checkpoint.leases.is_empty(), "a checkpoint must have a lease");
         self.last_id += 1;
         let id = CheckpointId(self.last_id);
-        self.insert_into_indexes(id, Box::new(checkpoint));
+        self.insert_checkpoint(id, Box::new(checkpoint));
         id
     }
 
     /// Modifies a checkpoint and updates the indexes. `change` must not add or remove messages.
     pub fn update(&mut self, id: CheckpointId, change: impl FnOnce(&mut Checkpoint)) {
-        if let Some(mut checkpoint) = self.remove_from_indexes(id) {
+        if let Some(mut checkpoint) = self.remove_checkpoint(id) {
             change(&mut checkpoint);
-            self.insert_into_indexes(id, checkpoint);
+            self.insert_checkpoint(id, checkpoint);
         }
     }
 
@@ -231,7 +231,7 @@ impl LeaseTable {
         let id = *cursor.leases.get(&offset)?;
         let checkpoint = self.checkpoints.get_mut(&id)?;
         if checkpoint.leases.len() == 1 {
-            return self.remove_from_indexes(id).map(|checkpoint| checkpoint.key);
+            return self.remove_checkpoint(id).map(|checkpoint| checkpoint.key);
         }
         cursor.remove(offset, checkpoint);
         let lease = checkpoint.leases.remove(checkpoint.leases.iter().position(|lease| lease.offset == offset)?);
@@ -243,7 +243,7 @@ impl LeaseTable {
         Some(checkpoint.key.clone())
     }
 
-    fn insert_into_indexes(&mut self, id: CheckpointId, checkpoint: Box<Checkpoint>) {
+    fn insert_checkpoint(&mut self, id: CheckpointId, checkpoint: Box<Checkpoint>) {
         let cursor = self.cursor_mut(&checkpoint.key.queue);
         checkpoint.leases.iter().for_each(|lease| cursor.add(lease.offset, id, &checkpoint));
         match checkpoint.phase {
@@ -256,7 +256,7 @@ impl LeaseTable {
         self.checkpoints.insert(id, checkpoint);
     }
 
-    fn remove_from_indexes(&mut self, id: CheckpointId) -> Option<Box<Checkpoint>> {
+    fn remove_checkpoint(&mut self, id: CheckpointId) -> Option<Box<Checkpoint>> {
         let checkpoint = self.checkpoints.remove(&id)?;
         let cursor = self.cursors.get_mut(&checkpoint.key.queue)?;
         checkpoint.leases.iter().for_each(|lease| cursor.remove(lease.offset, &checkpoint));

@@ -24,8 +24,8 @@ const INPUT_INTERVAL: Duration = Duration::from_millis(40);
 const INPUT_TIMEOUT: Duration = Duration::from_micros(100);
 /// Maximum number of warnings and errors that are listed above the table.
 const PROBLEM_LINES_MAX: usize = 3;
-/// The number of columns by which the left and right keys scroll.
-const COLUMN_STEP: u16 = 16;
+/// The number of characters by which the left and right keys scroll.
+const HORIZONTAL_SCROLL_STEP: u16 = 16;
 
 /// What the terminal shows. Control characters in all of its text are escaped.
 #[derive(Default)]
@@ -137,9 +137,9 @@ impl Screen {
             KeyCode::Home => self.first_row = 0,
             KeyCode::End => self.first_row = self.rows.len(),
             KeyCode::Right if usize::from(self.first_column) < self.header.len() => {
-                self.first_column = self.first_column.saturating_add(COLUMN_STEP);
+                self.first_column = self.first_column.saturating_add(HORIZONTAL_SCROLL_STEP);
             }
-            KeyCode::Left => self.first_column = self.first_column.saturating_sub(COLUMN_STEP),
+            KeyCode::Left => self.first_column = self.first_column.saturating_sub(HORIZONTAL_SCROLL_STEP),
             _ => {}
         }
     }

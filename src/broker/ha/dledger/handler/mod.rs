@@ -330,8 +330,8 @@ fn log_extent(turn: &Turn) -> LogExtent {
 }
 
 /// Rejects a request that needs the leader, unless this broker is certain to be the only leader. Such requests are
-/// sends, sent-back messages (`GiveBack`), topic and group changes (`Tables`) and queue locks. Also applies
-/// backpressure if too many appends are uncommitted.
+/// sends, sent-back messages (`GiveBack`), topic and group changes (`Tables`), and queue locks and POP (`Lock`). Also
+/// applies backpressure if too many appends are uncommitted.
 pub(in crate::broker) fn check_leadership(
     catalogue: &Catalogue,
     ha: &HaState,
