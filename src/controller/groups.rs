@@ -2,7 +2,7 @@
 //! `ReplicasInfoManager`.
 //!
 //! A lease is a period, renewed by heartbeat responses, during which a mqcontainer master may accept writes and no
-//! other master is elected. To "clean" a replica is to remove it with `mqadmin cleanBrokerMetadata`.
+//! other master is elected. An operator removes a replica with `mqadmin cleanBrokerMetadata`.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::protocol::headers::controller::MasterInfo;
 use crate::protocol::ids::BrokerId;
 use crate::protocol::json::to_java;
 
-/// Maximum number of replicas per broker name, including retired ones that were never cleaned.
+/// Maximum number of replicas per broker name, including decommissioned ones that were never removed.
 pub(super) const REPLICAS_MAX: usize = 256;
 
 /// Maximum length in bytes of a name, an address or a check code (`registerCheckCode`).
@@ -32,7 +32,7 @@ pub(super) type Groups = BTreeMap<String, Group>;
 pub(super) struct Group {
     pub(super) name: String,
     pub(super) cluster: String,
-    /// The greatest id ever assigned. The id of a cleaned replica is not offered again.
+    /// The greatest id ever assigned. The id of a removed replica is not offered again.
     pub(super) last_id: i64,
     pub(super) replicas: Vec<Replica>,
     pub(super) master: Option<Master>,

@@ -27,8 +27,8 @@ const REMEMBERED_ADDRESSES_MAX: usize = 65_536;
 /// attempt is in progress (`false`).
 ///
 /// A refused connection normally shows that the broker's process has ended. But if a broker is behind a port mapping,
-/// its advertised address may refuse this Controller even while the broker runs. A refusal therefore counts only if the
-/// address was reachable before.
+/// its advertised address may refuse this Controller even while the broker runs. A refusal is therefore taken as proof
+/// of an ended process only if the address was reachable before.
 #[derive(Clone, Default)]
 pub(super) struct ReachableBrokers(Arc<Mutex<BTreeMap<String, bool>>>);
 

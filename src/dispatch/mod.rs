@@ -228,8 +228,8 @@ impl OpenPort {
         &self.status.counters
     }
 
-    /// Stops accepting connections and reading requests, and sends the pending responses for a limited time. Returns
-    /// when the port is closed.
+    /// Stops accepting connections and reading requests, and waits a limited time for pending responses to be sent.
+    /// Returns when the port is closed.
     pub async fn close(self) {
         self.tasks.cancel();
         self.tasks.ended().await;

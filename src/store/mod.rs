@@ -23,7 +23,7 @@
 //!   only.
 //! - `retention/`: deletion of old files, disk space limits and background maintenance.
 //! - `recovery/`: opening a store after a shutdown or a crash, and repairing corruption.
-//! - `files/`: file names, the open file cache and the ownership marker.
+//! - `files/`: file names, the open file cache and the marker that records which broker owns the store.
 //! - `role.rs`: the switch between leader (master) and follower (slave), which determines whether this store assigns
 //!   queue offsets.
 //!

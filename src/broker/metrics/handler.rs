@@ -50,7 +50,7 @@ pub(crate) const MESSAGE_TYPE_ATTRIBUTE: &str = "message.type";
 impl Core {
     /// Returns the broker-wide metrics, and a cursor for fetching the per-topic and per-group metrics in chunks. If the
     /// topic table has changed since the last call, the cursor also visits the topics that have no counters yet, so
-    /// that their series can be created at 0.
+    /// that they are exported with the value 0 before their first message.
     #[must_use]
     pub fn begin_snapshot(&mut self, now: Now) -> (Snapshot, SnapshotCursor) {
         let (rates, now) = (self.stats.recent_rates(now.steady), now.wall);
@@ -217,9 +217,10 @@ impl Core {
         if topic.perm & i32::from(self.turn.config.requests.permission) & (perm::READ | perm::WRITE) == 0 {
             return None;
         }
+        // In a queue without a committed offset, the lag is measured from this offset.
         let default_offset = match group {
-            // `default_offset` is assumed for queues without a committed offset. Broadcasting consumers and some pull
-            // consumers store their own offsets, so treating them as a new group would report a false lag.
+            // Broadcasting consumers and some pull consumers store their own offsets, so treating them as a new group
+            // would report a false lag.
             Some(group) if group.message_model == MessageModel::Broadcasting => DefaultOffset::MaxOffset,
             Some(group) if group.consume_type == ConsumeType::ConsumeActively => DefaultOffset::Delivered,
             _ => DefaultOffset::NewGroupStart,
@@ -267,17 +268,17 @@ fn is_system_pair(catalogue: &Catalogue, topic: &str, group: &str) -> bool {
     catalogue.is_system_topic(topic) || is_system_group(group)
 }
 
-/// Creates a topic's series at 0, so that its first messages show as an increase. If there are more than
-/// `TOPIC_SERIES_MAX` topics, this is done only for topics that hold messages.
+/// Creates a topic's series at 0, so that Prometheus sees its first messages as an increase of the counters. If there
+/// are more than `TOPIC_SERIES_MAX` topics, this is done only for topics that hold messages.
 fn preregister_topic(catalogue: &Catalogue, stats: &mut Stats, turn: &Turn, topic: &Arc<str>) {
     let Some((topic, config)) = catalogue.topics.get(topic) else { return };
-    let (all_fit, view) = (catalogue.topics.len() <= TOPIC_SERIES_MAX, &turn.view);
+    let (is_within_series_limit, view) = (catalogue.topics.len() <= TOPIC_SERIES_MAX, &turn.view);
     let has_messages = |queue| {
         let range = view.queue_range(topic, QueueId(queue));
         range.min < range.max
     };
     stats.preregister_topic(topic, || {
-        expected_kind(topic, config).is_some() && (all_fit || (0..config.write_queue_nums).any(has_messages))
+        expected_kind(topic, config).is_some() && (is_within_series_limit || (0..config.write_queue_nums).any(has_messages))
     });
 }
 
@@ -348,13 +349,13 @@ fn outgoing_of_other_pairs(consumption: &Consumption, stats: &Stats) -> Option<G
 /// Creates the series of topic-group pairs at 0. If there are more than `PAIR_SERIES_MAX` pairs, this is done only for
 /// those whose group has consumed a message that is still in the log.
 fn preregister_pairs(consumption: &Consumption, stats: &mut Stats, turn: &Turn, progress: &[GroupProgress]) {
-    let (all_fit, view) = (consumption.offsets.pair_count() <= PAIR_SERIES_MAX, &turn.view);
+    let (is_within_series_limit, view) = (consumption.offsets.pair_count() <= PAIR_SERIES_MAX, &turn.view);
     for GroupProgress { pair, committed, .. } in
         progress.iter().filter(|entry| lite::split(&entry.pair.topic).is_none())
     {
         let has_consumed =
             |(queue, offset): (&QueueId, &QueueOffset)| *offset > view.queue_range(&pair.topic, *queue).min;
-        stats.preregister_pair(pair, || all_fit || committed.iter().any(has_consumed));
+        stats.preregister_pair(pair, || is_within_series_limit || committed.iter().any(has_consumed));
     }
 }
 

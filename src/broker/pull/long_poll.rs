@@ -83,7 +83,7 @@ pub struct PullResponsePolicy {
     /// Present if this broker is a slave.
     pub slave: Option<SlavePullPolicy>,
     /// Whether another replica may already have delivered messages that are not in this broker's queues yet. If so, a
-    /// consumer that is ahead of this broker waits instead of being rewound.
+    /// consumer that is ahead of this broker waits instead of having its offset moved back.
     pub may_have_incomplete_queues: bool,
 }
 

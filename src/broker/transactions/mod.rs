@@ -14,9 +14,9 @@
 //! open transactions to another master.
 //!
 //! Records have Java's format (`records.rs`). The commit log is the source of truth: a new master replays it from the
-//! oldest half message that may be open (`replay.rs`). That position is saved as two consumer offsets of a system
-//! group, called the *checkpoint offsets* (`checkpoint.rs`). A *check round* is the periodic pass over the open half
-//! messages that sends the check-backs.
+//! oldest half message that may be open (`replay.rs`). That position is saved as the *checkpoint offsets*: a system
+//! group's consumer offsets in the half topic and the op topic (`checkpoint.rs`). A *check round* is the periodic pass
+//! over the open half messages that sends the check-backs.
 //!
 //! Invariants:
 //! - A transaction has only one open half message. To end the transaction, a producer may refer to the original half
@@ -198,8 +198,8 @@ impl Transactions {
 
     /// Registers a half message as open after it was appended.
     pub fn on_prepared(&mut self, turn: &Turn, prepared: PreparedHalf, appended: &Appended) {
-        // A broker that is not yet the master can skip this. If it becomes master later in this turn, the replay finds
-        // the half message in the commit log.
+        // Only a master adds the half message to the table. If this broker becomes master later in this turn, the
+        // replay finds the half message in the commit log.
         if self.role == TransactionRole::Master {
             let half = self.new_half(prepared.topic, appended, turn.time.steady.plus(prepared.check_delay_millis));
             self.table.insert(OpenHalf { cached: prepared.cached, ..half });
@@ -224,9 +224,9 @@ impl Transactions {
     ) {
         let closed_offset = write.closed_half.as_ref().map(|half| half.offset);
         let op_record = match write.kind {
-            // A transaction that was given up has no open half message, but a late commit or RESUME_CHECK_HALF_MESSAGE
-            // can still revive it, unless it was rolled back. A rollback therefore always writes an op record, with an
-            // index key by which those requests find the rollback.
+            // A rollback writes an op record even if the transaction was given up and has no open half message.
+            // Otherwise a late commit or RESUME_CHECK_HALF_MESSAGE could still revive the transaction. The op record
+            // has an index key by which those requests find it.
             WriteKind::Rollback {
                 ended: EndedTransaction { half_offset: half, fingerprint: Some(fingerprint), .. },
                 ..
@@ -370,9 +370,9 @@ impl Transactions {
 /// topic has since been deleted, or an error while its deletion is pending.
 pub type ResolveDestination<'a> = &'a dyn Fn(&str, QueueId, PhysicalOffset) -> Result<Option<QueueId>, Error>;
 
-/// Returns how long check rounds skip a new half message: `transactionTimeOut`, or the message's check immunity time if
-/// that is shorter. A message with a longer immunity time is still copied to the end of the commit log in each round,
-/// but its producer is not asked until that time has passed.
+/// Returns how long check rounds skip a new half message: `transactionTimeOut`, or the message's immunity time
+/// (`CHECK_IMMUNITY_TIME_IN_SECONDS`) if that is shorter. A message with a longer immunity time is still copied to the
+/// end of the commit log in each round, but its producer is not asked until that time has passed.
 fn check_delay_millis(turn: &Turn, immunity: Option<i64>) -> i64 {
     turn.config.transactions.timeout_millis.min(immunity.unwrap_or(i64::MAX))
 }

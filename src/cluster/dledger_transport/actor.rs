@@ -25,7 +25,7 @@ use crate::protocol::raft::{Envelope, Frame, Greeting, Roster};
 use crate::replication::link::security::LinkSecurity;
 
 /// Maximum number of envelopes queued for one stream; further ones are dropped.
-const QUEUE_MAX: usize = 1_024;
+const QUEUED_ENVELOPES_MAX: usize = 1_024;
 
 /// Maximum number of envelopes from local brokers that the actor takes in one batch.
 const BATCH_MAX: usize = 256;
@@ -228,11 +228,11 @@ impl TransportActor {
         drop(self.env.tasks.spawn(TaskKind::RaftPeers, &self.task_name, task));
     }
 
-    /// Starts the task of a connection that the plan accepted. If `id` is `None`, the plan refused the connection, and
-    /// it is closed. `greeting` is sent first on a connection that the other side dialed.
+    /// Starts the task of a connection that `TransportPlan` accepted. If `id` is `None`, `TransportPlan` refused the
+    /// connection, and it is closed. `greeting` is sent first on a connection that the other side dialed.
     fn start_stream_task(&mut self, id: Option<StreamId>, stream: Stream, greeting: Option<Greeting>) {
         let Some(id) = id else { return };
-        let (queue, envelopes) = mailbox::bounded(QUEUE_MAX);
+        let (queue, envelopes) = mailbox::bounded(QUEUED_ENVELOPES_MAX);
         self.streams.insert(id, queue);
         let roster = self.roster.subscribe();
         let stream_task = StreamTask { id, greeting, envelopes, roster, events: self.events.clone() };

@@ -161,8 +161,9 @@ impl Access {
         })
     }
 
-    /// Creates the guard of a broker, unless it has neither access control nor quotas. With ACL 2.0, the guard admits
-    /// no stored user until [`Access::set_users_loaded`] is called. `env` is the broker's environment.
+    /// Creates the guard of a broker, unless it has neither access control nor quotas. With ACL 2.0, the guard rejects
+    /// the users in the broker's user table until [`Access::set_users_loaded`] is called. `env` is the broker's
+    /// environment.
     ///
     /// # Errors
     /// The broker uses ACL 1.0, and its files cannot be loaded.

@@ -47,8 +47,8 @@ header! {
         consumer_offsets: i64 => "consumerOffsets",
         /// Change counter of the delay offsets.
         delay_offsets: i64 => "delayOffsets",
-        /// Whether these are the master's last table versions, because it is handing over its role. The slave must then
-        /// fetch all tables before its next request.
+        /// Whether the master is handing over its role, so that this is the last chance to fetch its tables. The slave
+        /// must then fetch all tables before its next request.
         is_last: bool => "isLast" or false,
     }
 }

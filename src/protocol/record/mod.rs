@@ -138,8 +138,8 @@ impl RecordHeader {
     }
 }
 
-/// A record that is parsed only far enough to check that its parts add up to its size, so that a reader can skip it
-/// safely. It is unrelated to a remoting frame.
+/// A partly parsed record. Its parts are known to add up to its total size, so a reader can safely skip to the next
+/// record. It is unrelated to a remoting frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFrame<'a> {
     /// The commit log offset stored in the record.
@@ -217,7 +217,7 @@ pub struct RecordView<'a> {
     pub queue_id: QueueId,
     /// An application-defined flag, which the broker does not interpret.
     pub flag: i32,
-    /// The queue offset; 0 for prepared and rolled back messages.
+    /// The queue offset; 0 if `sys_flag` marks the message as a prepared or rolled back transaction.
     pub queue_offset: QueueOffset,
     /// The commit log offset stored in the record.
     pub physical_offset: PhysicalOffset,

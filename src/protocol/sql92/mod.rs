@@ -70,7 +70,7 @@ impl fmt::Display for SyntaxError {
 pub struct Filter {
     condition: Expression,
     property_indexes: HashMap<String, PropertyIndex>,
-    /// How often an evaluation may scan the value of each property.
+    /// For each property, the maximum number of times that one evaluation scans its value.
     scans_per_property: Vec<usize>,
     /// The part of [`Evaluation::cost`] that does not depend on the message.
     fixed_cost: usize,

@@ -47,7 +47,7 @@ const KNOWN_NAMES_MAX: usize = 20_000;
 /// looked up per second.
 const CANDIDATES_MAX: usize = 128;
 
-/// The maximum number of candidates that one client address may have introduced.
+/// The maximum number of candidates that come from the requests of one client address.
 const CANDIDATES_PER_ADDRESS_MAX: usize = 16;
 
 /// The maximum number of concurrent lookups at one broker during a refresh.
@@ -90,7 +90,7 @@ impl RemoteUser {
         locked(&self.accounts).get(broker).is_none_or(|account| account.valid_until <= now)
     }
 
-    /// Returns whether any broker has a user with this name.
+    /// Returns whether any broker has reported a user with this name.
     fn exists(&self) -> bool {
         locked(&self.accounts).values().any(|account| account.table.as_ref().is_some_and(|table| !table.is_empty()))
     }
@@ -208,7 +208,7 @@ impl RemoteUsers {
         if masters_to_ask().next().is_some() {
             let _lookup = user.lookup.lock().await;
             let timeout = if masters.len() == 1 { LOOKUP_TIMEOUT } else { SHORT_TIMEOUT };
-            join_all(masters_to_ask().map(|master| self.update(user, master, timeout))).await;
+            join_all(masters_to_ask().map(|master| self.update_account(user, master, timeout))).await;
         }
     }
 
@@ -236,7 +236,7 @@ impl RemoteUsers {
         let mut has_changed = false;
         let users: Vec<_> = users.iter().filter(|user| locked(&user.accounts).contains_key(&master.name)).collect();
         for batch in users.chunks(CONCURRENT_REFRESHES_MAX) {
-            let outcomes = join_all(batch.iter().map(|user| self.update(user, master, SHORT_TIMEOUT))).await;
+            let outcomes = join_all(batch.iter().map(|user| self.update_account(user, master, SHORT_TIMEOUT))).await;
             has_changed |= outcomes.contains(&Some(true));
             // Give up on an unavailable broker: waiting for a timeout in each batch would delay the next refresh of all
             // brokers.
@@ -248,7 +248,7 @@ impl RemoteUsers {
     }
 
     /// Fetches and stores one account. Returns whether it has changed, or `None` if the broker is unavailable.
-    async fn update(&self, user: &RemoteUser, master: &Master, timeout: Duration) -> Option<bool> {
+    async fn update_account(&self, user: &RemoteUser, master: &Master, timeout: Duration) -> Option<bool> {
         let fetched = self.fetch(&user.name, master, timeout).await;
         let now = self.clock.monotonic();
         if let Err(LookupError::Unavailable(reason) | LookupError::Rejected(reason)) = &fetched {

@@ -45,13 +45,13 @@ impl QueueLayout {
         now: Millis,
         timeout_millis: i64,
     ) -> QueueLayout {
-        let within_timeout = self.brokers.iter().filter_map(|(name, entry)| {
+        let retained_brokers = self.brokers.iter().filter_map(|(name, entry)| {
             // An `away_since` in the future comes from a clock that was ahead, and must not prolong the timeout.
             let since = entry.away_since.map_or(now.0, |since| since.min(now.0));
             (now.0.saturating_sub(since) < timeout_millis)
                 .then(|| (name.clone(), BrokerEntry { away_since: Some(since), ..*entry }))
         });
-        let mut brokers: BTreeMap<_, _> = within_timeout.collect();
+        let mut brokers: BTreeMap<_, _> = retained_brokers.collect();
         brokers.extend(writable.map(|(name, queues)| (name.to_owned(), BrokerEntry { queues, away_since: None })));
         self.with_brokers(brokers, now)
     }

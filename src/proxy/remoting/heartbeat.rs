@@ -33,7 +33,7 @@ const DEDUP_WINDOW: Duration = Duration::from_secs(1);
 /// A client's heartbeat.
 pub(super) struct Heartbeat {
     pub(super) command: Command,
-    /// The party on whose behalf the heartbeat is replayed to brokers.
+    /// The sender's identity for access control, under which the heartbeat is replayed to brokers.
     pub(super) requester: Requester,
     /// Whether the Proxy has changed the body, which invalidates the client's signature.
     pub(super) is_edited: bool,

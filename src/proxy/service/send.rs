@@ -18,8 +18,9 @@ use crate::proxy::message::ValidatedMessage;
 use crate::proxy::routes::{CACHE_MAX_AGE, Route};
 use crate::proxy::{Error, Shared, TransactionId, metadata, placement};
 
-/// The bounds of the timeout for a send to a broker. Within them, the timeout is slightly shorter than the client's, so
-/// that the broker is marked as failed in time for the client's retry to avoid it.
+/// The minimum and maximum timeout of a send to a broker. Between these limits, the Proxy times out slightly before the
+/// client does. An unresponsive broker is therefore already marked as failed when the client retries, and the retry can
+/// avoid it.
 const SEND_TIMEOUT_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// Validates all messages, then sends them one by one. Sending stops at the first failure, which preserves their order.

@@ -81,7 +81,8 @@ pub(crate) struct AppendOutcome {
     pub(crate) failure: Option<Error>,
     /// End of the last record that has a *zero sector*: a disk sector in which all bytes of the record's topic or
     /// properties are zero. A torn (incomplete) write looks the same, so recovery could discard the record. To prevent
-    /// that, the fsync that covers it also saves the flushed offset in the store's `durable` file.
+    /// that, the store saves the flushed offset in its `durable` file after it has fsynced the record. That offset
+    /// shows recovery that the record is complete.
     pub(crate) zero_sector_end: Option<PhysicalOffset>,
 }
 
@@ -109,7 +110,7 @@ struct PendingWrite {
     has_zero_sector: bool,
 }
 
-fn check_queue(record: &NewRecord<'_>) -> Result<(), AppendError> {
+fn check_topic_and_queue_id(record: &NewRecord<'_>) -> Result<(), AppendError> {
     layout::check_topic(record.topic).map_err(AppendError::TopicInvalid)?;
     if record.queue_id.0 < 0 { Err(AppendError::QueueInvalid(record.queue_id.0)) } else { Ok(()) }
 }
@@ -256,12 +257,12 @@ impl Writer {
         match entry {
             Entry::Messages(append) | Entry::Copies(append) => {
                 for record in append.messages.iter().map(NewMessage::as_record) {
-                    check_queue(&record)?;
+                    check_topic_and_queue_id(&record)?;
                     size += checked_size(&record, body_max)?;
                 }
             }
             Entry::Prepared { template, messages, .. } => {
-                check_queue(template)?;
+                check_topic_and_queue_id(template)?;
                 for (record, _) in messages.records(template) {
                     size += checked_size(&record, body_max)?;
                 }

@@ -25,10 +25,11 @@ pub(super) const DIR_NAME: &str = "timerlog";
 const UNIT_LEN: i64 = UNIT_BYTES as i64;
 /// Size of the blank marker that ends a file.
 const BLANK_BYTES: i64 = 16;
-/// Number of units per read when scanning forward. Reads backward along a chain are smaller, since its units may lie
-/// far apart.
-const READ_AHEAD_UNITS: i64 = 1_024;
-const READ_BEHIND_UNITS: i64 = 32;
+/// Number of units per read when scanning forward.
+const FORWARD_READ_UNITS: i64 = 1_024;
+/// Number of units per read when following a chain backward. It is small because the units of a chain may lie far
+/// apart.
+const BACKWARD_READ_UNITS: i64 = 32;
 /// No new timers are added while this many bytes are unsaved.
 const UNSAVED_BYTES_MAX: usize = 3 << 20;
 
@@ -114,12 +115,12 @@ impl TimerLog {
 
     /// Reads a unit and caches the following ones, for a forward scan.
     pub(super) fn read_forward(&mut self, position: TimerLogOffset) -> Result<TimerUnit, Error> {
-        self.read(position, position.0..position.0 + READ_AHEAD_UNITS * UNIT_LEN)
+        self.read(position, position.0..position.0 + FORWARD_READ_UNITS * UNIT_LEN)
     }
 
     /// Reads a unit and caches the preceding ones, for following its chain. A link into a deleted file ends the chain.
     pub(super) fn read_backward(&mut self, position: TimerLogOffset) -> Result<TimerUnit, Error> {
-        let unit = self.read(position, position.0 - READ_BEHIND_UNITS * UNIT_LEN..position.0 + UNIT_LEN)?;
+        let unit = self.read(position, position.0 - BACKWARD_READ_UNITS * UNIT_LEN..position.0 + UNIT_LEN)?;
         Ok(TimerUnit {
             previous: unit.previous.filter(|previous| (self.saved.start..position).contains(previous)),
             ..unit

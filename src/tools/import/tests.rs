@@ -24,7 +24,7 @@ use crate::store::record::{self, RecordParseResult};
 const FILE_BYTES: usize = 4096;
 const ENTRY_HEADER_BYTES: usize = 48;
 /// An offset within an entry that lies in its message's body, which starts at byte 88 of the record.
-const MESSAGE_BODY_BYTE: usize = ENTRY_HEADER_BYTES + 90;
+const OFFSET_INTO_BODY: usize = ENTRY_HEADER_BYTES + 90;
 
 /// The option `--cut-damaged`, which discards everything from the first corrupt entry on.
 const CUT_DAMAGED: bool = true;
@@ -45,7 +45,7 @@ fn host_env() -> HostEnv {
 }
 
 /// A builder for the directory of a DLedger member.
-struct Member {
+struct MemberDir {
     root: PathBuf,
     /// Start offset of the first data file.
     start: usize,
@@ -58,21 +58,21 @@ struct Member {
     queue_offset: i64,
 }
 
-impl Member {
-    fn new(directory: &Path, name: &str) -> Member {
+impl MemberDir {
+    fn new(directory: &Path, name: &str) -> MemberDir {
         let root = directory.join(name);
         fs::create_dir_all(root.join("config")).unwrap();
         fs::write(root.join("config/topics.json"), r#"{"topicConfigTable":{"TopicTest":{}}}"#).unwrap();
         fs::write(root.join("config/consumerOffset.json"), r#"{"offsetTable":{"TopicTest@g":{1:3}}}"#).unwrap();
         fs::write(root.join("config/timercheck"), "arbitrary content").unwrap();
         let id = EntryId { term: 2, index: 0 };
-        Member { root, start: 0, data: Vec::new(), id, entry_offsets: Vec::new(), queue_offset: 0 }
+        MemberDir { root, start: 0, data: Vec::new(), id, entry_offsets: Vec::new(), queue_offset: 0 }
     }
 
     /// Starts the log at the given position, index and queue offset, as if the earlier files had been deleted, or had
     /// been written before the broker switched to DLedger.
-    fn starting_at(self, start: usize, index: i64, queue_offset: i64) -> Member {
-        Member { start, id: EntryId { index, ..self.id }, queue_offset, ..self }
+    fn starting_at(self, start: usize, index: i64, queue_offset: i64) -> MemberDir {
+        MemberDir { start, id: EntryId { index, ..self.id }, queue_offset, ..self }
     }
 
     fn position(&self) -> usize {
@@ -94,7 +94,7 @@ impl Member {
     }
 
     /// Appends messages with bodies of the given lengths.
-    fn messages(mut self, bodies: &[usize]) -> Member {
+    fn messages(mut self, bodies: &[usize]) -> MemberDir {
         for len in bodies {
             let body = vec![b'b'; *len];
             let message = Message { body: &body, queue_offset: self.queue_offset, ..Message::default() };
@@ -105,14 +105,14 @@ impl Member {
         self
     }
 
-    fn internal_entry(mut self, magic: i32) -> Member {
+    fn internal_entry(mut self, magic: i32) -> MemberDir {
         self.append_entry(magic, 10, |_| vec![7; 10]);
         self
     }
 
     /// Writes DLedger's checkpoint with the given `committedIndex` and `endIndex`. Unless `is_graceful_shutdown` is
     /// set, it also writes the `abort` file that a crash leaves.
-    fn checkpoint(self, committed: i64, end: i64, is_graceful_shutdown: bool) -> Member {
+    fn checkpoint(self, committed: i64, end: i64, is_graceful_shutdown: bool) -> MemberDir {
         let dledger_dir = self.root.join("dledger-n0");
         fs::create_dir_all(&dledger_dir).unwrap();
         fs::write(dledger_dir.join("checkpoint"), format!("committedIndex={committed}\nendIndex={end}\n")).unwrap();
@@ -123,19 +123,19 @@ impl Member {
     }
 
     /// Overwrites the entry with index `entry`, starting `at` bytes into it.
-    fn corrupt(mut self, entry: usize, at: usize, bytes: &[u8]) -> Member {
+    fn corrupt(mut self, entry: usize, at: usize, bytes: &[u8]) -> MemberDir {
         let at = self.entry_offsets[entry] - self.start + at;
         self.data[at..at + bytes.len()].copy_from_slice(bytes);
         self
     }
 
     /// Removes `len` bytes from the end of the log.
-    fn truncate(mut self, len: usize) -> Member {
+    fn truncate(mut self, len: usize) -> MemberDir {
         self.data.truncate(self.data.len() - len);
         self
     }
 
-    fn write_files(self) -> Member {
+    fn write_files(self) -> MemberDir {
         let dir = self.root.join("dledger-n0/data");
         write_log_files(&dir, self.start, &self.data);
         self
@@ -156,7 +156,7 @@ fn write_log_files(dir: &Path, start: usize, data: &[u8]) {
     }
 }
 
-fn import(members: &[&Member], to: &Path, cut_damaged: bool) -> Result<String, ImportError> {
+fn import(members: &[&MemberDir], to: &Path, cut_damaged: bool) -> Result<String, ImportError> {
     import_from(members.iter().map(|member| member.root.display().to_string()).collect(), to, cut_damaged)
 }
 
@@ -211,7 +211,7 @@ fn imports_several_files_with_blanks_and_internal_entries() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
     let bodies = [40, 2400, 40, 3280, 1, 3800, 0, 1200, 1200];
-    let member = Member::new(directory.path(), "a").messages(&bodies[..4]).internal_entry(2).internal_entry(3);
+    let member = MemberDir::new(directory.path(), "a").messages(&bodies[..4]).internal_entry(2).internal_entry(3);
     let member = member.messages(&bodies[4..]).checkpoint(10, 10, CRASH).write_files();
     let summary = member.import(&to).unwrap();
     assert!(summary.contains("2 internal DLedger entries"), "{summary}");
@@ -223,7 +223,7 @@ fn imports_several_files_with_blanks_and_internal_entries() {
 fn imports_a_log_whose_oldest_files_were_deleted() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let member = Member::new(directory.path(), "a").starting_at(3 * FILE_BYTES, 90, 17).messages(&[2000, 2000, 2000]);
+    let member = MemberDir::new(directory.path(), "a").starting_at(3 * FILE_BYTES, 90, 17).messages(&[2000, 2000, 2000]);
     member.checkpoint(92, 92, GRACEFUL_SHUTDOWN).write_files().import(&to).unwrap();
     assert_store_contains(&to, 3 * FILE_BYTES, &[(17, 2000), (18, 2000), (19, 2000)]);
 }
@@ -232,7 +232,7 @@ fn imports_a_log_whose_oldest_files_were_deleted() {
 fn imports_data_files_from_other_directories() {
     let directory = tempfile::tempdir().unwrap();
     let (to, disks) = (directory.path().join("to"), ["one", "two"].map(|name| directory.path().join(name)));
-    let member = Member::new(directory.path(), "a").messages(&[3000, 3000, 3000]).write_files();
+    let member = MemberDir::new(directory.path(), "a").messages(&[3000, 3000, 3000]).write_files();
     let data = member.root.join("dledger-n0/data");
     for (number, disk) in [0, 1, 0].into_iter().enumerate() {
         let name = offset_name((number * FILE_BYTES) as i64);
@@ -251,7 +251,7 @@ fn imports_a_commit_log_that_precedes_the_dledger_log() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
     let member =
-        Member::new(directory.path(), "a").starting_at(2 * FILE_BYTES, 0, 3).messages(&[20, 3200]).write_files();
+        MemberDir::new(directory.path(), "a").starting_at(2 * FILE_BYTES, 0, 3).messages(&[20, 3200]).write_files();
     let mut commit_log = Vec::new();
     for number in 0..3i64 {
         let body = vec![b'o'; 1600];
@@ -282,14 +282,14 @@ fn a_partly_written_last_entry_is_skipped() {
     // Each case gives a function that damages the last entry, and its argument: the bytes to remove or the offset to
     // corrupt.
     let cases = [
-        ("truncated", Member::truncate as fn(Member, usize) -> Member, 30),
-        ("corrupted", |member: Member, argument| member.corrupt(2, argument, b"?"), MESSAGE_BODY_BYTE),
-        ("header only", Member::truncate, 3890),
+        ("truncated", MemberDir::truncate as fn(MemberDir, usize) -> MemberDir, 30),
+        ("corrupted", |member: MemberDir, argument| member.corrupt(2, argument, b"?"), OFFSET_INTO_BODY),
+        ("header only", MemberDir::truncate, 3890),
     ];
     for (name, damage, argument) in cases {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
-        let member = Member::new(directory.path(), "a").messages(&[100, 100, 3800]).checkpoint(1, 1, CRASH);
+        let member = MemberDir::new(directory.path(), "a").messages(&[100, 100, 3800]).checkpoint(1, 1, CRASH);
         let summary = damage(member, argument).write_files().import(&to).unwrap();
         assert!(summary.contains("is not a complete entry and was skipped"), "{name}: {summary}");
         assert_store_contains(&to, 0, &[(0, 100), (1, 100)]);
@@ -301,11 +301,11 @@ fn corruption_before_later_entries_fails_unless_truncation_is_requested() {
     // Corrupt the newest file, then an earlier file. The last case simulates a page that never reached the disk. Each
     // case gives the entry, the offset within it, the bytes to write there, and whether they form a hole of zeros.
     for (entry, at, bytes, is_hole) in
-        [(9, MESSAGE_BODY_BYTE, &b"?"[..], false), (5, MESSAGE_BODY_BYTE, b"?", false), (1, 0, &[0; 40], true)]
+        [(9, OFFSET_INTO_BODY, &b"?"[..], false), (5, OFFSET_INTO_BODY, b"?", false), (1, 0, &[0; 40], true)]
     {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
-        let member = Member::new(directory.path(), "a").messages(&[850; 11]).checkpoint(10, 10, CRASH);
+        let member = MemberDir::new(directory.path(), "a").messages(&[850; 11]).checkpoint(10, 10, CRASH);
         let (corrupt_offset, next_offset) =
             (member.entry_offsets[entry] as i64, member.entry_offsets[entry + 1] as i64);
         let member = member.corrupt(entry, at, bytes).write_files();
@@ -334,7 +334,7 @@ fn stale_entries_of_an_old_leader_are_ignored_after_a_graceful_shutdown() {
     let import = |is_graceful_shutdown: bool| {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("to");
-        let mut member = Member::new(directory.path(), "a").messages(&[100, 100]);
+        let mut member = MemberDir::new(directory.path(), "a").messages(&[100, 100]);
         // Append stale entries of an earlier term after the last committed entry.
         member.id = EntryId { term: 1, index: 7 };
         let member = member.messages(&[100, 100]).checkpoint(1, 1, is_graceful_shutdown).write_files();
@@ -352,19 +352,19 @@ fn stale_entries_of_an_old_leader_are_ignored_after_a_graceful_shutdown() {
 fn the_member_with_the_newest_log_is_imported() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let behind = Member::new(directory.path(), "a").messages(&[1, 2]).checkpoint(1, 1, GRACEFUL_SHUTDOWN).write_files();
-    let newest = Member::new(directory.path(), "b").messages(&[1, 2, 3]).checkpoint(1, 2, GRACEFUL_SHUTDOWN).write_files();
+    let behind = MemberDir::new(directory.path(), "a").messages(&[1, 2]).checkpoint(1, 1, GRACEFUL_SHUTDOWN).write_files();
+    let newest = MemberDir::new(directory.path(), "b").messages(&[1, 2, 3]).checkpoint(1, 2, GRACEFUL_SHUTDOWN).write_files();
     let summary = import(&[&behind, &newest], &to, FAIL_IF_DAMAGED).unwrap();
     assert!(summary.contains("1 entries are newer"), "{summary}");
     assert_store_contains(&to, 0, &[(0, 1), (1, 2), (2, 3)]);
     // Of two members whose logs end at the same entry, the import prefers the presumed leader: the one that has more
     // votes in the members' `currterm` files.
-    let leader = Member::new(directory.path(), "d").messages(&[1, 2, 4]).checkpoint(1, 2, GRACEFUL_SHUTDOWN).write_files();
+    let leader = MemberDir::new(directory.path(), "d").messages(&[1, 2, 4]).checkpoint(1, 2, GRACEFUL_SHUTDOWN).write_files();
     fs::write(leader.root.join("dledger-n0/currterm"), "currTerm=2\nvoteLeader=n0\n").unwrap();
     import(&[&newest, &leader], &directory.path().join("to2"), FAIL_IF_DAMAGED).unwrap();
     assert_store_contains(&directory.path().join("to2"), 0, &[(0, 1), (1, 2), (2, 4)]);
     // A log that ends before its own committed index is rejected.
-    let truncated = Member::new(directory.path(), "c").messages(&[1]).checkpoint(2, 2, CRASH).write_files();
+    let truncated = MemberDir::new(directory.path(), "c").messages(&[1]).checkpoint(2, 2, CRASH).write_files();
     let result = truncated.import(&directory.path().join("to3"));
     assert!(matches!(result, Err(ImportError::CommittedEntriesMissing { last: 0, committed: 2, .. })), "{result:?}");
 }
@@ -373,7 +373,7 @@ fn the_member_with_the_newest_log_is_imported() {
 fn invalid_input_is_rejected_and_leaves_no_files() {
     let directory = tempfile::tempdir().unwrap();
     let to = directory.path().join("to");
-    let member = Member::new(directory.path(), "a").messages(&[1]).checkpoint(0, 0, GRACEFUL_SHUTDOWN).write_files();
+    let member = MemberDir::new(directory.path(), "a").messages(&[1]).checkpoint(0, 0, GRACEFUL_SHUTDOWN).write_files();
     let assert_rejected = |error: Result<String, ImportError>, part: &str| {
         let text = error.unwrap_err().to_string();
         assert!(text.contains(part), "{text}");
@@ -384,7 +384,7 @@ fn invalid_input_is_rejected_and_leaves_no_files() {
     let broker_lock = SystemDisk.lock(&member.root.join("lock")).unwrap();
     assert_rejected(member.import(&to), "its broker is still running");
     drop(broker_lock);
-    let empty = Member::new(directory.path(), "empty");
+    let empty = MemberDir::new(directory.path(), "empty");
     assert_rejected(empty.import(&to), "contains no DLedger log");
     write_log_files(&empty.root.join("commitlog"), 0, &record(0, &Message::default()));
     assert_rejected(empty.import(&to), "opens as it is");

@@ -31,8 +31,8 @@ impl RuntimeInfoTable {
     }
 }
 
-/// Collects the runtime statistics. Returns them in a `Query` instead of a response, because one value, the store time
-/// of the oldest message, may still have to be read from disk.
+/// Collects the runtime statistics. One value, the store time of the oldest message, may have to be read from disk, so
+/// the result is a `Query` that adds this value and then builds the response.
 pub(crate) fn runtime_info(schedule: &Schedule, stats: &Stats, turn: &Turn) -> Query {
     let mut table = RuntimeInfoTable::default();
     add_identity_keys(turn, &mut table);

@@ -64,7 +64,7 @@ enum FetchStage {
     Topics { position: i64 },
     /// The max offset of one queue of a Java master. `topics` lists each topic with the number of its queues that are
     /// still to be queried. The next query is for the highest remaining queue id of the last topic.
-    Queue { topics: Vec<(String, i32)>, ends: QueueEnds },
+    MaxOffset { topics: Vec<(String, i32)>, ends: QueueEnds },
 }
 
 impl FetchStage {
@@ -74,7 +74,7 @@ impl FetchStage {
             FetchStage::DispatchedOffset => request::GET_BROKER_RUNTIME_INFO,
             // Without paging fields, the request returns all topics.
             FetchStage::Topics { .. } => request::GET_ALL_TOPIC_CONFIG,
-            FetchStage::Queue { .. } => request::GET_MAX_OFFSET,
+            FetchStage::MaxOffset { .. } => request::GET_MAX_OFFSET,
         };
         let mut command = Command { code, ..Command::default() };
         if code == own::QUEUE_ENDS {
@@ -83,7 +83,7 @@ impl FetchStage {
         if let FetchStage::NextPage { after, .. } = self {
             command.ext.set_text(AFTER_TOPIC_FIELD, after);
         }
-        if let FetchStage::Queue { topics, .. } = self
+        if let FetchStage::MaxOffset { topics, .. } = self
             && let Some((topic, queues)) = topics.last()
         {
             MaxOffsetRequest { topic, queue_id: QueueId(queues - 1), committed: true }.encode(&mut command.ext);
@@ -105,7 +105,8 @@ impl FetchStage {
             FetchStage::NextPage { mut ends, .. } => {
                 let page: QueueEnds = json::from_java(&body).map_err(error_text)?;
                 ends.ends.extend(page.ends);
-                // The pages were read at different times. All of them cover the log up to the lowest position.
+                // The pages were read at different times, so together they account only for the messages before the
+                // lowest of their commit log positions.
                 ends.position = ends.position.min(page.position);
                 return Ok(self.on_page(ends, response));
             }
@@ -120,9 +121,9 @@ impl FetchStage {
                 let queues = table.topic_config_table.into_iter();
                 let queues = queues.map(|(topic, config)| (topic, config.read_queue_nums.max(config.write_queue_nums)));
                 let ends = QueueEnds { position, ..QueueEnds::default() };
-                FetchStage::Queue { topics: queues.filter(|(_, queues)| *queues > 0).collect(), ends }
+                FetchStage::MaxOffset { topics: queues.filter(|(_, queues)| *queues > 0).collect(), ends }
             }
-            FetchStage::Queue { mut topics, mut ends } => {
+            FetchStage::MaxOffset { mut topics, mut ends } => {
                 let end = OffsetResponse::decode(&response.ext).map_err(|error| error.to_string())?.offset.0;
                 if let Some((topic, queues)) = topics.last_mut() {
                     *queues -= 1;
@@ -131,10 +132,10 @@ impl FetchStage {
                     }
                 }
                 topics.pop_if(|(_, queues)| *queues == 0);
-                FetchStage::Queue { topics, ends }
+                FetchStage::MaxOffset { topics, ends }
             }
         };
-        let FetchStage::Queue { topics, ends } = self else { return Ok(None) };
+        let FetchStage::MaxOffset { topics, ends } = self else { return Ok(None) };
         let ends = topics.is_empty().then(|| std::mem::take(ends));
         if ends.is_some() {
             *self = FetchStage::FirstPage;
@@ -190,8 +191,9 @@ impl QueueEndsFetcher {
     }
 
     /// Schedules a fetch at startup, for a log that starts at a nonzero offset and whose queue ends were never fetched.
-    /// An earlier run may have started that log after its wait for them timed out. The fetch is unnecessary if the log
-    /// started at 0 and its oldest files have expired, but the broker cannot distinguish the two cases.
+    /// This happens if the slave stopped waiting for the queue ends, began to replicate, and was then restarted. The
+    /// fetch is unnecessary if the log started at 0 and its oldest files have expired, but the broker cannot
+    /// distinguish the two cases.
     pub(crate) fn mark_missing(&mut self) {
         self.is_needed = true;
     }
