@@ -30,9 +30,9 @@ use crate::remoting::{CallError, Client, PushError};
 /// Timeout of a query to a master.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Uptimes that differ by less than this are considered similar. The value must cover a slow boot plus recovery. It
-/// must also be short. A master that took over or was restored from a backup can be displaced if its predecessor starts
-/// within this time and has a longer log.
+/// Uptimes that differ by less than this are considered similar. The value must cover a slow boot plus recovery, but
+/// should be no longer than necessary. If an old master with a longer log starts within this time of its replacement
+/// (one that took over or was restored from a backup), the old master wins.
 const SIMILAR_UPTIME: Duration = Duration::from_hours(1);
 
 /// The decision on a conflicting registration.

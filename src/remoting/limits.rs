@@ -22,16 +22,17 @@ pub struct Limits {
     /// limit. When half of the limit is used, the shorter timeout `slow_frame` applies to receiving a frame.
     ///
     /// Smaller frames, and the first bytes of big ones, count against an additional budget whose size is half of this
-    /// limit. While that budget is exhausted, a socket read takes at most 4 KiB, and frames count as big from 4 KiB.
+    /// limit. While that budget is exhausted, a socket read takes at most 4 KiB, and every frame of 4 KiB or more
+    /// counts as big.
     pub partial_bytes: usize,
     /// Pushes (one-way requests) and calls to a peer are refused while this many frames wait in its outbox (its queue
     /// of frames to write). Responses are never refused, because the limit on requests in flight bounds them.
     pub outbox_frames: usize,
     /// Reading from a peer pauses while more than this many bytes wait to be written to it.
     pub outbox_pause_bytes: usize,
-    /// A connection is closed when more than this many bytes wait to be written to its peer. Throttled responses, such
-    /// as those to pulls, do not count. They are already bounded, because their messages are read from the store only
-    /// after the peer has received its earlier responses.
+    /// A connection is closed when more than this many bytes wait to be written to its peer. Responses that are subject
+    /// to backpressure, such as those to pulls, do not count. They are already bounded, because their messages are read
+    /// from the store only after the peer has received its earlier responses.
     pub outbox_bytes: usize,
     /// Maximum bytes waiting to be written in the process. At the limit, connections whose peers do not read are
     /// closed.

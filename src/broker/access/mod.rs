@@ -4,12 +4,12 @@
 //! ```text
 //! 3001-3010 --caller.rs, edit.rs--> Ledger --storage.rs--> users.json, and the SharedTable for request checks
 //!                                    ^  |
-//!     handler/slave.rs: long poll ---+  +--> handler/master.rs: responds, and counts confirmations (replicas.rs)
+//!     handler/slave.rs: long poll ---+  +--> handler/master.rs: responds, and counts the slaves' acks (replicas.rs)
 //! ```
 //!
 //! Unlike topics, users never pass through the commit log, which any slave can read, or through the broker's actor (the
-//! task that handles its other requests). The [`Handle`](super::Handle) passes requests about users and policies to
-//! separate tasks.
+//! task that handles its other requests). The broker's entry point for requests, [`Handle`](super::Handle), passes
+//! requests about users and policies to separate tasks.
 //!
 //! The ledger (`ledger.rs`, unrelated to DLedger) holds the users and policies. It stamps every field and policy entry
 //! with the time of its last change, and remembers deletions. Two ledgers can therefore be merged in any order, and the

@@ -45,11 +45,11 @@ const TURN_COST_MAX: usize = PARSE_COST_PER_BYTE * (32 << 10);
 /// The maximum number of characters of an expression shown in a log line.
 const LOGGED_CHARS_MAX: usize = 200;
 
-/// A pull's filter and the remaining limits of its search.
+/// A pull's search for matching messages: its filter, how many more messages it may skip, and its deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlSearch {
     filter: Arc<Filter>,
-    messages_left: i64,
+    skips_left: i64,
     deadline: Moment,
 }
 
@@ -57,19 +57,19 @@ impl SqlSearch {
     /// Creates a search that has not skipped any messages.
     #[must_use]
     pub fn new(filter: Arc<Filter>, deadline: Moment) -> SqlSearch {
-        SqlSearch { filter, messages_left: SKIPPED_MESSAGES_MAX, deadline }
+        SqlSearch { filter, skips_left: SKIPPED_MESSAGES_MAX, deadline }
     }
 
     /// Adds `messages` to the number of skipped messages, and returns whether the search may continue.
     pub fn record_skipped(&mut self, now: Moment, messages: i64) -> bool {
-        self.messages_left -= messages;
-        self.messages_left > 0 && now < self.deadline
+        self.skips_left -= messages;
+        self.skips_left > 0 && now < self.deadline
     }
 
     /// Returns whether any message has been skipped.
     #[must_use]
     pub fn has_skipped(&self) -> bool {
-        self.messages_left < SKIPPED_MESSAGES_MAX
+        self.skips_left < SKIPPED_MESSAGES_MAX
     }
 
     /// Reads up to `max_matches` matching messages from `start`. A `CacheOnly` read may end early with the matches so
@@ -86,7 +86,7 @@ impl SqlSearch {
         let (mut records, mut lengths) = (Vec::new(), Vec::new());
         let mut last_read: Option<ReadResult> = None;
         let mut budget = FilterBudget::new(read_mode);
-        let messages_max = READ_MESSAGES_MAX.min(self.messages_left);
+        let messages_max = READ_MESSAGES_MAX.min(self.skips_left);
         loop {
             let from = last_read.as_ref().map_or(start, |read| read.next);
             let request = ReadRequest {
@@ -138,8 +138,8 @@ impl SqlSearch {
                 lengths.push(*length);
             }
             if budget.is_spent() {
-                // The next read continues after this record. No checksum covers the queue offset that the record
-                // stores, so it may be corrupt. Clamp the result to the batch's range.
+                // The next read continues after this record. The queue offset in the record may be corrupt, because no
+                // checksum covers it. Clamp the result to the batch's range.
                 let offset = crate::protocol::lmq::offset_in(&record_view, request.topic);
                 return Ok((offset + 1).max(request.from + examined_count).min(batch.read.next));
             }

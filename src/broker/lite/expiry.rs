@@ -1,4 +1,4 @@
-//! Expiry of lite topics that no longer receive messages, whether or not they were consumed (Java:
+//! Expiry of lite topics that no longer receive messages, even if they hold unconsumed ones (Java:
 //! `LiteLifecycleManager`).
 //!
 //! Only the master looks for expired lite topics, in a periodic *sweep*. It does not delete them directly. It writes
@@ -111,11 +111,12 @@ impl Lite {
         {
             return;
         }
-        self.sweeps.next_due = now.steady.plus(options.sweep_millis);
+        let sweep_interval_millis = options.sweep_millis;
+        self.sweeps.next_due = now.steady.plus(sweep_interval_millis);
         let (topics, min_ttl_millis) = (context.catalogue.topics.snapshot(), options.life_millis_min);
         let sweep = ExpirySweep { generation: self.generation, topics, now: now.wall, min_ttl_millis };
         // Skip the sweep if no parent topic has an expiry time. With a large topic table, that check would block the
-        // actor for too long, so the sweep runs without it.
+        // actor for too long, so the sweep is always started.
         if sweep.topics.entry_count() > INLINE_ITEMS_MAX || sweep.parents_with_cutoffs().next().is_some() {
             self.sweeps.is_running = true;
             context.effects.push(LiteEffect::Scan(Arc::new(sweep)));

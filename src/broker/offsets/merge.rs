@@ -21,9 +21,9 @@ impl ConsumerOffsets {
     ///
     /// A member of a DLedger group instead mirrors its leader's table exactly.
     ///
-    /// The returned computation frees the old table, which is slow if the table is large. Outside DLedger mode, the
-    /// first sync visits every local pair to find those to keep. Each later sync visits only the rewind records, the
-    /// pairs that the previous sync kept, and the pairs added locally since then.
+    /// The returned computation frees the old table outside the actor, because that is slow for a large table. Unless
+    /// the broker is in DLedger mode, the first sync visits every local pair to find those to keep. Each later sync
+    /// visits only the rewind records, the pairs that the previous sync kept, and the pairs added locally since then.
     pub fn sync_from_master(&mut self, master: ConsumerOffsets) -> Computation<()> {
         let old_tables = (self.committed.clone(), self.master_offsets_at_last_sync.clone());
         match self.log_position {
@@ -72,9 +72,9 @@ impl ConsumerOffsets {
         self.log_position.is_none() && master.rewinds.missing_from(&self.rewinds).next().is_some()
     }
 
-    /// Replaces the table with the DLedger leader's, unless the leader's is older. A pair that only this member has was
-    /// deleted while the member was offline. The pair must be dropped now: this table adopts the leader's log position
-    /// and ignores all earlier records, including the record of that deletion.
+    /// Replaces the table with the DLedger leader's, unless the leader's is older. If the leader lacks one of this
+    /// member's pairs, that pair was deleted while the member was offline. The pair must be dropped now: this table
+    /// adopts the leader's log position and ignores all earlier records, including the record of that deletion.
     fn sync_from_leader(&mut self, leader: &ConsumerOffsets) {
         let position = leader.log_position;
         let is_older = match position {

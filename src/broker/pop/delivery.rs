@@ -4,8 +4,8 @@
 //! A *poll* is a waiting pop, notification or peek request. The *journal* collects a turn's records for the revive
 //! topic. A response with messages waits there until its checkpoints are written.
 //!
-//! An in-flight message is *lost* if the store no longer has it. `cx` holds the parts of the broker that POP borrows
-//! for a call.
+//! An in-flight message is *lost* if the store no longer has it, or if it is a retry that the group's retry filter
+//! rejects. `cx` holds the parts of the broker that POP borrows for a call.
 
 use std::borrow::Cow;
 
@@ -97,8 +97,8 @@ impl PopService {
         let Some(cursor) = self.leases.cursor(&queue_batch.queue) else { return false };
         let current_checkpoint =
             |message: &PoppedMessage| self.leases.find(&queue_batch.queue, message.lease.offset).map(|(id, ..)| id);
-        // A duplicate batch belongs to a pop that repeats an earlier one (the same `attemptId`). It gets the same
-        // messages again, even though they block the ordered queue.
+        // An ordered pop gets nothing while in-flight messages block the queue. The exception is a pop that repeats an
+        // earlier one (the same `attemptId`), which gets those in-flight messages again.
         cursor.next == queue_batch.scanned.start
             && (batch.is_repeated_attempt || !(batch.poll.is_ordered && cursor.is_blocked()))
             && queue_batch.messages.iter().all(|message| {
@@ -172,7 +172,7 @@ impl PopService {
         }
     }
 
-    /// Ends the lease of an in-flight message that the store no longer has, and logs a warning.
+    /// Ends the lease of a lost in-flight message, and logs a warning.
     pub fn drop_lost_message(&mut self, queue: &GroupQueue, offset: QueueOffset, cx: &mut Context<'_>) {
         if self.leases.find(queue, offset).is_some() {
             tracing::warn!(broker = %cx.turn.identity, topic_group = %queue.topic_group, queue = %queue.id, %offset, "an in-flight POP message is no longer in the store and will not be redelivered");
@@ -243,8 +243,8 @@ fn messages_response(topic_group: &TopicGroup, batch: &PollBatch, pop_time: Mill
     response
 }
 
-/// Returns whether a client can derive a stored message's offset in `queue`. For a light message queue, Java's client
-/// looks it up in the properties only if the reconsume count is 0.
+/// Returns whether a client can find a message's offset in `queue` if the record is sent as stored. The offset in a
+/// light message queue is in the properties, and Java's client looks there only if the reconsume count is 0.
 fn can_client_find_offset(message: &PoppedMessage, queue: &GroupQueue) -> bool {
     !crate::protocol::topic_name::is_lmq(&queue.topic_group.topic)
         || RecordView::parse(&message.record, BodyCrc::Trust).is_ok_and(|stored| stored.reconsume_times == 0)

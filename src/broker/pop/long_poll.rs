@@ -43,16 +43,16 @@ pub(super) struct Poll {
     pub filter: Option<Arc<Filter>>,
     /// The time at which the poll gets an empty response.
     pub deadline: Moment,
-    /// How many milliseconds after its `bornTime + pollTime` the request arrived, or `None` if it was at most
-    /// `LATE_TOLERANCE_MILLIS` late.
+    /// How many milliseconds after the client's deadline (`bornTime + pollTime`) the request arrived, or `None` if it
+    /// was at most `LATE_TOLERANCE_MILLIS` late.
     pub late_millis: Option<i64>,
     /// Whether the poll gets its response without waiting, because too many polls are already waiting.
     pub is_over_limit: bool,
 }
 
 impl Poll {
-    /// Returns the connection that needs buffer space for the messages, or `None` for a notification, which carries
-    /// none.
+    /// Returns the connection that will receive the messages and so needs outbound buffer space. Returns `None` for a
+    /// notification, whose response carries no messages.
     pub fn recipient(&self) -> Option<ConnectionId> {
         (self.kind != PollKind::Notification).then_some(self.connection)
     }
@@ -194,7 +194,8 @@ impl Polls {
         taken
     }
 
-    /// Removes a poll that has its response. Polls are served from the front of their queue, so the search is short.
+    /// Removes a poll whose response has been created. Polls are served from the front of their queue, so the search is
+    /// short.
     pub fn remove_served(&mut self, topic_group: &TopicGroup, request_id: RequestId) {
         let Some(PollQueue { waiting, .. }) = self.poll_queues.get_mut(topic_group) else { return };
         let position = waiting.iter().position(|waiting| waiting.poll.request_id == request_id);

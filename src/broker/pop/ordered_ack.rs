@@ -67,8 +67,8 @@ impl PopService {
     }
 
     /// Ends the lease of a message. If the message is the head, the deferred acks directly after it take effect too.
-    /// The exception is a message that was delivered before the head's latest delivery: it must be consumed again to
-    /// keep the order.
+    /// This stops at a message that was last delivered before the head was redelivered: that message must be consumed
+    /// again, after the head, to keep the order.
     pub fn release_in_order(&mut self, queue: &GroupQueue, offset: QueueOffset) {
         let head_delivered_at =
             self.ordered_head(queue).filter(|(_, head)| head.offset == offset).map(|(_, head)| head.delivered_at);

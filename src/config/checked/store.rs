@@ -180,8 +180,8 @@ pub struct Flush {
     pub disk: FlushDiskType,
     /// `flushIntervalCommitLog`.
     pub commit_log_interval: Duration,
-    /// `flushCommitLogLeastPages`: minimum number of dirty 4 KiB pages for a periodic flush. Less data waits for
-    /// `commit_log_thorough_interval`.
+    /// `flushCommitLogLeastPages`: minimum number of dirty 4 KiB pages for a periodic flush. With fewer, the flush
+    /// waits until `commit_log_thorough_interval` has passed.
     pub commit_log_least_pages: u32,
     /// `flushCommitLogThoroughInterval`: interval at which the commit log is flushed however few pages are dirty.
     pub commit_log_thorough_interval: Duration,

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! the process's limit ── reserved: the process itself, and each broker's ports, links and store files
-//!                      ├─ a few: connections from other servers, once clients have taken all the rest
-//!                      └─ the rest: connections; further ones are refused
+//!                      ├─ a few: connections from other servers, once the connection limit is reached
+//!                      └─ the rest: ordinary connections, which are refused above the connection limit
 //! ```
 //!
 //! Without a reserve, clients could use up all descriptors, and a store that cannot open its next file cannot continue.
@@ -35,10 +35,10 @@ pub(crate) struct FdBudget {
     pub(crate) store_files: usize,
 }
 
-/// Divides `limit` descriptors between the stores of `broker_count` brokers and at most `connections` connections. The
-/// descriptors reserved for the process and its brokers take at most three quarters of the limit.
-pub(crate) fn allocate(limit: Option<u64>, broker_count: usize, connections: usize) -> FdBudget {
-    let (broker_count, connections) = (broker_count.max(1) as u64, connections as u64);
+/// Divides `limit` descriptors between the stores of `broker_count` brokers and at most `configured_connections`
+/// connections. The descriptors reserved for the process and its brokers take at most three quarters of the limit.
+pub(crate) fn allocate(limit: Option<u64>, broker_count: usize, configured_connections: usize) -> FdBudget {
+    let (broker_count, connections) = (broker_count.max(1) as u64, configured_connections as u64);
     let limit = limit.unwrap_or(u64::MAX);
     let full_reserve = PROCESS_RESERVED + broker_count * (BROKER_RESERVED + STORE_OPEN_FILES_MAX as u64);
     let reserved = full_reserve.min(limit / 4 * 3);

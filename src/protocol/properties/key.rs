@@ -9,12 +9,12 @@ pub const TAGS: &str = "TAGS";
 pub const WAIT_STORE_MSG_OK: &str = "WAIT";
 /// Delay level, 1 to 18.
 pub const DELAY_TIME_LEVEL: &str = "DELAY";
-/// On a retry, the id of the queue in which the message was first stored. It lets an offset reset of one queue find
-/// that queue's retries. Only mqcontainer sets it.
+/// On a retry message, the id of the queue in which the message was first stored. It lets an offset reset of one queue
+/// find that queue's retries. Only mqcontainer sets it.
 pub const ORIGIN_QUEUE_ID: &str = "ORIGIN_QUEUE_ID";
-/// On a retry, the topic to which the message was first sent. Java: `PROPERTY_RETRY_TOPIC`.
+/// On a retry message, the topic to which the message was first sent. Java: `PROPERTY_RETRY_TOPIC`.
 pub const RETRY_TOPIC: &str = "RETRY_TOPIC";
-/// On a POP retry, the consumer group that popped the message. Java: `PROPERTY_ORIGIN_GROUP`.
+/// On a POP retry message, the consumer group that popped the message. Java: `PROPERTY_ORIGIN_GROUP`.
 pub const ORIGIN_GROUP: &str = "ORIGIN_GROUP";
 /// The final topic of a delayed or half message.
 pub const REAL_TOPIC: &str = "REAL_TOPIC";
@@ -37,7 +37,7 @@ pub const MIN_OFFSET: &str = "MIN_OFFSET";
 pub const MAX_OFFSET: &str = "MAX_OFFSET";
 /// A legacy, application-defined id. Java: `PROPERTY_BUYER_ID`.
 pub const BUYER_ID: &str = "BUYER_ID";
-/// On a retry, the id of the original message. Java: `PROPERTY_ORIGIN_MESSAGE_ID`.
+/// On a retry message, the id of the original message. Java: `PROPERTY_ORIGIN_MESSAGE_ID`.
 pub const ORIGIN_MESSAGE_ID: &str = "ORIGIN_MESSAGE_ID";
 /// A legacy flag, which is only reserved as a system property. Java: `PROPERTY_TRANSFER_FLAG`.
 pub const TRANSFER_FLAG: &str = "TRANSFER_FLAG";
@@ -98,7 +98,7 @@ pub const MESSAGE_TYPE: &str = "MSG_TYPE";
 pub const POP_CK: &str = "POP_CK";
 /// Java: `PROPERTY_POP_CK_OFFSET`.
 pub const POP_CK_OFFSET: &str = "POP_CK_OFFSET";
-/// On a POP retry, when the original message was first popped. Java: `PROPERTY_FIRST_POP_TIME`.
+/// On a POP retry message, when the original message was first popped. Java: `PROPERTY_FIRST_POP_TIME`.
 pub const FIRST_POP_TIME: &str = "1ST_POP_TIME";
 /// The message group of an ordered message. Java: `PROPERTY_SHARDING_KEY`.
 pub const SHARDING_KEY: &str = "__SHARDINGKEY";
@@ -140,7 +140,7 @@ pub const TIMER_ROLL_TIMES: &str = "TIMER_ROLL_TIMES";
 pub const TIMER_OUT_MS: &str = "TIMER_OUT_MS";
 /// On a recall record, the key of the timer message to cancel. Java: `PROPERTY_TIMER_DEL_UNIQKEY`.
 pub const TIMER_DEL_UNIQKEY: &str = "TIMER_DEL_UNIQKEY";
-/// Marks a message that Java's RocksDB timer store has rolled. Java: `PROPERTY_TIMER_ROLL_LABEL`.
+/// Marks a message that Java's RocksDB timer store has rolled (stored again). Java: `PROPERTY_TIMER_ROLL_LABEL`.
 pub const TIMER_ROLL_LABEL: &str = "TIMER_ROLL_LABEL";
 /// Java: `PROPERTY_TIMER_DELAY_LEVEL`.
 pub const TIMER_DELAY_LEVEL: &str = "TIMER_DELAY_LEVEL";

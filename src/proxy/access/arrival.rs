@@ -73,7 +73,7 @@ impl Access {
             && self.decide_by_any_broker(client).is_err()
         {
             if let Some(remote_user) = &client.remote_user {
-                Box::pin(self.load_from_all_brokers(remote_user)).await;
+                Box::pin(self.load_accounts_from_remote_masters(remote_user)).await;
             }
             self.decide_by_any_broker(client).map_err(|denial| self.refuse(client, denial))?;
         }
@@ -162,7 +162,7 @@ impl Access {
 
     /// Queries the masters in other processes for their accounts of `user`, except for accounts that are already
     /// cached.
-    async fn load_from_all_brokers(&self, user: &RemoteUser) {
+    async fn load_accounts_from_remote_masters(&self, user: &RemoteUser) {
         self.remote_users.load(user, &self.remote_masters().await.unwrap_or_default()).await;
     }
 }

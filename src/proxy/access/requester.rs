@@ -25,7 +25,8 @@ pub(in crate::proxy) enum Requester {
 /// The sender of a request, and the rights that the request needs.
 pub(in crate::proxy) struct ClientRequester {
     pub(super) identity: Identity,
-    /// The user's accounts on brokers in other processes. They stay cached while a requester refers to them.
+    /// The accounts that brokers in other processes have under the sender's user name. They stay cached while a
+    /// requester refers to them.
     pub(super) remote_user: Option<Arc<RemoteUser>>,
     pub(super) request: RequestName,
     pub(super) rights: Vec<Right<'static>>,

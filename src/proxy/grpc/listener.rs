@@ -110,9 +110,9 @@ async fn serve(shared: Arc<Shared>, AcceptedConnection { stream, permit }: Accep
     let Some(mut connection) = Box::pin(handshake(&shared, socket.clone())).await else { return };
     shared.metrics.open_connections.fetch_add(1, Relaxed);
     let mut calls = Calls::new();
-    // `corked` combines the output of each poll into one write. The connection and its calls share this task and often
-    // wake each other. `coalesce_wakes` handles those wake-ups in place, because the runtime would wake a second thread
-    // for them.
+    // `corked` combines the output of each `Future::poll` into one write. The connection and its calls share this task
+    // and often wake each other. `coalesce_wakes` handles those wake-ups within the task, because the runtime would
+    // otherwise wake a second thread for them.
     match socket.corked(coalesce_wakes(pin!(accept_calls(&peer, &socket, &mut connection, &mut calls)))).await {
         Ok(Ok(())) => {}
         failure => tracing::debug!(remote = %peer.remote, ?failure, "gRPC connection failed"),

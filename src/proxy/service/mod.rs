@@ -115,14 +115,14 @@ fn checked_invisible_millis(shared: &Shared, requested: Option<api::Duration>, m
 }
 
 /// Returns the error for a route without a readable or writable master. `queue_kind` describes the missing queue in the
-/// error message, for example "readable". This function also brings the next refresh of the cached routes forward,
-/// because a newer route may have such a master.
+/// error message, for example "readable". This function also schedules an earlier refresh of the cached routes, because
+/// a newer route may have such a master.
 fn no_queue_error(shared: &Shared, topic: &str, queue_kind: &str) -> Error {
     shared.routes.refresh_sooner();
     Error::Refused(Code::Forbidden, format!("no {queue_kind} queue of {topic} exists on any master"))
 }
 
-/// Like `no_queue_error`, but with the exception prefix that the Java Proxy adds for sends and polls.
+/// Like `no_queue_error`, but with the exception prefix that the Java Proxy adds for sends and receives.
 fn prefixed_no_queue_error(shared: &Shared, topic: &str, queue_kind: &str) -> Error {
     Error::Refused(Code::Forbidden, format!("{PROXY_EXCEPTION_PREFIX}{}", no_queue_error(shared, topic, queue_kind)))
 }

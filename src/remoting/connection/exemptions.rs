@@ -1,7 +1,7 @@
 //! The exemptions of a connection from the ordinary limits.
 //!
 //! A connection is *on probation* if it was accepted above the connection limit. It is closed unless its peer shows
-//! that it is a server. A *call* is a request that this process sends.
+//! that it is a server, such as a Proxy, rather than a client. A *call* is a request that this process sends.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 

@@ -2,7 +2,7 @@
 //!
 //! Like mqcontainer's native protocol, AutoSwitchHA carries broker ids, epochs and the confirm offset, so only the
 //! frames need translating. Unlike the native protocol, it does not state the master's current term (its master epoch),
-//! so a link belongs to the term in which this side opened it.
+//! so this broker assumes the term that was current when the link was opened.
 //!
 //! In the handshake, the slave sends a *hello*, and the master responds with a *welcome* that lists its epochs. An
 //! epoch is the range of the log that one master wrote, and it is empty if that master wrote nothing.
@@ -25,8 +25,8 @@ pub const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Minimum free space in the buffer for each read.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Maximum number of empty epochs that are announced to a Java slave before the log's first epoch. `epochs_for_java`
-/// explains why.
+/// Maximum number of empty epochs that `epochs_for_java` puts before the log's first epoch, so that a Java slave finds
+/// an epoch in common with its master.
 const EMPTY_EPOCHS_MAX: i32 = 64;
 
 /// Returns whether a connecting slave speaks AutoSwitchHA. It does unless its first byte matches `GREETING`, the magic
@@ -46,8 +46,8 @@ pub async fn handshake(
     term: Term,
 ) -> Result<(Welcome, FrameSource, ReportSink), LinkError> {
     // A native welcome states the master's term and remoting address (`Welcome::reign`), but Java's welcome states
-    // neither. The HA address of this connection serves as a placeholder, because the broker gets the real remoting
-    // address from the Controller.
+    // neither. The master's HA address stands in for the remoting address. That is harmless, because the broker gets
+    // the real remoting address from the Controller.
     let remoting_address = stream.remote();
     let leader_info = Some(LeaderInfo { term, requests: remoting_address });
     let (reader, writer) = stream.into_split();

@@ -3,8 +3,8 @@
 //!
 //! ```text
 //! dialer                            acceptor
-//!   OPENING (8 bytes)          -->
-//!                              <--  OPENING, nonce (32)
+//!   PREAMBLE (8 bytes)         -->
+//!                              <--  PREAMBLE, nonce (32)
 //!   nonce (32), proof (20)     -->
 //!                              <--  proof (20), or the end of the stream
 //! ```
@@ -26,15 +26,15 @@ pub const MARKER: u8 = 0xA7;
 
 /// The first message of each side. A master that does not support the challenge reads it as a slave's report of a
 /// negative offset, which is harmless.
-const OPENING: [u8; 8] = [MARKER, b'M', b'Q', b'A', b'U', b'T', b'H', 1];
+const PREAMBLE: [u8; 8] = [MARKER, b'M', b'Q', b'A', b'U', b'T', b'H', 1];
 
 /// Runs the dialer's side.
 pub(super) async fn start(stream: &mut Stream, credentials: &Credentials, entropy: &dyn Entropy) -> io::Result<()> {
     const UNSUPPORTED: &str = "the peer does not authenticate: give it the credentials of [security], or, if it is a \
                                Java broker or an older release, add it to unsigned_addresses";
     const REJECTED: &str = "the peer has other credentials in [security]";
-    send(stream, &[&OPENING]).await?;
-    if receive(stream).await.ok() != Some(OPENING) {
+    send(stream, &[&PREAMBLE]).await?;
+    if receive(stream).await.ok() != Some(PREAMBLE) {
         return Err(denied(UNSUPPORTED));
     }
     let (acceptor_nonce, channel_binding) = (receive(stream).await?, stream.channel_binding()?);
@@ -49,14 +49,14 @@ pub(super) async fn start(stream: &mut Stream, credentials: &Credentials, entrop
 /// Runs the acceptor's side. The dialer may use any of the `accepted` credentials, and the acceptor then proves that it
 /// has the same ones.
 pub(super) async fn respond(stream: &mut Stream, accepted: &[Credentials], entropy: &dyn Entropy) -> io::Result<()> {
-    if receive(stream).await? != OPENING {
+    if receive(stream).await? != PREAMBLE {
         return Err(denied("the peer uses an unknown kind of authentication"));
     }
     if accepted.is_empty() {
         return Err(denied("the peer requires credentials; set access_key and secret_key in [security]"));
     }
     let acceptor_nonce = nonce(entropy);
-    send(stream, &[&OPENING, &acceptor_nonce]).await?;
+    send(stream, &[&PREAMBLE, &acceptor_nonce]).await?;
     let (dialer_nonce, proof) = (receive(stream).await?, receive(stream).await?);
     let transcript = Transcript { dialer_nonce, acceptor_nonce, channel_binding: stream.channel_binding()? };
     let credentials = accepted.iter().find(|credentials| transcript.is_valid_proof(&proof, Side::Dialer, credentials));

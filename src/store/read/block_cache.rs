@@ -49,7 +49,7 @@ struct Table {
     /// The last evicted block that no reader was using. Its buffer is reused for the next block.
     spare: Option<Block>,
     /// Whether there was a lookup since the last [`BlockCache::clear_if_idle`].
-    is_used: bool,
+    was_used_since_idle_check: bool,
 }
 
 #[derive(Clone, Default)]
@@ -119,7 +119,7 @@ impl BlockCache {
     /// more records from the block right afterwards.
     pub(crate) fn lookup(&self, start: PhysicalOffset, truncations: u64, upcoming_records: usize) -> BlockLookup {
         let mut table = self.lock();
-        table.is_used = true;
+        table.was_used_since_idle_check = true;
         let slot = table.slot(start);
         let mut evicted = None;
         if slot.start != start || slot.truncations != truncations {
@@ -144,7 +144,7 @@ impl BlockCache {
     /// Drops all blocks if there was no lookup since the last call.
     pub(crate) fn clear_if_idle(&self) {
         let mut table = self.lock();
-        if !std::mem::take(&mut table.is_used) {
+        if !std::mem::take(&mut table.was_used_since_idle_check) {
             (table.slots, table.spare) = (Vec::new(), None);
         }
     }

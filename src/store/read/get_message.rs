@@ -143,7 +143,7 @@ impl View {
         // Without a filter every entry yields a message, so no more entries are read than messages are requested.
         let units_max = match request.filter {
             Some(_) => FILTERED_UNITS_MAX.max(request.max_messages),
-            None => limits.max_messages_hot_or_cold().max(1),
+            None => limits.largest_message_limit().max(1),
         };
         let units = self.shared.queues.read(&queue, from.0, units_max, read_mode)?;
         if units.is_empty() {
@@ -164,7 +164,7 @@ impl View {
     fn select_units(&self, request: &ReadRequest<'_>, units: &[Unit], limits: &Limits) -> Selection {
         let log_end = self.shared.log.written();
         let hot_bytes = self.shared.options.hot_bytes();
-        let units_max = units.len().min(limits.max_messages_hot_or_cold());
+        let units_max = units.len().min(limits.largest_message_limit());
         let mut selection =
             Selection { units: Vec::with_capacity(units_max), bytes: 0, next: request.from, is_cold: false };
         for unit in units {
@@ -266,7 +266,7 @@ impl Limits {
     }
 
     /// Returns the larger of the message limits for hot and for cold records.
-    fn max_messages_hot_or_cold(&self) -> usize {
+    fn largest_message_limit(&self) -> usize {
         self.max_messages(true).max(self.max_messages(false))
     }
 

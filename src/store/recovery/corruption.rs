@@ -70,8 +70,8 @@ pub(crate) struct CorruptRegion {
 }
 
 impl CorruptRegion {
-    /// Returns the replacement for `bytes`, which start at `position`, or for a prefix of them. Returns `None` if more
-    /// bytes are needed to find the end of the corruption.
+    /// Returns the replacement for the corrupt part at the start of `bytes`, whose log position is `position`. Returns
+    /// `None` if more bytes are needed to find the end of the corruption.
     pub(crate) fn repair(
         &mut self,
         bytes: &[u8],
@@ -159,7 +159,7 @@ fn repair_bit_flip(bytes: &mut [u8], position: PhysicalOffset) -> bool {
     for at in suspect_offsets.filter(|at| *at < len) {
         for bit in 0..8 {
             bytes[at] ^= 1 << bit;
-            if framed_len(bytes, position) == Some(len) && is_body_valid(bytes, position) {
+            if framed_len(bytes, position) == Some(len) && has_valid_framing_and_crc(bytes, position) {
                 return true;
             }
             bytes[at] ^= 1 << bit;
@@ -168,7 +168,7 @@ fn repair_bit_flip(bytes: &mut [u8], position: PhysicalOffset) -> bool {
     false
 }
 
-fn is_body_valid(bytes: &[u8], position: PhysicalOffset) -> bool {
+fn has_valid_framing_and_crc(bytes: &[u8], position: PhysicalOffset) -> bool {
     matches!(record::parse_at(bytes, position, BodyCrc::Check), RecordParseResult::Record(_))
 }
 

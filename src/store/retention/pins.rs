@@ -39,8 +39,8 @@ pub(crate) struct RetentionPins {
     oldest_pinned: Option<PhysicalOffset>,
     stall: Option<Stall>,
     copy_pass: Option<CopyPass>,
-    /// A follower has deleted pending work below this position.
-    abandoned_until: PhysicalOffset,
+    /// The log position up to which this follower has deleted pinned files for lack of space.
+    pending_work_dropped_below: PhysicalOffset,
 }
 
 /// A period in which the disk is full and the oldest pending record does not change.
@@ -113,11 +113,11 @@ impl RetentionPins {
         let unpinned_count = to_delete.iter().position(|base| oldest_pinned.0 < base + file_bytes)?;
         // If this follower has already deleted the pinned record, waiting for its copy would only fill the disk again.
         if pressure == DiskPressure::FollowerExhausted
-            || pressure == DiskPressure::FollowerLow && oldest_pinned < self.abandoned_until
+            || pressure == DiskPressure::FollowerLow && oldest_pinned < self.pending_work_dropped_below
         {
             tracing::error!(from = %oldest_pinned, "short of disk space: this replica deletes pending messages that its leader has not copied forward; \
                  give it a disk as large as the leader's");
-            self.abandoned_until = PhysicalOffset(to_delete.last()? + file_bytes);
+            self.pending_work_dropped_below = PhysicalOffset(to_delete.last()? + file_bytes);
             return None;
         }
         if self.track_stall_and_check_timeout(oldest_pinned, pressure, now) {

@@ -64,10 +64,11 @@ pub(crate) fn consumer_status(
             format!("the client does not support this feature. version={}", version::name(outdated_member.version));
         return Err(Error::Failed { reason });
     }
-    let client_filter = header.client_address.filter(|client| !client.trim().is_empty());
+    // Despite its name, the header's `client_address` holds a client id.
+    let requested_client_id = header.client_address.filter(|client| !client.trim().is_empty());
     let recipients: Vec<(Arc<str>, ConnectionId)> = members
         .iter()
-        .filter(|(_, member)| client_filter.is_none_or(|client_filter| *member.client_id == *client_filter))
+        .filter(|(_, member)| requested_client_id.is_none_or(|id| *member.client_id == *id))
         .map(|(connection, member)| (Arc::clone(&member.client_id), *connection))
         .collect();
     if recipients.is_empty() {

@@ -129,7 +129,7 @@ impl FastPathSend {
     }
 
     /// Adds the broker's properties to a single (non-batch) message, and a unique key if it has none.
-    fn complete_properties(&mut self, topic: &str, turn: &Turn, unique_ids: &mut UniqueIds) {
+    fn add_broker_properties_and_unique_key(&mut self, topic: &str, turn: &Turn, unique_ids: &mut UniqueIds) {
         self.messages.add_properties(turn.broker_properties());
         if self.response_draft.unique_key.is_none() {
             let unique_key = unique_ids.next(turn.time.wall);
@@ -201,7 +201,7 @@ impl Core {
         let (topic, config) = send.writable_topic(&self.metadata, &self.turn)?;
         send.sys_flag = handler::stored_sys_flag(send.sys_flag, config);
         if !send.is_batch {
-            send.complete_properties(topic, &self.turn, &mut self.unique_ids);
+            send.add_broker_properties_and_unique_key(topic, &self.turn, &mut self.unique_ids);
         }
         // The response header reuses the memory of the request header.
         send.response_draft.recycled_fields = std::mem::take(&mut command.ext);
