@@ -483,7 +483,7 @@ fn append_error_code(error: &AppendError) -> i32 {
         AppendError::MessageTooLarge { .. } | AppendError::PropertiesTooLarge { .. } => response::MESSAGE_ILLEGAL,
         AppendError::Empty => response::MESSAGE_ILLEGAL,
         AppendError::TopicInvalid(_) | AppendError::QueueInvalid(_) => response::INVALID_PARAMETER,
-        AppendError::Poisoned(_) | AppendError::DiskFull(_) | AppendError::Stopping => response::SERVICE_NOT_AVAILABLE,
+        AppendError::StoreFailed(_) | AppendError::DiskFull(_) | AppendError::Stopping => response::SERVICE_NOT_AVAILABLE,
         AppendError::NotLeading | AppendError::Busy => response::SERVICE_NOT_AVAILABLE,
         // These errors arise only in replication, never from a client's request.
         AppendError::NotFollowing

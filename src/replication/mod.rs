@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!          leader                                              follower
-//!  store view --> sender (pure) --frames-->  link  --frames--> follower (pure) --> store.append_raw
+//!  store view --> sender (pure) --frames-->  link  --frames--> follower (pure) --> store.append_replicated
 //!  progress <-- checked offset <--reports-- link <--reports-- appended or flushed offset
 //!     |
 //!     +--> ack: held by enough replicas --> responses to producers

@@ -157,7 +157,7 @@ pub enum AppendError {
     Empty,
     /// An earlier write or fsync of the log failed. The store rejects writes until it is reopened.
     #[error("the store rejects writes after an I/O error, restart the broker: {0}")]
-    Poisoned(String),
+    StoreFailed(String),
     /// The disk has no space left, or its usage exceeds `diskSpaceWarningLevelRatio`.
     #[error("the disk is full: {0}")]
     DiskFull(String),

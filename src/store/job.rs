@@ -36,7 +36,7 @@ const INDIVIDUAL_FSYNCS_MAX: usize = 64;
 #[must_use]
 pub struct Job {
     pub(super) shared: Arc<Shared>,
-    pub(super) device: Option<DeviceId>,
+    pub(super) log_sync_device: Option<DeviceId>,
     pub(super) work: Work,
 }
 
@@ -79,9 +79,9 @@ pub(super) enum Work {
     CleanQueues { log_start: PhysicalOffset },
     /// Delete the queues of topics.
     DeleteTopics { topics: Vec<String>, checkpoint: Checkpoint },
-    /// Save the max offsets of the queues, as another broker reported them when its commit log ended at `position`. A
+    /// Save the max offsets of the queues, as another broker reported them when its commit log ended at `reported_log_end`. A
     /// replica needs them for queues that have no message in its own log.
-    SaveQueueEnds { position: PhysicalOffset },
+    SaveQueueEnds { reported_log_end: PhysicalOffset },
     /// Scan the undispatched records for the next offset of each queue, when a slave becomes master. `deleted` maps
     /// each deleted topic to the log's end at its deletion.
     ScanNextOffsets { from: PhysicalOffset, to: PhysicalOffset, deleted: HashMap<String, PhysicalOffset> },
@@ -122,7 +122,7 @@ pub(super) struct StopWork {
     pub(super) sync_range: (PhysicalOffset, PhysicalOffset),
     pub(super) tails: WriteTails,
     /// The final step of the timer wheel, which saves its files.
-    pub(super) wheel: Option<Box<TimerStep>>,
+    pub(super) final_timer_step: Option<Box<TimerStep>>,
     /// Whether all records that are ready for dispatch are in their queues, so that the next startup needs no crash
     /// recovery.
     pub(super) is_clean: bool,
@@ -164,8 +164,8 @@ impl Job {
     /// Returns the storage device that holds the log if this job only fsyncs the log, and `None` for any other job. One
     /// sync of the device can replace such jobs of several brokers: see [`Job::complete_as_synced`].
     #[must_use]
-    pub fn device(&self) -> Option<DeviceId> {
-        self.device
+    pub fn log_sync_device(&self) -> Option<DeviceId> {
+        self.log_sync_device
     }
 
     /// Returns a short name for the job, for diagnostics and tests.
@@ -190,7 +190,7 @@ impl Job {
         }
     }
 
-    /// Returns the job's result without running it. The whole [`Job::device`] must have been synced since the job was
+    /// Returns the job's result without running it. The whole [`Job::log_sync_device`] must have been synced since the job was
     /// created.
     pub fn complete_as_synced(self) -> JobDone {
         assert!(self.device.is_some(), "a device sync cannot replace the job '{}'", self.name());
@@ -210,7 +210,7 @@ impl Job {
                     ),
                 )
             }
-            Work::CreateSegment { base } => WorkResult::CreateSegment(shared.log.create(base).map(|_| base)),
+            Work::CreateSegment { base } => WorkResult::CreateSegment(shared.log.create_segment(base).map(|_| base)),
             Work::Prefault { file, range } => {
                 file.prefault(range);
                 WorkResult::Prefault
@@ -232,8 +232,8 @@ impl Job {
                 let result = delete_topics(shared, disk, &topics, &mut checkpoint);
                 WorkResult::DeleteTopics((checkpoint, result))
             }
-            Work::SaveQueueEnds { position } => {
-                WorkResult::SaveQueueEnds(shared.queues.ends_file.save(disk, &shared.queues).map(|()| position))
+            Work::SaveQueueEnds { reported_log_end } => {
+                WorkResult::SaveQueueEnds(shared.queues.ends_file.save(disk, &shared.queues).map(|()| reported_log_end))
             }
             Work::ScanNextOffsets { from, to, deleted } => {
                 WorkResult::ScanNextOffsets(next_offsets::scan_next_offsets(shared, from, to, &deleted))
@@ -251,9 +251,9 @@ impl Job {
 
 pub(super) fn sync_log(shared: &Shared, from: PhysicalOffset, to: PhysicalOffset) -> Result<(), Error> {
     let log = &shared.log;
-    let mut base = log.base_of(from);
+    let mut base = log.file_start(from);
     while base < to.0 {
-        log.open(base)?.sync().map_err(Error::io("sync", &log.path_of(base)))?;
+        log.open_segment(base)?.sync().map_err(Error::io("sync", &log.path_of(base)))?;
         base += log.segment_bytes();
     }
     Ok(())
@@ -451,8 +451,8 @@ pub(super) fn delete_topics(
 impl StopWork {
     fn run(self, shared: &Shared, disk: &dyn Disk) -> Result<(), Error> {
         sync_log(shared, self.sync_range.0, self.sync_range.1)?;
-        if let Some(wheel) = self.wheel {
-            wheel.close(disk);
+        if let Some(final_timer_step) = self.final_timer_step {
+            final_timer_step.close(disk);
         }
         if let Some(failure) = self.tails.run(shared, disk).failure {
             return Err(failure);
@@ -460,7 +460,7 @@ impl StopWork {
         if self.is_clean {
             // Without the `abort` file, the next start knows that the shutdown was graceful.
             let abort = shared.options.store.abort();
-            reserve::remove_abort(disk, &abort, &shared.options.store.reserve())
+            reserve::remove_abort_file(disk, &abort, &shared.options.store.reserve())
                 .map_err(Error::io("delete", &abort))?;
             let root = &shared.options.store.root;
             disk.sync_dir(root).map_err(Error::io("sync", root))?;

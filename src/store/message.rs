@@ -23,7 +23,7 @@ pub struct NewMessage {
     /// Bits of `protocol::sys_flag`. The IPv6 bits are set when the record is encoded.
     pub sys_flag: i32,
     /// The time at which the client created the message.
-    pub born: Millis,
+    pub born_timestamp: Millis,
     /// The client's address.
     pub born_host: SocketAddr,
     /// This broker's address.
@@ -47,7 +47,7 @@ impl NewMessage {
             queue: record.queue_id,
             flag: record.flag,
             sys_flag: record.sys_flag,
-            born: record.born_timestamp,
+            born_timestamp: record.born_timestamp,
             born_host: record.born_host,
             store_host: record.store_host,
             reconsume_times: record.reconsume_times,
@@ -65,7 +65,7 @@ impl NewMessage {
             queue_id: self.queue,
             flag: self.flag,
             sys_flag: self.sys_flag,
-            born_timestamp: self.born,
+            born_timestamp: self.born_timestamp,
             born_host: self.born_host,
             store_host: self.store_host,
             reconsume_times: self.reconsume_times,
@@ -93,7 +93,7 @@ pub struct Append {
 
 /// One item of a batch passed to `Store::append_entries`. It is unrelated to a consume queue entry.
 #[derive(Clone, Copy, Debug)]
-pub enum Entry<'a> {
+pub enum AppendItem<'a> {
     /// New messages for any queues.
     Messages(&'a Append),
     /// Copies of messages that are already in the log, such as delayed messages that are being delivered.
@@ -111,14 +111,14 @@ pub enum Entry<'a> {
     },
 }
 
-impl Entry<'_> {
+impl AppendItem<'_> {
     /// Calls `visit` for each record of the entry.
     pub(super) fn for_each_record(&self, mut visit: impl FnMut(&NewRecord<'_>)) {
         match self {
-            Entry::Messages(append) | Entry::Copies(append) => {
+            AppendItem::Messages(append) | AppendItem::Copies(append) => {
                 append.messages.iter().for_each(|message| visit(&message.as_record()))
             }
-            Entry::Prepared { template, messages, .. } => {
+            AppendItem::Prepared { template, messages, .. } => {
                 messages.records(template).for_each(|(record, _)| visit(&record))
             }
         }
@@ -131,7 +131,7 @@ pub struct Appended {
     /// Queue offset of the first message.
     pub queue_offset: QueueOffset,
     /// The commit log offset at which each record starts.
-    pub physical: SmallVec<[PhysicalOffset; 1]>,
+    pub physical_offsets: SmallVec<[PhysicalOffset; 1]>,
     /// End of the last record. The messages are durable once the log is flushed up to here.
     pub end: PhysicalOffset,
     /// Store time of all its records.
@@ -142,7 +142,7 @@ impl Appended {
     /// Returns the total size of the records, which are contiguous in one file (Java: `wroteBytes`).
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        let start = self.physical.first().copied().unwrap_or(self.end);
+        let start = self.physical_offsets.first().copied().unwrap_or(self.end);
         (self.end - start).unsigned_abs()
     }
 }

@@ -19,7 +19,7 @@
 //! - `index/`: lookup by message key.
 //! - `timers/`: the timer wheel, which indexes the timer topic by time and is maintained by its own job.
 //! - `read/`: [`View`], through which all reads go.
-//! - `replica/`: a follower's writes. `append_raw` replaces `append` and writes the master's bytes, in whole records
+//! - `replica/`: a follower's writes. `append_replicated` replaces `append` and writes the master's bytes, in whole records
 //!   only.
 //! - `retention/`: deletion of old files, disk space limits and background maintenance.
 //! - `recovery/`: opening a store after a shutdown or a crash, and repairing corruption.
@@ -86,18 +86,18 @@ pub(crate) use commit_log::record;
 pub use commit_log::segments::ReadMode;
 pub use consume_queue::lite_deletions::{LITE_DELETIONS_QUEUE, LiteDeletion};
 pub use consume_queue::lmq::LMQ_QUEUE_ID;
-pub use consume_queue::queue::{Range, Unit};
+pub use consume_queue::queue::{QueueRange, ConsumeQueueEntry};
 pub use dispatch::dispatcher::Arrival;
 pub use error::{AppendError, Error, ReadError, TopicError};
 pub(crate) use files::layout;
 pub use files::owner;
 pub use job::{Job, JobDone};
-pub use message::{Append, Appended, Entry, NewMessage};
+pub use message::{Append, Appended, AppendItem, NewMessage};
 pub use options::{CommitOffsetSource, Options};
 pub use read::get_message::{GetStatus, ReadBatch, ReadRequest, ReadResult};
 pub use read::queue_scan::{QueueScan, ScanEntry, ScanLimit};
 pub use read::view::{KeyQuery, KeyRecords, Usage, View};
 pub use recovery::{Phase, Progress, check_log_not_missing};
 pub use retention::disk_limits::Priority;
-pub use retention::disk_usage::Backlog;
+pub use retention::disk_usage::OldestPendingMessages;
 pub use store::{Event, Store};

@@ -11,7 +11,7 @@
 //! To dispatch a commit log record is to add it to its consume queue, which `Store::reput` does.
 
 use super::consume_queue::next_offsets::NextOffsets;
-use super::dispatch::reput::OffsetOrigin;
+use super::dispatch::reput::OffsetSourceByPosition;
 use super::job::Work;
 use super::replica::append::ReplicaStream;
 use super::store::{Event, Store};
@@ -39,7 +39,7 @@ pub(super) enum Promotion {
 }
 
 impl Store {
-    /// Makes the store a follower, written through [`Store::append_raw`] instead of [`Store::append`]. A store opens as
+    /// Makes the store a follower, written through [`Store::append_replicated`] instead of [`Store::append`]. A store opens as
     /// a leader, so a slave must call this before the first call of [`Store::take_due_jobs`].
     pub fn follow_master(&mut self) {
         match &mut self.role {
@@ -51,7 +51,7 @@ impl Store {
                 // On a leader, a queue without local messages starts at the max offset that another broker reported for
                 // it (see `become_leader`). Move such queues back to 0. Otherwise, replicated messages with lower
                 // offsets would lie before the start of the queue and appear expired.
-                self.shared.queues.set_reported_ends_applied(false);
+                self.shared.queues.apply_or_revert_reported_ends(false);
             }
             Role::Following { promotion, .. } => *promotion = Promotion::NotRequested,
         }
@@ -62,7 +62,7 @@ impl Store {
     ///
     /// Appends are accepted once the queue offsets of all records in the log are known. That is immediate if all
     /// records are dispatched, which is likely if the caller has just run [`Store::reput`]. Otherwise a job scans the
-    /// undispatched records, and [`Event::Leading`] reports the promotion.
+    /// undispatched records, and [`Event::Promoted`] reports the promotion.
     pub fn try_promote(&mut self) -> bool {
         if let Role::Following { promotion: promotion @ Promotion::NotRequested, .. } = &mut self.role {
             *promotion = Promotion::Requested;
@@ -123,7 +123,7 @@ impl Store {
         // If the promotion was cancelled during the scan, the log may have grown and the result is stale.
         if self.promotion_awaits_scan() {
             self.become_leader(next_offsets);
-            events.push(Event::Leading);
+            events.push(Event::Promoted);
         }
     }
 
@@ -133,18 +133,18 @@ impl Store {
         next_offsets.apply(&self.shared, self.reput.dispatched());
         // A queue may be empty here because its messages expired before this store began to replicate. Such a queue
         // continues at the max offset that another broker reported then, so that no queue offset is used twice.
-        self.shared.queues.set_reported_ends_applied(true);
+        self.shared.queues.apply_or_revert_reported_ends(true);
         // The former master's records may include topic deletions (tombstones) that are not dispatched yet.
-        self.shared.tombstones.set_inherited_end(from);
+        self.shared.tombstones.set_previous_leader_log_end(from);
         self.undispatched_metadata_changes = next_offsets.metadata_changes;
         self.role = Role::Leading { from };
     }
 
     /// Returns which broker assigned the queue offsets of the records to dispatch.
-    pub(super) fn offset_origin(&self) -> OffsetOrigin {
+    pub(super) fn offset_origin(&self) -> OffsetSourceByPosition {
         match self.role {
-            Role::Leading { from } => OffsetOrigin::LocalFrom(from),
-            Role::Following { .. } => OffsetOrigin::Replicated,
+            Role::Leading { from } => OffsetSourceByPosition::LocalFrom(from),
+            Role::Following { .. } => OffsetSourceByPosition::Replicated,
         }
     }
 }

@@ -51,7 +51,7 @@ pub(super) struct Shared {
     /// Space on the file systems as of the last disk usage check.
     disks: Mutex<Disks>,
     /// Whether the last write of the log found no space, or the disk is too full for more.
-    pub(super) is_full: AtomicBool,
+    pub(super) is_disk_full: AtomicBool,
     /// The log offsets up to which the disk space limits allow writes: one for producers' sends, and one for pending
     /// work, such as the delivery of delayed messages. They are copies of the owning task's
     /// [`super::retention::disk_limits::ByteLimits`].
@@ -59,7 +59,7 @@ pub(super) struct Shared {
     pub(super) pending_work_limit_offset: AtomicI64,
     /// Retention is waiting to delete the log below this offset, until the records there that are still needed, such as
     /// undelivered delayed messages, have been copied to the end of the log. It is 0 if retention is not waiting.
-    pub(super) expiring_before: AtomicI64,
+    pub(super) pending_deletion_end: AtomicI64,
 }
 
 impl Shared {
@@ -95,10 +95,10 @@ impl Shared {
             recovered_end: AtomicI64::new(end),
             newest_time: AtomicI64::new(0),
             disks: Mutex::new(Disks { log: DiskSpace { total: 0, available: 0 }, queues: None }),
-            is_full: AtomicBool::new(false),
+            is_disk_full: AtomicBool::new(false),
             send_limit_offset: AtomicI64::new(i64::MAX),
             pending_work_limit_offset: AtomicI64::new(0),
-            expiring_before: AtomicI64::new(0),
+            pending_deletion_end: AtomicI64::new(0),
             options,
         })
     }
@@ -122,8 +122,8 @@ impl Shared {
         PhysicalOffset(self.dispatched.load(Ordering::Acquire))
     }
 
-    pub(super) fn expiring_before(&self) -> Option<PhysicalOffset> {
-        Some(PhysicalOffset(self.expiring_before.load(Ordering::Relaxed))).filter(|end| end.0 > 0)
+    pub(super) fn pending_deletion_end(&self) -> Option<PhysicalOffset> {
+        Some(PhysicalOffset(self.pending_deletion_end.load(Ordering::Relaxed))).filter(|end| end.0 > 0)
     }
 
     pub(super) fn flushed(&self) -> PhysicalOffset {
@@ -139,7 +139,7 @@ impl Shared {
 
     /// Publishes a truncation to readers. Called before the files are changed.
     pub(super) fn truncate(&self, end: PhysicalOffset) {
-        self.log.truncate(end);
+        self.log.truncate_readable_range(end);
         self.flushed.fetch_min(end.0, Ordering::AcqRel);
         self.dispatched.fetch_min(end.0, Ordering::AcqRel);
         self.deleted_topics.truncate(end);

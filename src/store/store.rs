@@ -18,11 +18,11 @@ use super::dispatch::dispatcher::Arrival;
 use super::dispatch::reput::{Reput, ReputError, ReputOutput};
 use super::error::{AppendError, Error};
 use super::job::{Job, JobDone, StopWork, Work, WorkResult, WriteTails};
-use super::message::{Append, Appended, Entry};
+use super::message::{Append, Appended, AppendItem};
 use super::read::view::View;
 use super::recovery::RecoveredStore;
 use super::replica::truncate::Truncation;
-use super::retention::admission::Admission;
+use super::retention::admission::AppendLimits;
 use super::retention::disk_limits::Priority;
 use super::retention::maintenance::{Maintenance, TAIL_UNITS_MAX};
 use super::role::Role;
@@ -54,7 +54,7 @@ pub enum Event {
     /// truncated.
     QuarantineFailed(Error),
     /// The store now assigns offsets and accepts messages ([`Store::try_promote`]).
-    Leading,
+    Promoted,
     /// A batch of timer messages is due, and the broker must deliver it ([`Store::set_timer_delivery`]).
     TimersDue(DueBatch),
     /// The last job has finished. The store must not be used any more.
@@ -85,7 +85,7 @@ pub struct Store {
     /// Whether the log was shorter than its group's commit offset when the store was opened.
     has_lost_committed_data: bool,
     /// The disk space and inode limits for appends.
-    pub(super) admission: Admission,
+    pub(super) admission: AppendLimits,
     /// Whether appends are rejected because their epoch (the number of this broker's period as master) is not yet on
     /// disk.
     awaits_epoch: bool,
@@ -120,13 +120,13 @@ impl Store {
         shared.deleted_topics.truncate(end);
         // The log up to `end` is inherited from an earlier leader, and may hold topic deletions (tombstones) that are
         // not dispatched yet.
-        shared.tombstones.set_inherited_end(end);
+        shared.tombstones.set_previous_leader_log_end(end);
         // The file `queueEnds` saves the max offsets of queues whose messages have all expired. Some may be missing
         // from it, because Java does not write the file or an earlier save hit a full disk, so schedule a save of the
         // missing ones.
         shared.queues.ends_file.mark_expired_for_save(&shared.queues.all());
         // A store opens as a leader, so queues without local messages continue at their saved max offsets.
-        shared.queues.set_reported_ends_applied(true);
+        shared.queues.apply_or_revert_reported_ends(true);
         let mut flush = FlushState::new(shared.options.store.flush.clone(), end, now);
         if let Some(committed) = committed {
             flush.enable_commit_tracking(committed, dispatched);
@@ -147,7 +147,7 @@ impl Store {
             shared,
             poisoned: None,
             has_lost_committed_data: committed.is_some_and(|committed| committed > end),
-            admission: Admission::default(),
+            admission: AppendLimits::default(),
             awaits_epoch: false,
             stopping: false,
             lock: Some(lock),
@@ -206,7 +206,7 @@ impl Store {
     /// Returns one result per [`Append`], in order. With `SYNC_FLUSH`, a producer is acknowledged once
     /// [`Event::Flushed`] reaches [`Appended::end`].
     pub fn append(&mut self, batch: &[Append], now: Millis) -> Vec<Result<Appended, AppendError>> {
-        self.append_entries(batch.len(), &|index| Entry::Messages(&batch[index]), &|_| Priority::Send, now)
+        self.append_entries(batch.len(), &|index| AppendItem::Messages(&batch[index]), &|_| Priority::Send, now)
     }
 
     /// Like `append`, but for `count` entries (messages or batches) of any kind. `entry` and `priority` map an index to
@@ -214,7 +214,7 @@ impl Store {
     pub fn append_entries<'a>(
         &mut self,
         count: usize,
-        entry: &dyn Fn(usize) -> Entry<'a>,
+        entry: &dyn Fn(usize) -> AppendItem<'a>,
         priority: &dyn Fn(usize) -> Priority,
         now: Millis,
     ) -> Vec<Result<Appended, AppendError>> {
@@ -257,21 +257,21 @@ impl Store {
     pub(super) fn on_write_failed(&mut self, failure: &Error) -> AppendError {
         let reason = failure.to_string();
         if failure.is_disk_full() {
-            self.shared.is_full.store(true, Ordering::Relaxed);
+            self.shared.is_disk_full.store(true, Ordering::Relaxed);
             return AppendError::DiskFull(reason);
         }
         self.poison(&reason);
-        AppendError::Poisoned(reason)
+        AppendError::StoreFailed(reason)
     }
 
     /// Clears the full-disk flag after a successful write, unless disk usage is still above the limit.
     pub(super) fn on_write_succeeded(&self) {
-        self.shared.is_full.store(self.admission.disk_full_reason.is_some(), Ordering::Relaxed);
+        self.shared.is_disk_full.store(self.admission.disk_full_reason.is_some(), Ordering::Relaxed);
     }
 
     pub(super) fn write_rejection(&self) -> Option<AppendError> {
         if let Some(reason) = &self.poisoned {
-            return Some(AppendError::Poisoned(reason.clone()));
+            return Some(AppendError::StoreFailed(reason.clone()));
         }
         self.stopping.then_some(AppendError::Stopping)
     }
@@ -303,7 +303,7 @@ impl Store {
         let mut output = ReputOutput {
             arrivals,
             tail_growth: 0,
-            restarted_queues: Vec::new(),
+            reset_queues: Vec::new(),
             metadata_changes,
             deleted_topics: Vec::new(),
         };
@@ -311,7 +311,7 @@ impl Store {
         self.maintenance.tail_units = self.maintenance.tail_units.saturating_add_signed(output.tail_growth);
         // A restarted queue has dropped its entries because its queue offsets jumped. Trimming erases those entries
         // from its files.
-        self.maintenance.queues_to_trim.append(&mut output.restarted_queues);
+        self.maintenance.queues_to_trim.append(&mut output.reset_queues);
         if !output.deleted_topics.is_empty() {
             self.maintenance.unsynced_files.retain(|_, file| !file.queue.is_deleted());
             self.maintenance.topics_to_delete.append(&mut output.deleted_topics);
@@ -414,8 +414,8 @@ impl Store {
     fn job(&self, work: Work) -> Job {
         // A job that only fsyncs the log carries its device id, so that the I/O pool can combine the fsyncs of several
         // brokers on that device into one `syncfs`.
-        let device = matches!(work, Work::SyncLog { saves_durable_offset: false, .. }).then_some(self.device);
-        Job { shared: Arc::clone(&self.shared), device, work }
+        let log_sync_device = matches!(work, Work::SyncLog { saves_durable_offset: false, .. }).then_some(self.device);
+        Job { shared: Arc::clone(&self.shared), log_sync_device, work }
     }
 
     /// Returns when [`Store::take_due_jobs`] must next be called if nothing else happens first.
@@ -522,7 +522,7 @@ impl Store {
                 None => tracing::info!("disk has space again: writes are accepted"),
             }
         }
-        self.shared.is_full.store(reason.is_some(), Ordering::Relaxed);
+        self.shared.is_disk_full.store(reason.is_some(), Ordering::Relaxed);
         self.admission.disk_full_reason = reason;
     }
 
@@ -534,7 +534,7 @@ impl Store {
     }
 
     /// Removes a topic's queues. Its records stay in the log until retention deletes them. The deletion is guaranteed
-    /// to survive a crash only after [`Store::persist_deletions`].
+    /// to survive a crash only after [`Store::deletion_persister`].
     pub fn delete_topic(&mut self, topic: &str) {
         if super::files::layout::check_topic(topic).is_err() {
             return;
@@ -553,7 +553,7 @@ impl Store {
     }
 
     /// Returns a function that makes all topic deletions so far durable. Run it where blocking is allowed.
-    pub fn persist_deletions(&self) -> impl FnOnce(&dyn Disk) -> Result<(), Error> + Send + 'static {
+    pub fn deletion_persister(&self) -> impl FnOnce(&dyn Disk) -> Result<(), Error> + Send + 'static {
         let shared = Arc::clone(&self.shared);
         move |disk| shared.persist_deletions(disk)
     }
@@ -587,7 +587,7 @@ impl Store {
 
     /// Stops accepting writes and requests an immediate fsync. Keep running [`Store::take_due_jobs`] until
     /// [`Store::is_drained`].
-    pub fn drain(&mut self) {
+    pub fn begin_drain(&mut self) {
         self.stopping = true;
         self.flush.request_sync();
     }
@@ -605,8 +605,8 @@ impl Store {
             WriteTails { queues: None, new_index_file_name: None, checkpoint_work: None }
         };
         let sync_range = if is_healthy { (self.flush.flushed(), self.flush.written()) } else { Default::default() };
-        let wheel = self.take_wheel_step(now, None).filter(|_| is_healthy);
-        let stop = StopWork { sync_range, tails, wheel, is_clean, lock: self.lock.take() };
+        let final_timer_step = self.take_wheel_step(now, None).filter(|_| is_healthy);
+        let stop = StopWork { sync_range, tails, final_timer_step, is_clean, lock: self.lock.take() };
         self.job(Work::Stop(stop))
     }
 

@@ -43,8 +43,8 @@ pub fn check(view: &View, restarts: Restarts) -> Result<(), String> {
     let mut listed = listed_records(view, restarts)?;
     for name in NAMES {
         let range = view.queue_range(name, QueueId(0));
-        let unit = |offset| view.queue_unit(name, QueueId(0), QueueOffset(offset), ReadMode::Blocking).unwrap();
-        let entries = (range.min.0..range.max.0).filter_map(|offset| Some((offset, unit(offset)?.physical)));
+        let unit = |offset| view.queue_entry(name, QueueId(0), QueueOffset(offset), ReadMode::Blocking).unwrap();
+        let entries = (range.min.0..range.max.0).filter_map(|offset| Some((offset, unit(offset)?.physical_offset)));
         // The min offset advances shortly after retention has moved the start of the log.
         let entries: Vec<_> = entries.filter(|(_, physical)| *physical >= view.log_range().0).collect();
         let expected = listed.remove(name).unwrap_or_default();

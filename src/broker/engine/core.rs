@@ -390,7 +390,7 @@ impl Core {
         self.ha.queue_ends.query_if_due(&self.turn, actions);
         maintain_timers(&self.metadata, &mut self.schedule, &self.ha, &self.turn, actions);
         if self.ha.may_start_deliveries(&self.turn) {
-            self.schedule.delays.wake_for_retention(self.turn.time, self.turn.view.expiring_before());
+            self.schedule.delays.wake_for_retention(self.turn.time, self.turn.view.pending_deletion_end());
             let reads = self.schedule.delays.start_due_reads(self.turn.time);
             actions.extend(reads.into_iter().map(|(level, from)| Action::ReadDelayed { level, from }));
         }
@@ -588,7 +588,7 @@ impl Core {
     fn on_store_failed(&mut self, now: Millis, reason: &str, actions: &mut Vec<Action>) {
         self.store_failure = Some(reason.to_owned());
         self.handle_raft_event(now, raft::Event::DiskFailed { reason: reason.to_owned() }, actions);
-        self.fail_durability_waiters(&Error::Append(AppendError::Poisoned(reason.to_owned())), actions);
+        self.fail_durability_waiters(&Error::Append(AppendError::StoreFailed(reason.to_owned())), actions);
         self.stop_controller_replica(actions);
     }
 

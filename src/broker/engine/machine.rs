@@ -25,7 +25,7 @@ use crate::raft;
 use crate::remoting::LazyResponse;
 use crate::replication::LinkEvent;
 use crate::replication::sender::LogState;
-use crate::store::{self, Append, Entry, Job, JobDone, Priority, Store};
+use crate::store::{self, Append, AppendItem, Job, JobDone, Priority, Store};
 
 use super::action::{Action, AfterAppend, CleanupTarget};
 use super::core::Core;
@@ -164,13 +164,13 @@ enum PendingAppend {
 }
 
 impl PendingAppend {
-    fn entry(&self, store_host: SocketAddr) -> Entry<'_> {
+    fn entry(&self, store_host: SocketAddr) -> AppendItem<'_> {
         match self {
             PendingAppend::Messages(messages, after_append) if after_append.is_follow_up_of_accepted_message() => {
                 // `Copies` are exempt from the message size limit, which the original message has already passed.
-                Entry::Copies(messages)
+                AppendItem::Copies(messages)
             }
-            PendingAppend::Messages(messages, _) => Entry::Messages(messages),
+            PendingAppend::Messages(messages, _) => AppendItem::Messages(messages),
             PendingAppend::FastPath(send) => send.entry(store_host),
         }
     }
@@ -314,7 +314,7 @@ impl Machine {
         self.execute_all(now, actions, host);
         self.update_timer_wheel();
         if self.store.is_disk_check_due(now.steady) {
-            self.store.set_backlog(retention_backlog(&self.core.consumption, &self.core.schedule, &self.core.turn));
+            self.store.pin_pending_messages(retention_backlog(&self.core.consumption, &self.core.schedule, &self.core.turn));
         }
         self.store.take_due_jobs(now).into_iter().for_each(|job| host.submit_job(job));
     }
@@ -456,7 +456,7 @@ impl Machine {
                 // A topic deletion is acknowledged once `topics.json` is on disk. The store must persist the deletion
                 // first, or a crash could bring the topic's messages back.
                 let pre_persist =
-                    (file == ConfigFile::Topics).then(|| Box::new(self.store.persist_deletions()) as PrePersistHook);
+                    (file == ConfigFile::Topics).then(|| Box::new(self.store.deletion_persister()) as PrePersistHook);
                 host.persist(file, content, pre_persist);
             }
             // If an admin request affects in-flight POP messages, its response waits until those effects are durable.

@@ -13,13 +13,13 @@ use crate::broker::scheduled::Schedule;
 use crate::broker::transactions::CHECKPOINT_GROUP;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
 use crate::protocol::topic_name::{TRANSACTION_HALF, WHEEL_TIMER};
-use crate::store::{Backlog, Priority};
+use crate::store::{OldestPendingMessages, Priority};
 
 /// Returns the queue offsets of the oldest open transaction and of each delay level's oldest undelivered message.
 /// Retention keeps these messages on both masters and slaves. The offsets advance past messages in expiring files
-/// ([`crate::store::View::expiring_before`]) once those messages have been copied forward and the copies are durable.
-pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> Backlog {
-    Backlog {
+/// ([`crate::store::View::pending_deletion_end`]) once those messages have been copied forward and the copies are durable.
+pub(super) fn retention_backlog(consumption: &Consumption, schedule: &Schedule, turn: &Turn) -> OldestPendingMessages {
+    OldestPendingMessages {
         oldest_half_offset: Some(
             consumption.offsets.get(TRANSACTION_HALF, CHECKPOINT_GROUP, QueueId(0)).unwrap_or_default(),
         ),
@@ -60,10 +60,10 @@ impl AfterAppend {
             AfterAppend::Transaction(append) if append.is_copy_forward() => Priority::Essential,
             // This is a delayed message that is copied forward as a timer message.
             AfterAppend::Delayed { topic, .. } if **topic == *WHEEL_TIMER => Priority::Essential,
-            AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => Priority::Pending,
+            AfterAppend::Transaction(_) | AfterAppend::Delayed { .. } | AfterAppend::Recall { .. } => Priority::PendingWork,
             // These are a DLedger leader's first record of a term and its consumer offsets. The leader needs both in
             // order to complete accepted work, so they have the same priority as that work.
-            AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } => Priority::Pending,
+            AfterAppend::TermMarker { .. } | AfterAppend::Offsets { .. } => Priority::PendingWork,
             _ => Priority::Send,
         }
     }

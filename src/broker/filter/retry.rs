@@ -179,7 +179,7 @@ impl RetryFilter {
     /// Removes the records that the filter does not accept from a pull's batch.
     #[must_use]
     pub fn filter_batch(&self, batch: ReadBatch) -> ReadBatch {
-        if batch.read.status != GetStatus::Found {
+        if batch.result.status != GetStatus::Found {
             return batch;
         }
         let (mut records, mut lengths, mut rest) = (Vec::new(), Vec::new(), &batch.records[..]);
@@ -192,7 +192,7 @@ impl RetryFilter {
             }
         }
         let status = if lengths.is_empty() { GetStatus::NoMatchedMessage } else { GetStatus::Found };
-        ReadBatch { read: ReadResult { status, bytes: records.len(), ..batch.read }, records: records.into(), lengths }
+        ReadBatch { result: ReadResult { status, bytes: records.len(), ..batch.result }, records: records.into(), lengths }
     }
 
     /// Returns the owning group if the record is a POP retry. `ORIGIN_GROUP` alone does not prove that, because a pull

@@ -99,14 +99,14 @@ impl SqlSearch {
                 filter: None,
             };
             let batch = match (view.read_batch(&request, read_mode), last_read) {
-                (Ok(batch), _) if has_advanced(&batch.read, from) => batch,
+                (Ok(batch), _) if has_advanced(&batch.result, from) => batch,
                 // The read failed or made no progress. If it was the first read, its result is returned unchanged.
                 // Otherwise the matches of the earlier reads are returned.
                 (result, None) => return result,
                 (_, Some(read)) => return Ok(filtered_batch(read, records, lengths)),
             };
             let next = self.filter_batch(&batch, &request, &mut budget, &mut records, &mut lengths)?;
-            let read = ReadResult { next, ..batch.read };
+            let read = ReadResult { next, ..batch.result };
             // Half of `max_matches` is enough. Each read fetches only as many messages as there are matches still
             // missing, so filling the rest would take many small reads.
             let is_enough = lengths.len() * 2 >= max_matches || records.len() >= READ_BYTES_TARGET;
@@ -141,10 +141,10 @@ impl SqlSearch {
                 // The next read continues after this record. The queue offset in the record may be corrupt, because no
                 // checksum covers it. Clamp the result to the batch's range.
                 let offset = crate::protocol::lmq::offset_in(&record_view, request.topic);
-                return Ok((offset + 1).max(request.from + examined_count).min(batch.read.next));
+                return Ok((offset + 1).max(request.from + examined_count).min(batch.result.next));
             }
         }
-        Ok(batch.read.next)
+        Ok(batch.result.next)
     }
 }
 
@@ -157,7 +157,7 @@ fn has_advanced(read: &ReadResult, from: QueueOffset) -> bool {
 
 fn filtered_batch(last_read: ReadResult, records: Vec<u8>, lengths: Vec<usize>) -> ReadBatch {
     let status = if lengths.is_empty() { GetStatus::NoMatchedMessage } else { GetStatus::Found };
-    ReadBatch { read: ReadResult { status, bytes: records.len(), ..last_read }, records: records.into(), lengths }
+    ReadBatch { result: ReadResult { status, bytes: records.len(), ..last_read }, records: records.into(), lengths }
 }
 
 /// A cache of parsed SQL92 expressions.

@@ -182,8 +182,8 @@ fn read_records(
 /// take effect. The store ignores the record if a message arrived after the broker decided to expire the queue but
 /// before it appended the record.
 fn survived_deletion(view: &View, queue: &str, deletion_offset: PhysicalOffset) -> Result<bool, ReadError> {
-    let first = view.queue_unit(queue, LMQ_QUEUE_ID, view.queue_range(queue, LMQ_QUEUE_ID).min, ReadMode::Blocking)?;
-    Ok(first.is_some_and(|unit| unit.physical < deletion_offset))
+    let first = view.queue_entry(queue, LMQ_QUEUE_ID, view.queue_range(queue, LMQ_QUEUE_ID).min, ReadMode::Blocking)?;
+    Ok(first.is_some_and(|unit| unit.physical_offset < deletion_offset))
 }
 
 fn read_evictions(view: &View) -> Result<Evictions, ReadError> {

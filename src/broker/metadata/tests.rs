@@ -47,7 +47,7 @@ fn slave_of(master: &TestBroker) -> TestBroker {
     let (mut slave, mut position) = (TestBroker::with_config(ACTING_MASTER_CONFIG), PhysicalOffset(0));
     slave.machine.store.follow_master();
     while let Some(record) = master.machine.store.view().record_at(position, ReadMode::Blocking).unwrap() {
-        position = slave.machine.store.append_raw(position, record, slave.now.wall).unwrap();
+        position = slave.machine.store.append_replicated(position, record, slave.now.wall).unwrap();
     }
     slave.advance_millis(0);
     slave

@@ -17,12 +17,12 @@ use crate::broker::offsets::TopicGroup;
 use crate::broker::pop::inflight::{Checkpoint, CheckpointKey, Cursor, GroupQueue, Lease, order_info};
 use crate::protocol::ids::QueueOffset;
 use crate::protocol::topic_name;
-use crate::store::{Range, ReadError, ReadMode, View};
+use crate::store::{QueueRange, ReadError, ReadMode, View};
 
 impl PopService {
     /// Ensures that a group has a cursor that is within the queue's `range` and consistent with its committed offset. A
     /// new group gets no cursor yet if its initial offset has to be read from disk; see [`initial_offset_by_age`].
-    pub fn ensure_cursor(&mut self, queue: &GroupQueue, range: Range, from_oldest: bool, cx: &mut Context<'_>) {
+    pub fn ensure_cursor(&mut self, queue: &GroupQueue, range: QueueRange, from_oldest: bool, cx: &mut Context<'_>) {
         let (GroupQueue { topic_group, id }, now) = (queue, cx.turn.time.wall);
         // After an offset reset, commits to the queue are blocked until a consumer has picked up the new offset. This
         // pop picks it up, so unblock them.
@@ -233,7 +233,7 @@ impl PopService {
 
 /// Returns the offset at which a group starts in a queue that it has never read (Java: `getInitOffset`), or `None` if
 /// finding it needs data that is not in the page cache.
-fn initial_offset(queue: &GroupQueue, range: Range, from_oldest: bool, turn: &Turn) -> Option<QueueOffset> {
+fn initial_offset(queue: &GroupQueue, range: QueueRange, from_oldest: bool, turn: &Turn) -> Option<QueueOffset> {
     if from_oldest || topic_name::is_retry(&queue.topic_group.topic) {
         Some(range.min)
     } else if turn.config.pop.begins_with_recent && range.min.0 == 0 {
@@ -250,13 +250,13 @@ fn initial_offset(queue: &GroupQueue, range: Range, from_oldest: bool, turn: &Tu
 pub(super) fn initial_offset_by_age(
     view: &View,
     queue: &GroupQueue,
-    range: Range,
+    range: QueueRange,
     read_mode: ReadMode,
 ) -> Result<QueueOffset, ReadError> {
     let is_old = view.is_recent(&queue.topic_group.topic, queue.id, range.min, read_mode)? == Some(false);
     Ok(if is_old { last_message_offset(range) } else { range.min })
 }
 
-fn last_message_offset(range: Range) -> QueueOffset {
+fn last_message_offset(range: QueueRange) -> QueueOffset {
     range.min.max(range.max + -1)
 }

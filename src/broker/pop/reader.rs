@@ -137,7 +137,7 @@ impl ReadResult {
 #[derive(Debug)]
 pub(super) struct NewQueue {
     pub queue: GroupQueue,
-    pub range: store::Range,
+    pub range: store::QueueRange,
 }
 
 /// One planned store read for the polls of a group and topic. `service_id` identifies the run of the POP service that

@@ -175,7 +175,7 @@ impl PopService {
 
     /// Updates `in_expiring_files`, and returns the commit log offset before which retention is about to delete files.
     fn find_checkpoints_in_expiring_files(&mut self, turn: &Turn) -> PhysicalOffset {
-        let expiring_before = turn.view.expiring_before().unwrap_or_default();
+        let expiring_before = turn.view.pending_deletion_end().unwrap_or_default();
         let is_in_expiring_file = |id: &CheckpointId| {
             self.leases.get(*id).is_some_and(|checkpoint| checkpoint.min_physical_offset() < expiring_before)
         };
@@ -246,7 +246,7 @@ impl PopService {
         let Some(queue) = self.leases.get(id).map(|checkpoint| checkpoint.key.queue.clone()) else { return };
         let Ok(appended) = result else { return self.make_visible(id) };
         // The append consists of the marker, the copy and the ack, so the copy ends where the ack starts.
-        let copy_bytes = appended.physical.get(2).map_or(0, |ack| *ack - appended.physical[1]);
+        let copy_bytes = appended.physical_offsets.get(2).map_or(0, |ack| *ack - appended.physical_offsets[1]);
         cx.stats.record_put(cx.turn.time.steady, topic, None, 1, copy_bytes.unsigned_abs());
         cx.stats.record_revive(&queue.topic_group);
         self.leases.release(&queue, lease.offset);
@@ -275,7 +275,7 @@ impl PopService {
         };
         self.leases.update(id, |checkpoint| {
             for existing in checkpoint.leases.iter_mut().filter(|existing| existing.offset == lease.offset) {
-                (existing.retention_copy_offset, existing.physical_offset) = (Some(appended.queue_offset), appended.physical[0]);
+                (existing.retention_copy_offset, existing.physical_offset) = (Some(appended.queue_offset), appended.physical_offsets[0]);
             }
         });
         self.offset_commits.retain_until_next_round(self.leases.cursor_mut(&queue), lease.physical_offset);

@@ -138,8 +138,8 @@ impl Readers {
             && slot.try_acquire_read_permit()
             && let Ok(batch) = read_batch(&self.view, &pull, ReadMode::CacheOnly)
         {
-            if batch.read.status != GetStatus::Found {
-                return InlineRead::Empty(Inbound::PullEmpty { pull, read: batch.read, slot });
+            if batch.result.status != GetStatus::Found {
+                return InlineRead::Empty(Inbound::PullEmpty { pull, read: batch.result, slot });
             }
             let (completion, response) = build_pull_response(&pull, batch);
             return InlineRead::Found { slot, response, completion };
@@ -163,7 +163,7 @@ impl Readers {
                 }
             };
             match batch {
-                Ok(batch) if batch.read.status == GetStatus::Found => {
+                Ok(batch) if batch.result.status == GetStatus::Found => {
                     let (completed, response) = build_pull_response(&pull, batch);
                     readers.record_completed_pull(completed).await;
                     slot.respond(response);
@@ -174,7 +174,7 @@ impl Readers {
                         // such reads does not starve the runtime's network I/O.
                         let_sockets_be_polled().await;
                     }
-                    readers.report(Inbound::PullEmpty { pull, read: batch.read, slot }).await;
+                    readers.report(Inbound::PullEmpty { pull, read: batch.result, slot }).await;
                 }
                 Err(error) => slot.respond(error.to_response()),
             }
@@ -391,9 +391,9 @@ impl Readers {
 /// Builds the report for the Core and the response for a pull that found messages.
 fn build_pull_response(pull: &Pull, batch: ReadBatch) -> (PullCompleted, Command) {
     let (topic, group) = (Arc::clone(&pull.topic), Arc::clone(&pull.group));
-    let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
+    let (next, messages, bytes) = (batch.result.next, batch.lengths.len(), batch.result.bytes);
     let completed = PullCompleted { topic, group, queue: pull.queue, next, messages, bytes };
-    (completed, handler::pull_response(pull, &batch.read, batch.records))
+    (completed, handler::pull_response(pull, &batch.result, batch.records))
 }
 
 pub(crate) fn read_batch(view: &View, pull: &Pull, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
@@ -439,20 +439,20 @@ pub fn read_delayed_entries(
     let queue = queue_of(level);
     let range = view.queue_range(topic_name::SCHEDULE, queue);
     let first = from.max(range.min);
-    let (mut entries, mut copied_originals, expiring_before) = (Vec::new(), None, view.expiring_before());
+    let (mut entries, mut copied_originals, expiring_before) = (Vec::new(), None, view.pending_deletion_end());
     for index in 0..DELAYED_ENTRIES_MAX.min(range.max - first) {
         let offset = first + index;
-        let entry = view.queue_unit(topic_name::SCHEDULE, queue, offset, read_mode)?;
-        let record = entry.map(|entry| view.record_at(entry.physical, read_mode)).transpose()?.flatten();
+        let entry = view.queue_entry(topic_name::SCHEDULE, queue, offset, read_mode)?;
+        let record = entry.map(|entry| view.record_at(entry.physical_offset, read_mode)).transpose()?.flatten();
         let has_expired = || match entry {
-            Some(entry) => entry.physical < view.log_range().0,
+            Some(entry) => entry.physical_offset < view.log_range().0,
             None => offset < view.queue_range(topic_name::SCHEDULE, queue).min,
         };
         let is_corrupt = record.is_none() && !has_expired();
         // In a delay queue, the tags code holds the due time.
         let due = Millis(entry.map_or(0, |entry| entry.tags_code));
         let expiring_position =
-            entry.map(|entry| entry.physical).filter(|position| expiring_before.is_some_and(|end| *position < end));
+            entry.map(|entry| entry.physical_offset).filter(|position| expiring_before.is_some_and(|end| *position < end));
         if let (Some(expiring_position), None) = (expiring_position, &copied_originals) {
             copied_originals = Some(find_copied_originals(view, level, expiring_position, read_mode)?);
         }

@@ -50,12 +50,12 @@ pub(crate) struct AppendResponseFields {
 }
 
 impl AppendResponseFields {
-    pub(crate) fn new(turn: &Turn, Appended { queue_offset, physical, .. }: Appended) -> AppendResponseFields {
+    pub(crate) fn new(turn: &Turn, Appended { queue_offset, physical_offsets, .. }: Appended) -> AppendResponseFields {
         let (region, trace_on) = (turn.config.requests.region_id.as_str().into(), turn.config.requests.trace_on);
         AppendResponseFields {
             store_host: turn.store_host(),
             queue_offset,
-            physical_offsets: physical,
+            physical_offsets,
             region,
             trace_on,
         }

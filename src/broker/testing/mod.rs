@@ -413,11 +413,11 @@ impl TestHost<'_> {
         Ok(match action {
             Action::Pull { pull } => {
                 let batch = readers::read_batch(view, &pull, read_mode).unwrap();
-                if batch.read.status != GetStatus::Found {
-                    return Ok(Event::PullEmpty { pull, read: batch.read });
+                if batch.result.status != GetStatus::Found {
+                    return Ok(Event::PullEmpty { pull, read: batch.result });
                 }
-                let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
-                self.replies.push((pull.request_id, handler::pull_response(&pull, &batch.read, batch.records)));
+                let (next, messages, bytes) = (batch.result.next, batch.lengths.len(), batch.result.bytes);
+                self.replies.push((pull.request_id, handler::pull_response(&pull, &batch.result, batch.records)));
                 Event::PullCompleted(PullCompleted {
                     topic: pull.topic,
                     group: pull.group,

@@ -173,7 +173,7 @@ impl Transactions {
 
     fn begin_rescue_if_needed(&mut self, turn: &Turn) {
         let (checker, now) = (&mut self.checker, turn.time.steady);
-        if let Some(end) = turn.view.expiring_before()
+        if let Some(end) = turn.view.pending_deletion_end()
             && checker.running.is_none()
             && checker.next_rescue <= now
             && self.table.iter_after(None).next().is_some_and(|oldest| oldest.physical < end)
@@ -241,7 +241,7 @@ impl Transactions {
     fn check_without_copy(&mut self, turn: &Turn, StoredHalf { offset, message, .. }: StoredHalf) {
         if let Some(half) = self.table.get(offset).filter(|_| !is_immune(turn, &message)) {
             let (physical, store_time) = (half.physical, turn.time.wall);
-            let location = Appended { queue_offset: offset, physical: [physical].into(), end: physical, store_time };
+            let location = Appended { queue_offset: offset, physical_offsets: [physical].into(), end: physical, store_time };
             self.checker.queue_check(message, &location);
             self.checker.has_checked_without_copy = true;
         }
@@ -301,7 +301,7 @@ impl Transactions {
                 // Each check of a transaction goes to the next producer of the group, because perhaps only one producer
                 // knows the outcome.
                 let checks: usize = records::property(&copy, key::TRANSACTION_CHECK_TIMES).parse().unwrap_or(0);
-                let member_index = usize::try_from(copy.born.0)
+                let member_index = usize::try_from(copy.born_timestamp.0)
                     .unwrap_or(0)
                     .wrapping_add(checks)
                     .wrapping_add(self.checker.rounds_without_copy);
@@ -347,7 +347,7 @@ impl Transactions {
 /// time. The message's age is measured from its born timestamp, as an absolute value because the producer's clock may
 /// be ahead.
 fn is_immune(turn: &Turn, half: &NewMessage) -> bool {
-    let age = turn.time.wall.since(half.born).saturating_abs();
+    let age = turn.time.wall.since(half.born_timestamp).saturating_abs();
     let retention_millis = i64::try_from(turn.config.store.retention.file_reserved.as_millis()).unwrap_or(i64::MAX);
     TransactionProperties::parse(&half.properties)
         .immunity_millis()

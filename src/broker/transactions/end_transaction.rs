@@ -271,7 +271,7 @@ impl Transactions {
             Decision::Rollback => (None, WriteKind::Rollback { topic, ended: ended_with(TransactionOutcome::RolledBack) }),
             Decision::Commit => {
                 let write_kind =
-                    WriteKind::Commit { topic, born: half.message.born, ended: ended_with(TransactionOutcome::Committed) };
+                    WriteKind::Commit { topic, born: half.message.born_timestamp, ended: ended_with(TransactionOutcome::Committed) };
                 (Some(half.into_committed(request.physical)), write_kind)
             }
         };
@@ -294,7 +294,7 @@ fn validate_end(turn: &Turn, end_request: &EndRequest, half: &PendingMessage) ->
         return Err(invalid_request(&format!("The transaction id wrong, the half message there is {}", &*half.id)));
     }
     let has_expired =
-        |immunity: i64| turn.time.wall.since(half.message.born) > immunity.max(turn.config.transactions.timeout_millis);
+        |immunity: i64| turn.time.wall.since(half.message.born_timestamp) > immunity.max(turn.config.transactions.timeout_millis);
     if !end_request.is_check_response && half.immunity_millis.is_some_and(has_expired) {
         return Err(Error::TransactionClosed {
             why: "its check immunity time has expired, so only the response to a check-back can end it",

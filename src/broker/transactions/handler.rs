@@ -117,7 +117,7 @@ pub(in crate::broker) fn on_write_done(
     if let (Some(topic), Ok(appended)) = (write.committed_topic(), &result) {
         // A commit may append an op record, which marks the half message as finished, after the message itself. The
         // topic's statistics count only the message.
-        let op_record_bytes = appended.physical.get(1).map_or(0, |start| (appended.end - *start).unsigned_abs());
+        let op_record_bytes = appended.physical_offsets.get(1).map_or(0, |start| (appended.end - *start).unsigned_abs());
         stats.record_put(turn.time.steady, topic, None, 1, appended.bytes() - op_record_bytes);
     }
     if write.is_give_up() && result.is_ok() {

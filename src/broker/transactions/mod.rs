@@ -209,7 +209,7 @@ impl Transactions {
     /// Builds the table entry for a half message that was just appended. Check rounds skip it until `due`.
     fn new_half(&mut self, topic: Arc<str>, appended: &Appended, due: Moment) -> OpenHalf {
         self.checkpoints.observe_half(appended.queue_offset);
-        let physical = appended.physical.first().copied().unwrap_or(PhysicalOffset(0));
+        let physical = appended.physical_offsets.first().copied().unwrap_or(PhysicalOffset(0));
         OpenHalf::new(topic, (appended.queue_offset, physical), self.checkpoints.max_op_offset(), due)
     }
 

@@ -210,7 +210,7 @@ impl RecordBuilder {
             queue: TRANSACTION_QUEUE_ID,
             flag: 0,
             sys_flag: 0,
-            born: turn.time.wall,
+            born_timestamp: turn.time.wall,
             born_host: turn.store_host(),
             store_host: turn.store_host(),
             reconsume_times: 0,
@@ -244,7 +244,7 @@ pub(super) fn to_given_up(turn: &Turn, half: NewMessage) -> NewMessage {
 /// Builds the check-back request for a stored half message.
 pub(super) fn check_request(turn: &Turn, half: &NewMessage, stored: &Appended) -> Option<Command> {
     let props = TransactionProperties::parse(&half.properties);
-    let (topic, physical) = (props.topic, *stored.physical.first()?);
+    let (topic, physical) = (props.topic, *stored.physical_offsets.first()?);
     let mut body = BytesMut::new();
     record::encode(&NewRecord { topic, queue_id: props.queue(), ..half.as_record() }, &mut body).ok()?;
     record::patch(&mut body, stored.queue_offset, physical, stored.store_time);

@@ -229,7 +229,7 @@ pub(super) fn read_chunk(
         ReplayStart::Log(position) => position,
         // If the half message's queue entry has expired or is corrupt, replay the whole commit log.
         ReplayStart::Half(offset) => {
-            view.queue_unit(TRANSACTION_HALF, TRANSACTION_QUEUE_ID, offset, read_mode)?.map_or(PhysicalOffset(0), |unit| unit.physical)
+            view.queue_entry(TRANSACTION_HALF, TRANSACTION_QUEUE_ID, offset, read_mode)?.map_or(PhysicalOffset(0), |unit| unit.physical_offset)
         }
     };
     let mut entries = Vec::new();

@@ -126,7 +126,7 @@ fn add_timers(out: &mut Exposition, owner: &OwnerLabels, snapshot: &Snapshot) {
         out.add(family, Some(owner), &LOCAL_DISK, signed_sample(value));
     }
     let [storage_type, medium] = LOCAL_DISK;
-    for (bound, timers) in DUE_BOUNDS_SECONDS.iter().zip(wheel.due_within) {
+    for (bound, timers) in DUE_BOUNDS_SECONDS.iter().zip(wheel.waiting_by_due_bucket) {
         out.add(
             &series::TIMER_MESSAGE_SNAPSHOT,
             Some(owner),

@@ -131,7 +131,7 @@ impl Reporter {
 /// Returns a number that changes while the broker's store is being recovered.
 fn recovery_progress(broker: &BrokerStatus) -> u64 {
     match &broker.state {
-        State::Starting { progress } => progress.bytes().0 + progress.phase() as u64,
+        State::Starting { progress } => progress.scanned_and_total_bytes().0 + progress.phase() as u64,
         _ => 0,
     }
 }

@@ -377,8 +377,8 @@ pub fn describe_recovery(progress: &Progress) -> String {
     match progress.phase() {
         Phase::Waiting => "waiting for its turn".to_owned(),
         Phase::Loading => "loading queues and index".to_owned(),
-        Phase::Scanning => {
-            let (done, total) = progress.bytes();
+        Phase::Replaying => {
+            let (done, total) = progress.scanned_and_total_bytes();
             let percent = done.saturating_mul(100).checked_div(total).unwrap_or(100);
             format!("reading the log, {percent} % of {total} bytes, {} messages", progress.records())
         }

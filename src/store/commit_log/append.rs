@@ -22,12 +22,12 @@ use crate::protocol::properties;
 use crate::protocol::record::{self, BLANK_SIZE, NewRecord};
 use crate::store::consume_queue::lmq;
 use crate::store::consume_queue::queue::Queue;
-use crate::store::dispatch::dispatcher::DispatchDigest;
+use crate::store::dispatch::dispatcher::DispatchHashes;
 use crate::store::error::{AppendError, Error};
 use crate::store::files::layout;
-use crate::store::message::{Append, Appended, Entry, NewMessage};
+use crate::store::message::{Append, Appended, AppendItem, NewMessage};
 use crate::store::replica::append::ReplicatedChunk;
-use crate::store::retention::admission::Admission;
+use crate::store::retention::admission::AppendLimits;
 use crate::store::retention::disk_limits::Priority;
 use crate::store::shared::Shared;
 
@@ -43,15 +43,15 @@ pub(crate) struct Chunk {
     /// The queues of the records, in log order, where known. With these, dispatch skips a lookup in the queue table,
     /// which costs a CPU cache miss on a broker with ten thousand topics.
     pub(crate) assignments: VecDeque<QueueAssignment>,
-    /// The *digests* of records, which are their precomputed tag hash codes and index key hashes, in log order.
+    /// The records whose tag hash codes and index key hashes are precomputed, in log order.
     /// Dispatch does not need to parse the records listed here.
-    pub(crate) digested_records: VecDeque<DigestedRecord>,
+    pub(crate) prehashed_records: VecDeque<PrehashedRecord>,
 }
 
 impl Chunk {
-    /// Creates a chunk without assignments or digests, so dispatch parses each record and looks up its queue.
+    /// Creates a chunk without assignments or hashes, so dispatch parses each record and looks up its queue.
     pub(crate) fn new(start: PhysicalOffset, bytes: Bytes) -> Chunk {
-        Chunk { start, bytes, assignments: VecDeque::new(), digested_records: VecDeque::new() }
+        Chunk { start, bytes, assignments: VecDeque::new(), prehashed_records: VecDeque::new() }
     }
 }
 
@@ -64,12 +64,12 @@ pub(crate) struct QueueAssignment {
 }
 
 /// The values that dispatch needs from a record, apart from its `QueueAssignment`. They are computed at append time
-/// ("digested"), so that dispatch need not parse the record.
-pub(crate) struct DigestedRecord {
+/// so that dispatch need not parse the record.
+pub(crate) struct PrehashedRecord {
     pub(crate) position: PhysicalOffset,
     pub(crate) size: i32,
     pub(crate) store_time: Millis,
-    pub(crate) digest: DispatchDigest,
+    pub(crate) dispatch_hashes: DispatchHashes,
 }
 
 /// The outcome of appending a batch.
@@ -105,7 +105,7 @@ struct PendingWrite {
     first_result_index: usize,
     /// The assigned queue offsets, which are released if the write fails.
     assignments: Vec<QueueAssignment>,
-    digested_records: Vec<DigestedRecord>,
+    prehashed_records: Vec<PrehashedRecord>,
     /// Whether a record of the entry that was encoded last has a zero sector (see `AppendOutcome::zero_sector_end`).
     has_zero_sector: bool,
 }
@@ -131,7 +131,7 @@ impl Writer {
     pub(crate) fn new(shared: Arc<Shared>, end: PhysicalOffset) -> Writer {
         // After recovery, the file that contains `end` exists unless `end` is a file boundary, and no later file
         // exists.
-        let base = shared.log.base_of(end);
+        let base = shared.log.file_start(end);
         let newest_file_base = if base < end.0 { Some(base) } else { None };
         Writer { shared, file: None, buffer: BytesMut::new(), end, failed_write: None, newest_file_base }
     }
@@ -143,7 +143,7 @@ impl Writer {
     /// Returns the base offset of the file to create in advance: the file that holds the log's end if it is missing, or
     /// the next file once the current one is half full.
     pub(crate) fn file_to_preallocate(&self) -> Option<i64> {
-        let base = self.shared.log.base_of(self.end);
+        let base = self.shared.log.file_start(self.end);
         let exists = |base| self.newest_file_base.is_some_and(|newest| newest >= base);
         let next = base + self.shared.log.segment_bytes();
         match exists(base) {
@@ -169,8 +169,8 @@ impl Writer {
     pub(crate) fn append<'a>(
         &mut self,
         count: usize,
-        entry: &dyn Fn(usize) -> Entry<'a>,
-        (admission, priority): (&Admission, &dyn Fn(usize) -> Priority),
+        entry: &dyn Fn(usize) -> AppendItem<'a>,
+        (admission, priority): (&AppendLimits, &dyn Fn(usize) -> Priority),
         now: Millis,
     ) -> AppendOutcome {
         let results = Vec::with_capacity(count);
@@ -180,14 +180,14 @@ impl Writer {
         let body_max = self.shared.settings().max_message_bytes;
         for (index, entry) in (0..count).map(entry).enumerate() {
             // A message of a light message queue or lite topic also gets a property with its offset in that queue.
-            // `Entry::Copies` holds copies of messages that the log has already accepted, so `maxMessageSize` does not
+            // `AppendItem::Copies` holds copies of messages that the log has already accepted, so `maxMessageSize` does not
             // apply to them.
             let (with_lmq_offsets, body_max) = match entry {
-                Entry::Messages(append) => (lmq::with_queue_offsets(&self.shared, append), body_max),
-                Entry::Copies(append) => (lmq::with_queue_offsets(&self.shared, append), usize::MAX),
-                Entry::Prepared { .. } => (None, body_max),
+                AppendItem::Messages(append) => (lmq::with_queue_offsets(&self.shared, append), body_max),
+                AppendItem::Copies(append) => (lmq::with_queue_offsets(&self.shared, append), usize::MAX),
+                AppendItem::Prepared { .. } => (None, body_max),
             };
-            let entry = with_lmq_offsets.as_ref().map_or(entry, Entry::Messages);
+            let entry = with_lmq_offsets.as_ref().map_or(entry, AppendItem::Messages);
             let admitted = admission.check(&self.shared, &entry, self.position(), || priority(index));
             let size = match admitted.and_then(|()| self.validated_size(&entry, body_max)) {
                 Ok(size) => size,
@@ -207,10 +207,10 @@ impl Writer {
                 continue;
             }
             outcome.results.push(Ok(match &entry {
-                Entry::Messages(append) | Entry::Copies(append) => {
+                AppendItem::Messages(append) | AppendItem::Copies(append) => {
                     self.encode(append, with_lmq_offsets.is_some(), now, &mut pending)
                 }
-                Entry::Prepared { topic, template, messages } => {
+                AppendItem::Prepared { topic, template, messages } => {
                     self.encode_prepared((topic, template, messages), now, &mut pending)
                 }
             }));
@@ -221,9 +221,9 @@ impl Writer {
         self.write(&mut pending, &mut outcome, false);
         if let Some(failure) = &outcome.failure {
             let reason = failure.to_string();
-            // `Poisoned` means that the store accepts no further writes.
+            // `StoreFailed` means that the store accepts no further writes.
             let reason =
-                if failure.is_disk_full() { AppendError::DiskFull(reason) } else { AppendError::Poisoned(reason) };
+                if failure.is_disk_full() { AppendError::DiskFull(reason) } else { AppendError::StoreFailed(reason) };
             let is_unwritten = |result: &&mut Result<_, _>| matches!(result, Err(AppendError::Stopping));
             outcome.results.iter_mut().filter(is_unwritten).for_each(|result| *result = Err(reason.clone()));
         }
@@ -231,7 +231,7 @@ impl Writer {
     }
 
     /// Reserves all the memory that a batch needs in one step, and returns its empty `PendingWrite`.
-    fn begin_batch<'a>(&mut self, entries: impl Iterator<Item = Entry<'a>>) -> PendingWrite {
+    fn begin_batch<'a>(&mut self, entries: impl Iterator<Item = AppendItem<'a>>) -> PendingWrite {
         let (mut bytes, mut records) = (0, 0);
         for entry in entries {
             entry.for_each_record(|record| {
@@ -246,22 +246,22 @@ impl Writer {
         PendingWrite {
             first_result_index: 0,
             assignments: Vec::with_capacity(records),
-            digested_records: Vec::with_capacity(records),
+            prehashed_records: Vec::with_capacity(records),
             has_zero_sector: false,
         }
     }
 
     /// Validates an entry and returns the total size of its records.
-    fn validated_size(&self, entry: &Entry<'_>, body_max: usize) -> Result<usize, AppendError> {
+    fn validated_size(&self, entry: &AppendItem<'_>, body_max: usize) -> Result<usize, AppendError> {
         let mut size = 0;
         match entry {
-            Entry::Messages(append) | Entry::Copies(append) => {
+            AppendItem::Messages(append) | AppendItem::Copies(append) => {
                 for record in append.messages.iter().map(NewMessage::as_record) {
                     check_topic_and_queue_id(&record)?;
                     size += checked_size(&record, body_max)?;
                 }
             }
-            Entry::Prepared { template, messages, .. } => {
+            AppendItem::Prepared { template, messages, .. } => {
                 check_topic_and_queue_id(template)?;
                 for (record, _) in messages.records(template) {
                     size += checked_size(&record, body_max)?;
@@ -286,7 +286,7 @@ impl Writer {
     fn remaining_in_file(&self) -> i64 {
         let position = self.position();
         // Right after a file is filled, the position is the start of the next file, so a whole file remains.
-        self.shared.log.base_of(position) + self.shared.log.segment_bytes() - position.0
+        self.shared.log.file_start(position) + self.shared.log.segment_bytes() - position.0
     }
 
     /// Returns whether `size` bytes fit into the current file, leaving space for the end-of-file blank marker.
@@ -324,13 +324,13 @@ impl Writer {
             }
             self.encode_record((&message.as_record(), record::body_crc(&message.body)), offset, now, pending);
             if message.has_queue_offset()
-                && let Some(digest) = DispatchDigest::new(&message.topic, &message.properties)
+                && let Some(dispatch_hashes) = DispatchHashes::new(&message.topic, &message.properties)
             {
-                pending.digested_records.push(self.digest_last_record(position, now, digest));
+                pending.prehashed_records.push(self.prehashed_last_record(position, now, dispatch_hashes));
             }
             positions.push(position);
         }
-        Appended { queue_offset: first_queue_offset, physical: positions, end: self.position(), store_time: now }
+        Appended { queue_offset: first_queue_offset, physical_offsets: positions, end: self.position(), store_time: now }
     }
 
     /// Encodes messages whose CRCs and dispatch values were computed beforehand (`prepared.rs`). `template` holds the
@@ -349,22 +349,22 @@ impl Writer {
             let (position, offset) = (self.position(), first + index);
             self.encode_record((&record, message.crc), offset, store_time, pending);
             pending.assignments.push(QueueAssignment { position, queue, offset });
-            pending.digested_records.push(self.digest_last_record(position, store_time, message.digest.clone()));
+            pending.prehashed_records.push(self.prehashed_last_record(position, store_time, message.dispatch_hashes.clone()));
             positions.push(position);
         }
-        Appended { queue_offset: first, physical: positions, end: self.position(), store_time }
+        Appended { queue_offset: first, physical_offsets: positions, end: self.position(), store_time }
     }
 
-    /// Builds the `DigestedRecord` for the record that was just encoded at `position`.
-    fn digest_last_record(
+    /// Builds the `PrehashedRecord` for the record that was just encoded at `position`.
+    fn prehashed_last_record(
         &self,
         position: PhysicalOffset,
         store_time: Millis,
-        digest: DispatchDigest,
-    ) -> DigestedRecord {
+        dispatch_hashes: DispatchHashes,
+    ) -> PrehashedRecord {
         // A record is at most a commit log file long.
         let size = i32::try_from(self.position() - position).unwrap_or(i32::MAX);
-        DigestedRecord { position, size, store_time, digest }
+        PrehashedRecord { position, size, store_time, dispatch_hashes }
     }
 
     /// Encodes one record at the end of the buffer.
@@ -397,8 +397,8 @@ impl Writer {
             Ok(()) => {
                 self.shared.log.tail_cache.set(start, &bytes);
                 let assignments = std::mem::take(&mut pending.assignments).into();
-                let digested_records = std::mem::take(&mut pending.digested_records).into();
-                outcome.chunks.push(Chunk { start, bytes, assignments, digested_records });
+                let prehashed_records = std::mem::take(&mut pending.prehashed_records).into();
+                outcome.chunks.push(Chunk { start, bytes, assignments, prehashed_records });
             }
             Err(error) => {
                 pending.assignments.drain(..).rev().for_each(|assignment| assignment.queue.unassign_offset(assignment.offset));
@@ -425,7 +425,7 @@ impl Writer {
             }
             return Err(error);
         }
-        let base = self.shared.log.base_of(start);
+        let base = self.shared.log.file_start(start);
         let written = start + i64::try_from(bytes.len()).unwrap_or(0);
         self.end = if rolls_file { PhysicalOffset(base + self.shared.log.segment_bytes()) } else { written };
         self.shared.log.set_written(self.end);
@@ -448,7 +448,7 @@ impl Writer {
     /// because it would leave a gap in the file sequence.
     pub(crate) fn begin_at(&mut self, start: PhysicalOffset) -> Result<(), Error> {
         self.erase_failed_write()?;
-        self.shared.log.remove(self.shared.log.base_of(self.end))?;
+        self.shared.log.remove_segment(self.shared.log.file_start(self.end))?;
         self.shared.log.set_start(start);
         self.shared.log.set_written(start);
         self.end = start;
@@ -458,7 +458,7 @@ impl Writer {
     }
 
     fn write_bytes(&mut self, start: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
-        let base = self.shared.log.base_of(start);
+        let base = self.shared.log.file_start(start);
         let file = self.file_at(base)?;
         let file_offset = (start.0 - base).unsigned_abs();
         file.write_all_at(file_offset, bytes).map_err(|error| Error::io("write", &self.shared.log.path_of(base))(error))
@@ -471,7 +471,7 @@ impl Writer {
             return Ok(Arc::clone(file));
         }
         let exists = self.newest_file_base.is_some_and(|newest| newest >= base);
-        let file = if exists { self.shared.log.open(base)? } else { self.shared.log.create(base)? };
+        let file = if exists { self.shared.log.open_segment(base)? } else { self.shared.log.create_segment(base)? };
         self.on_file_created(base);
         self.file = Some((base, Arc::clone(&file)));
         Ok(file)
@@ -481,7 +481,7 @@ impl Writer {
     /// recovery would otherwise accept along with later records.
     fn erase_failed_write(&mut self) -> Result<(), Error> {
         let Some((start, len)) = self.failed_write else { return Ok(()) };
-        let base = self.shared.log.base_of(start);
+        let base = self.shared.log.file_start(start);
         let file = self.file_at(base)?;
         let file_offset = (start.0 - base).unsigned_abs();
         file.zero(file_offset, len as u64).map_err(Error::io("erase", &self.shared.log.path_of(base)))?;

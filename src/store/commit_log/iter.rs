@@ -64,7 +64,7 @@ pub(crate) fn walk(
                 }
                 next
             }
-            RecordParseResult::Blank => PhysicalOffset(shared.log.base_of(position) + shared.log.segment_bytes()),
+            RecordParseResult::Blank => PhysicalOffset(shared.log.file_start(position) + shared.log.segment_bytes()),
             RecordParseResult::Incomplete { needed } => match read_window(shared, position, needed)? {
                 Some(next_window) => {
                     window = next_window;

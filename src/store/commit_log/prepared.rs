@@ -13,7 +13,7 @@ use smallvec::{SmallVec, smallvec};
 use crate::protocol::batch;
 use crate::protocol::properties::{self, PAIR_SEPARATOR, key};
 use crate::protocol::record::{self, NewRecord};
-use crate::store::dispatch::dispatcher::DispatchDigest;
+use crate::store::dispatch::dispatcher::DispatchHashes;
 
 /// The maximum number of messages in a prepared batch. Larger batches are not prepared, because for tiny messages the
 /// `PreparedMessage` values would take more memory than the request itself.
@@ -43,7 +43,7 @@ pub(crate) struct PreparedMessage {
     properties: Range<usize>,
     pub(crate) crc: u32,
     /// The tags code and index key hashes.
-    pub(crate) digest: DispatchDigest,
+    pub(crate) dispatch_hashes: DispatchHashes,
 }
 
 impl PreparedMessages {
@@ -51,9 +51,9 @@ impl PreparedMessages {
     /// some system topics.
     #[must_use]
     pub fn single(topic: &str, flag: i32, properties: &[u8], body: Bytes) -> Option<PreparedMessages> {
-        let digest = DispatchDigest::new(topic, properties)?;
+        let dispatch_hashes = DispatchHashes::new(topic, properties)?;
         let message =
-            PreparedMessage { flag, body: 0..body.len(), properties: 0..0, crc: record::body_crc(&body), digest };
+            PreparedMessage { flag, body: 0..body.len(), properties: 0..0, crc: record::body_crc(&body), dispatch_hashes };
         Some(PreparedMessages {
             bytes: body,
             properties: Some(SmallVec::from_slice(properties)),
@@ -73,13 +73,13 @@ impl PreparedMessages {
         let mut messages = SmallVec::with_capacity(count);
         for message in batch::messages(&bytes) {
             let batch::BatchMessage { flag, body, properties } = message.ok()?;
-            let (crc, digest) = (record::body_crc(body), DispatchDigest::new(topic, properties)?);
+            let (crc, dispatch_hashes) = (record::body_crc(body), DispatchHashes::new(topic, properties)?);
             messages.push(PreparedMessage {
                 flag,
                 body: range_of(body),
                 properties: range_of(properties),
                 crc,
-                digest,
+                dispatch_hashes,
             });
         }
         Some(PreparedMessages { bytes, properties: None, messages })
@@ -98,7 +98,7 @@ impl PreparedMessages {
     /// Adds `UNIQ_KEY` to a single message whose producer did not set it.
     pub fn add_unique_key(&mut self, topic: &str, unique_key: &str) {
         self.add_properties(&properties::from_pairs([(key::UNIQ_KEY, unique_key)]));
-        self.messages[0].digest.add_unique_key(topic, unique_key);
+        self.messages[0].dispatch_hashes.add_unique_key(topic, unique_key);
     }
 
     /// Frees the request's memory after the messages have been stored.

@@ -95,7 +95,7 @@ impl CommitLog {
 
     /// Lowers the end of the log that readers see to `end`, and invalidates reads in progress. It does not change the
     /// files. Must be called before any byte after `end` changes.
-    pub(crate) fn truncate(&self, end: PhysicalOffset) {
+    pub(crate) fn truncate_readable_range(&self, end: PhysicalOffset) {
         self.set_written(end);
         self.tail_cache.clear();
         self.truncations.fetch_add(1, Ordering::AcqRel);
@@ -109,24 +109,24 @@ impl CommitLog {
     /// Logs that a reader hit a corrupt record. Repeated attempts on the same record are logged once.
     pub(crate) fn report_corrupt(&self, position: PhysicalOffset) {
         if self.last_reported_corrupt.swap(position.0, Ordering::Relaxed) != position.0 {
-            let path = self.path_of(self.base_of(position));
+            let path = self.path_of(self.file_start(position));
             tracing::warn!(path = %path.display(), %position, "cannot read a message because its commit log record is corrupt");
         }
     }
 
     /// Returns the base offset of the file that contains `position`.
-    pub(crate) fn base_of(&self, position: PhysicalOffset) -> i64 {
+    pub(crate) fn file_start(&self, position: PhysicalOffset) -> i64 {
         position.0 - position.0.rem_euclid(self.segment_bytes)
     }
 
     /// Returns the end offset of the file that contains `position`.
     pub(crate) fn file_end(&self, position: PhysicalOffset) -> PhysicalOffset {
-        PhysicalOffset(self.base_of(position) + self.segment_bytes)
+        PhysicalOffset(self.file_start(position) + self.segment_bytes)
     }
 
     /// Returns the path of the file that starts at `base`.
     pub(crate) fn path_of(&self, base: i64) -> PathBuf {
-        self.dir.join(layout::offset_name(base))
+        self.dir.join(layout::file_name_for_offset(base))
     }
 
     /// Length of one file.
@@ -141,10 +141,10 @@ impl CommitLog {
     /// the second call, the file may hold messages. If writing them to disk had failed, the kernel would report that
     /// only to the next fsync. Were that fsync made here, the regular flush would succeed and acknowledge lost
     /// messages.
-    pub(crate) fn create(&self, base: i64) -> Result<Arc<dyn File>, Error> {
+    pub(crate) fn create_segment(&self, base: i64) -> Result<Arc<dyn File>, Error> {
         let mut newest_created_base = self.newest_created_base.lock().unwrap_or_else(PoisonError::into_inner);
         if *newest_created_base >= Some(base) {
-            return self.open(base);
+            return self.open_segment(base);
         }
         let len = u64::try_from(self.segment_bytes).unwrap_or(0);
         let path = self.path_of(base);
@@ -156,13 +156,13 @@ impl CommitLog {
     }
 
     /// Opens the file that starts at `base`.
-    pub(crate) fn open(&self, base: i64) -> Result<Arc<dyn File>, Error> {
+    pub(crate) fn open_segment(&self, base: i64) -> Result<Arc<dyn File>, Error> {
         self.files.get_or_open(FileId::Segment(base), &self.path_of(base), OpenMode::Existing)
     }
 
     /// Deletes the file that starts at `base` and fsyncs the directory, so that a power loss during several deletions
     /// cannot leave a gap. A missing file is not an error.
-    pub(crate) fn remove(&self, base: i64) -> Result<(), Error> {
+    pub(crate) fn remove_segment(&self, base: i64) -> Result<(), Error> {
         self.newest_created_base
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -204,11 +204,11 @@ impl CommitLog {
         if !self.contains(position, buffer.len()) {
             return Ok(false);
         }
-        let base = self.base_of(position);
+        let base = self.file_start(position);
         let file = match (self.files.cached(FileId::Segment(base)), read_mode) {
             (Some(file), _) => file,
             (None, ReadMode::CacheOnly) => return Err(ReadError::WouldBlock),
-            (None, ReadMode::Blocking) => match self.open(base) {
+            (None, ReadMode::Blocking) => match self.open_segment(base) {
                 // Retention or a truncation deleted the file after the range check above.
                 Err(_) if position < self.start() || self.truncations() != truncations => return Ok(false),
                 other => other?,
@@ -237,7 +237,7 @@ impl CommitLog {
         len_max: usize,
         read_mode: ReadMode,
     ) -> Result<Option<Bytes>, ReadError> {
-        let file_end = self.base_of(position) + self.segment_bytes;
+        let file_end = self.file_start(position) + self.segment_bytes;
         let available = end.0.min(file_end) - position.0;
         let len = usize::try_from(available).unwrap_or(0).min(len_max);
         self.read(position, len, read_mode)

@@ -4,7 +4,7 @@
 //! start with old messages. The store therefore keeps the file `deletedTopics`. Each line holds the log's end offset
 //! and newest store time at the moment of a deletion, followed by the topic. Java and older releases ignore the file.
 //!
-//! The list is saved before the deletion is acknowledged ([`crate::store::Store::persist_deletions`]) and before a
+//! The list is saved before the deletion is acknowledged ([`crate::store::Store::deletion_persister`]) and before a
 //! queue directory is deleted. A topic stays listed until retention has deleted its messages.
 
 use std::fmt::Write;

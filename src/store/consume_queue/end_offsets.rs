@@ -65,7 +65,7 @@ impl QueueEndsFile {
     /// Schedules a save if one of `queues` has an expired end that the file may lack: all of the queue's messages have
     /// expired, and its max offset differs from its reported end.
     pub(crate) fn mark_expired_for_save(&self, queues: &[Arc<Queue>]) {
-        if queues.iter().any(|queue| queue.has_unreported_end()) {
+        if queues.iter().any(|queue| queue.has_expired_end_to_save()) {
             self.is_used.store(true, Ordering::Release);
             *self.has_unsaved_expired_ends.lock().unwrap_or_else(PoisonError::into_inner) = true;
         }
@@ -141,9 +141,9 @@ fn parse(line: &str) -> Option<(i64, QueueId, &str)> {
 impl QueueTable {
     /// Applies the reported ends to all queues when this store becomes leader, and reverts that when it becomes a
     /// follower.
-    pub(crate) fn set_reported_ends_applied(&self, is_leader: bool) {
+    pub(crate) fn apply_or_revert_reported_ends(&self, is_leader: bool) {
         if self.ends_file.is_used.load(Ordering::Acquire) {
-            self.all().iter().for_each(|queue| queue.adopt_reported_end(is_leader));
+            self.all().iter().for_each(|queue| queue.apply_or_revert_reported_end(is_leader));
         }
     }
 }
@@ -230,8 +230,8 @@ impl Store {
     }
 
     /// Takes the pending save of the reported ends, if there is one, and returns it as work for the I/O pool.
-    pub(in crate::store) fn take_save_ends_work(&mut self) -> Option<Work> {
-        self.maintenance.unsaved_queue_ends_position.take().map(|position| Work::SaveQueueEnds { position })
+    pub(in crate::store) fn take_save_queue_ends_work(&mut self) -> Option<Work> {
+        self.maintenance.unsaved_queue_ends_position.take().map(|reported_log_end| Work::SaveQueueEnds { reported_log_end })
     }
 
     /// Handles the result of saving the reported ends. After a failure, `reported_ends_position` is not updated, so the

@@ -40,12 +40,12 @@ impl NextOffsets {
     /// the log position `dispatched_end` and may have removed the queues of deleted topics. If a removed queue still
     /// has undispatched records, the offset goes to the new queue that replaces it.
     pub(crate) fn apply(&self, shared: &Shared, dispatched_end: PhysicalOffset) {
-        shared.queues.all().iter().for_each(|queue| queue.assign_from_max_offset());
+        shared.queues.all().iter().for_each(|queue| queue.reset_next_offset_to_max());
         for (queue, next_offset, last_position) in &self.queues {
             if queue.is_deleted() && *last_position >= dispatched_end {
-                shared.queues.get_or_create_replacement(queue).assign_from(*next_offset);
+                shared.queues.get_or_create_replacement(queue).preset_next_offset(*next_offset);
             } else {
-                queue.assign_from(*next_offset);
+                queue.preset_next_offset(*next_offset);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! One consume queue: a 20-byte entry (`Unit`) per message that locates it in the commit log (Java: `ConsumeQueue`).
+//! One consume queue: a 20-byte entry ("unit") per message that locates it in the commit log (Java: `ConsumeQueue`).
 //!
 //! ```text
 //!   min               written_end                      max
@@ -33,9 +33,9 @@ const TAIL_UNITS_LONG: usize = 64;
 
 /// One entry of a consume queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unit {
+pub struct ConsumeQueueEntry {
     /// Where the record starts.
-    pub physical: PhysicalOffset,
+    pub physical_offset: PhysicalOffset,
     /// Size of the record in bytes.
     pub size: i32,
     /// Java's hash of the tags, or 0 without tags. In the delay topic, it is the message's due time in milliseconds
@@ -43,35 +43,35 @@ pub struct Unit {
     pub tags_code: i64,
 }
 
-impl Unit {
+impl ConsumeQueueEntry {
     /// Filler for offsets without a message, such as those before the first entry of a queue that does not start at 0.
-    pub(super) const BLANK: Unit = Unit { physical: PhysicalOffset(0), size: i32::MAX, tags_code: 0 };
+    pub(super) const BLANK: ConsumeQueueEntry = ConsumeQueueEntry { physical_offset: PhysicalOffset(0), size: i32::MAX, tags_code: 0 };
 
     /// Returns whether this is a filler entry without a message.
     pub(crate) fn is_blank(&self) -> bool {
-        *self == Unit::BLANK
+        *self == ConsumeQueueEntry::BLANK
     }
 
     /// Returns whether this entry was written. The file is all zeros after the last entry.
     pub(super) fn is_written(&self) -> bool {
-        self.physical.0 >= 0 && self.size > 0
+        self.physical_offset.0 >= 0 && self.size > 0
     }
 
     pub(crate) fn to_bytes(self) -> [u8; UNIT_BYTES] {
         let mut bytes = [0; UNIT_BYTES];
-        bytes[..8].copy_from_slice(&self.physical.0.to_be_bytes());
+        bytes[..8].copy_from_slice(&self.physical_offset.0.to_be_bytes());
         bytes[8..12].copy_from_slice(&self.size.to_be_bytes());
         bytes[12..].copy_from_slice(&self.tags_code.to_be_bytes());
         bytes
     }
 
-    pub(crate) fn from_bytes(bytes: &[u8; UNIT_BYTES]) -> Unit {
-        let (mut physical, mut size, mut tags_code) = ([0; 8], [0; 4], [0; 8]);
-        physical.copy_from_slice(&bytes[..8]);
+    pub(crate) fn from_bytes(bytes: &[u8; UNIT_BYTES]) -> ConsumeQueueEntry {
+        let (mut physical_offset, mut size, mut tags_code) = ([0; 8], [0; 4], [0; 8]);
+        physical_offset.copy_from_slice(&bytes[..8]);
         size.copy_from_slice(&bytes[8..12]);
         tags_code.copy_from_slice(&bytes[12..]);
-        Unit {
-            physical: PhysicalOffset(i64::from_be_bytes(physical)),
+        ConsumeQueueEntry {
+            physical_offset: PhysicalOffset(i64::from_be_bytes(physical_offset)),
             size: i32::from_be_bytes(size),
             tags_code: i64::from_be_bytes(tags_code),
         }
@@ -80,7 +80,7 @@ impl Unit {
 
 /// The offset range of a queue: `min` is the first readable message, and `max` is the offset of the next message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Range {
+pub struct QueueRange {
     /// Offset of the oldest message whose record is still in the log.
     pub min: QueueOffset,
     /// Offset of the newest message plus one.
@@ -112,7 +112,7 @@ struct State {
     /// failover, it is lower if the former master restarted the queue at a lower offset and those records are not
     /// dispatched yet.
     next_offset: i64,
-    /// Whether `assign_from` set `next_offset`, so that it already accounts for records that are not dispatched yet.
+    /// Whether `preset_next_offset` set `next_offset`, so that it already accounts for records that are not dispatched yet.
     /// The value comes from the log scan that runs when this store becomes master, or from the deleted queue that this
     /// one replaces.
     is_next_offset_preset: bool,
@@ -215,7 +215,7 @@ pub(crate) enum PushOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PushResult {
     pub(crate) outcome: PushOutcome,
-    pub(crate) lists: WriteLists,
+    pub(crate) write_lists: WriteLists,
     /// Change in the number of in-memory entries.
     pub(crate) tail_growth: isize,
 }
@@ -247,9 +247,9 @@ impl Queue {
         Queue { topic, id, serial, state: Mutex::new(state) }
     }
 
-    pub(crate) fn range(&self) -> Range {
+    pub(crate) fn range(&self) -> QueueRange {
         let state = self.lock();
-        Range { min: QueueOffset(state.min), max: QueueOffset(state.max()) }
+        QueueRange { min: QueueOffset(state.min), max: QueueOffset(state.max()) }
     }
 
     /// Assigns the offset for the next message appended to the log.
@@ -298,7 +298,7 @@ impl Queue {
     pub(crate) fn push(
         &self,
         offset: QueueOffset,
-        unit: Unit,
+        unit: ConsumeQueueEntry,
         offset_source: OffsetSource,
         slabs: &Slabs,
     ) -> PushResult {
@@ -306,10 +306,10 @@ impl Queue {
         let tail_len_before = state.tail.len();
         let outcome = state.seek_to(offset.0, offset_source, slabs);
         if matches!(outcome, PushOutcome::Gap { .. }) {
-            return PushResult { outcome, lists: WriteLists::default(), tail_growth: 0 };
+            return PushResult { outcome, write_lists: WriteLists::default(), tail_growth: 0 };
         }
         if state.min == state.max() {
-            state.min_physical = unit.physical.0;
+            state.min_physical = unit.physical_offset.0;
         }
         let has_high_traffic = state.has_high_traffic;
         state.tail.push(unit, slabs, has_high_traffic);
@@ -326,17 +326,17 @@ impl Queue {
             OffsetSource::Inherited => state.next_offset = state.max(),
         }
         let tail_growth = state.tail.len().cast_signed() - tail_len_before.cast_signed();
-        PushResult { outcome, lists: state.mark_for_write_lists(), tail_growth }
+        PushResult { outcome, write_lists: state.mark_for_write_lists(), tail_growth }
     }
 
     /// Starts assigning at `offset`. The records with lower offsets are in the log, but may not all be dispatched.
-    pub(super) fn assign_from(&self, offset: QueueOffset) {
+    pub(super) fn preset_next_offset(&self, offset: QueueOffset) {
         let mut state = self.lock();
         (state.next_offset, state.is_next_offset_preset) = (offset.0, true);
     }
 
     /// Starts assigning at the max offset, for a queue whose records are all dispatched.
-    pub(super) fn assign_from_max_offset(&self) {
+    pub(super) fn reset_next_offset_to_max(&self) {
         let mut state = self.lock();
         (state.next_offset, state.is_next_offset_preset) = (state.max(), false);
     }
@@ -359,14 +359,14 @@ impl Queue {
     }
 
     /// Returns whether all messages have expired and the max offset differs from the reported one.
-    pub(super) fn has_unreported_end(&self) -> bool {
+    pub(super) fn has_expired_end_to_save(&self) -> bool {
         self.max_offset_if_all_expired().is_some_and(|end| end != self.lock().reported_end)
     }
 
     /// Updates the offsets of a queue without local data for the store's role. On a leader (master), the queue
     /// continues at the max offset that another broker reported. On a follower, it goes back to 0, because the messages
     /// below that offset may still arrive through replication and must not appear expired.
-    pub(crate) fn adopt_reported_end(&self, is_leader: bool) {
+    pub(crate) fn apply_or_revert_reported_end(&self, is_leader: bool) {
         let mut state = self.lock();
         if !state.has_no_data() || state.is_next_offset_preset {
             return;
@@ -549,7 +549,7 @@ pub(crate) struct UnitLocations {
     /// Number of entries to read from the files.
     pub(crate) in_files: usize,
     /// The in-memory entries that follow them.
-    pub(crate) tail: Vec<Unit>,
+    pub(crate) tail: Vec<ConsumeQueueEntry>,
     /// The truncation count at the time of the lookup. Entries read from files are valid only if it is unchanged.
     pub(crate) truncations: u32,
 }
@@ -596,7 +596,7 @@ impl State {
             self.truncate(offset);
             PushOutcome::Restarted
         } else if offset_jump <= GAP_UNITS_MAX {
-            (0..offset_jump).for_each(|_| self.tail.push(Unit::BLANK, slabs, self.has_high_traffic));
+            (0..offset_jump).for_each(|_| self.tail.push(ConsumeQueueEntry::BLANK, slabs, self.has_high_traffic));
             PushOutcome::Appended
         } else {
             self.restart(offset);

@@ -1,6 +1,6 @@
 //! Loading of consume queue files at startup, and removal of stale entries from them.
 //!
-//! A unit (`Unit`) is one 20-byte consume queue entry. A file is identified by the queue offset of its first entry
+//! A unit is one 20-byte consume queue entry. A file is identified by the queue offset of its first entry
 //! (`file_start`). A stale entry is one that a file holds after the end of its queue. At startup, these are the entries
 //! that point beyond the part of the commit log that is loaded. A blank is a filler entry for a queue offset that has
 //! no message.
@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 
 use super::lmq::LMQ_QUEUE_ID;
-use super::queue::{LoadedQueue, Queue, UNIT_BYTES, Unit};
-use super::search::{BLANK_SCAN_UNITS, Search, partition_point_near};
+use super::queue::{LoadedQueue, Queue, UNIT_BYTES, ConsumeQueueEntry};
+use super::search::{BLANK_SCAN_ENTRIES, Search, exponential_partition_point};
 use super::table::{QueueTable, TopicQueues};
 use crate::env::{DirEntry, Disk, File, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
@@ -23,7 +23,7 @@ use crate::store::files::open_files::FileId;
 
 /// How loading finds the files of a light message queue (LMQ).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FileSearch {
+pub(crate) enum LmqFileSearch {
     /// List its directories, as for any topic.
     ListAll,
     /// Assume that an LMQ has no other file if the first file of queue 0 is not full. This saves two thirds of the
@@ -73,27 +73,27 @@ impl<'a> UnitPageReader<'a> {
         UnitPageReader { queues, disk, queue, file: None, page_start: 0, page: Vec::new() }
     }
 
-    fn read_unit(&mut self, queue_offset: i64) -> Result<Unit, Error> {
+    fn read_unit(&mut self, queue_offset: i64) -> Result<ConsumeQueueEntry, Error> {
         if self.unit_in_page(queue_offset).is_none() {
             self.read_page(queue_offset)?;
         }
-        Ok(self.unit_in_page(queue_offset).unwrap_or(Unit::BLANK))
+        Ok(self.unit_in_page(queue_offset).unwrap_or(ConsumeQueueEntry::BLANK))
     }
 
-    fn unit_in_page(&self, queue_offset: i64) -> Option<Unit> {
+    fn unit_in_page(&self, queue_offset: i64) -> Option<ConsumeQueueEntry> {
         let index = usize::try_from(queue_offset - self.page_start).ok()?;
-        self.page.as_chunks::<UNIT_BYTES>().0.get(index).map(Unit::from_bytes)
+        self.page.as_chunks::<UNIT_BYTES>().0.get(index).map(ConsumeQueueEntry::from_bytes)
     }
 
     /// Returns the queue offset after the last written entry of the file that starts at `file_start`.
     fn written_end(&mut self, file_start: i64) -> Result<i64, Error> {
         let file_end = file_start + self.queues.units_per_file;
-        partition_point_near(file_start, file_end, |at| Ok(self.read_unit(at)?.is_written()))
+        exponential_partition_point(file_start, file_end, |at| Ok(self.read_unit(at)?.is_written()))
     }
 
     /// Finds the point in `offsets` at which `is_before` changes from true to false. Blanks at that point belong to
     /// neither side, so the result is their range. Usually there are none, and it is the empty range at that point.
-    fn boundary(&mut self, offsets: Range<i64>, is_before: impl Fn(Unit) -> bool) -> Result<Range<i64>, Error> {
+    fn boundary(&mut self, offsets: Range<i64>, is_before: impl Fn(ConsumeQueueEntry) -> bool) -> Result<Range<i64>, Error> {
         Search::Exponential.boundary(offsets, |at| self.read_unit(at).map(Some), |unit| Ok(is_before(unit)))
     }
 
@@ -104,7 +104,7 @@ impl<'a> UnitPageReader<'a> {
         let mut end = 0;
         for (index, &file_start) in file_starts.iter().enumerate().rev() {
             let file_end = file_start + self.queues.units_per_file;
-            let blanks = self.boundary(file_start..file_end, |unit| unit.is_written() && unit.physical < log_end)?;
+            let blanks = self.boundary(file_start..file_end, |unit| unit.is_written() && unit.physical_offset < log_end)?;
             // If a newer file was visited, it had no valid message, but it may begin with blanks, and `end` then points
             // after them. Those blanks belong to the queue only if this file is valid up to its last entry and the
             // newer file directly follows it.
@@ -133,9 +133,9 @@ impl<'a> UnitPageReader<'a> {
     fn read_page(&mut self, queue_offset: i64) -> Result<(), Error> {
         let file_start = self.queues.file_start(queue_offset);
         let is_scanning_blanks =
-            queue_offset + 1 == self.page_start && self.unit_in_page(self.page_start) == Some(Unit::BLANK);
+            queue_offset + 1 == self.page_start && self.unit_in_page(self.page_start) == Some(ConsumeQueueEntry::BLANK);
         let (unit_in_file, count) = if is_scanning_blanks {
-            let count = BLANK_SCAN_UNITS.min(self.page_start - file_start);
+            let count = BLANK_SCAN_ENTRIES.min(self.page_start - file_start);
             (self.page_start - file_start - count, count)
         } else {
             let unit_in_file = (queue_offset - file_start) / PAGE_UNITS * PAGE_UNITS;
@@ -168,7 +168,7 @@ impl QueueTable {
         &self,
         disk: &dyn Disk,
         log_range: &Range<PhysicalOffset>,
-        search: FileSearch,
+        search: LmqFileSearch,
     ) -> Result<Vec<StaleEntries>, Error> {
         self.clear();
         let topics = disk.list_dirs(&self.dir).map_err(Error::io("list", &self.dir))?;
@@ -197,7 +197,7 @@ impl QueueTable {
         disk: &dyn Disk,
         topic: &str,
         log_range: &Range<PhysicalOffset>,
-        search: FileSearch,
+        search: LmqFileSearch,
     ) -> Result<Vec<QueueAndStaleEnd>, Error> {
         let name: Arc<str> = Arc::from(topic);
         // An empty placeholder queue lets loading use the same file helpers as normal reads.
@@ -207,7 +207,7 @@ impl QueueTable {
             let serial = self.next_serial.fetch_add(1, Ordering::Relaxed);
             Ok::<_, Error>((Arc::new(Queue::loaded(Arc::clone(&name), reader.queue.id, serial, bounds)), stale_end))
         };
-        if search == FileSearch::AssumeSingleFile && topic_name::is_lmq(topic) {
+        if search == LmqFileSearch::AssumeSingleFile && topic_name::is_lmq(topic) {
             let placeholder = new_placeholder(LMQ_QUEUE_ID);
             let mut reader = UnitPageReader::new(self, disk, &placeholder);
             if reader.open_partly_filled_first_file() {
@@ -238,8 +238,8 @@ impl QueueTable {
         if let Some(&newest) = file_starts[..used_file_count].last() {
             let oldest = self.first_contiguous_file(reader.queue, &file_starts[..used_file_count]);
             let file_end = newest + self.units_per_file;
-            let min = reader.boundary(oldest..end, |unit| unit.physical < log_range.start)?.end;
-            let min_physical = if min < end { reader.read_unit(min)?.physical.0 } else { i64::MAX };
+            let min = reader.boundary(oldest..end, |unit| unit.physical_offset < log_range.start)?.end;
+            let min_physical = if min < end { reader.read_unit(min)?.physical_offset.0 } else { i64::MAX };
             bounds = LoadedQueue { first_file_start: Some(oldest), end, min, min_physical };
             has_stale_entries |= end < file_end && reader.read_unit(end)?.is_written();
         }

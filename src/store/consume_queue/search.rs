@@ -1,17 +1,17 @@
-//! Searches in a consume queue that may contain blanks: entries (`Unit`s) that point to no message.
+//! Searches in a consume queue that may contain blanks: entries that point to no message.
 //!
 //! Blanks precede the first message of a queue that does not start at a file boundary, and replace lost messages
 //! anywhere in a queue. A blank has no log position or store time, so it does not tell a binary search which way to go.
 
 use std::ops::Range;
 
-use super::queue::{Queue, Unit};
+use super::queue::{Queue, ConsumeQueueEntry};
 use super::table::QueueTable;
 use crate::store::commit_log::segments::ReadMode;
 use crate::store::error::{Error, ReadError};
 
 /// Number of entries per read while a run of blanks is scanned.
-pub(super) const BLANK_SCAN_UNITS: i64 = 16 * 1024;
+pub(super) const BLANK_SCAN_ENTRIES: i64 = 16 * 1024;
 
 /// How a search chooses the entries to read.
 #[derive(Clone, Copy, Debug)]
@@ -30,8 +30,8 @@ impl Search {
     pub(crate) fn boundary<E>(
         self,
         mut offsets: Range<i64>,
-        mut read: impl FnMut(i64) -> Result<Option<Unit>, E>,
-        mut is_before: impl FnMut(Unit) -> Result<bool, E>,
+        mut read: impl FnMut(i64) -> Result<Option<ConsumeQueueEntry>, E>,
+        mut is_before: impl FnMut(ConsumeQueueEntry) -> Result<bool, E>,
     ) -> Result<Range<i64>, E> {
         loop {
             // Search as if every blank were before the boundary. The result can then be wrong only if it directly
@@ -47,7 +47,7 @@ impl Search {
             };
             let end = match self {
                 Search::Binary => partition_point::<E>(offsets.start, offsets.end, probe)?,
-                Search::Exponential => partition_point_near::<E>(offsets.start, offsets.end, probe)?,
+                Search::Exponential => exponential_partition_point::<E>(offsets.start, offsets.end, probe)?,
             };
             if last_blank != Some(end - 1) {
                 return Ok(end..end);
@@ -66,11 +66,11 @@ impl Search {
 /// blank must be read, because a single message may lie between two runs of them.
 fn skip_trailing_blanks<E>(
     offsets: Range<i64>,
-    mut read: impl FnMut(i64) -> Result<Option<Unit>, E>,
-) -> Result<(i64, Option<Unit>), E> {
+    mut read: impl FnMut(i64) -> Result<Option<ConsumeQueueEntry>, E>,
+) -> Result<(i64, Option<ConsumeQueueEntry>), E> {
     for offset in offsets.clone().rev() {
         let unit = read(offset)?;
-        if unit != Some(Unit::BLANK) {
+        if unit != Some(ConsumeQueueEntry::BLANK) {
             return Ok((offset + 1, unit));
         }
     }
@@ -78,28 +78,28 @@ fn skip_trailing_blanks<E>(
 }
 
 /// Reads the entries of a queue one at a time, or in batches during a backward scan of blanks.
-pub(crate) struct UnitReader<'a> {
+pub(crate) struct EntryReader<'a> {
     queues: &'a QueueTable,
     queue: &'a Queue,
     /// Queue offset of the first entry in `batch`.
     batch_start: i64,
-    batch: Vec<Unit>,
+    batch: Vec<ConsumeQueueEntry>,
 }
 
-impl<'a> UnitReader<'a> {
-    pub(crate) fn new(queues: &'a QueueTable, queue: &'a Queue) -> UnitReader<'a> {
-        UnitReader { queues, queue, batch_start: 0, batch: Vec::new() }
+impl<'a> EntryReader<'a> {
+    pub(crate) fn new(queues: &'a QueueTable, queue: &'a Queue) -> EntryReader<'a> {
+        EntryReader { queues, queue, batch_start: 0, batch: Vec::new() }
     }
 
     /// Returns the entry at `offset`, or `None` if the queue has none there.
-    pub(crate) fn read(&mut self, offset: i64, read_mode: ReadMode) -> Result<Option<Unit>, ReadError> {
+    pub(crate) fn read(&mut self, offset: i64, read_mode: ReadMode) -> Result<Option<ConsumeQueueEntry>, ReadError> {
         if self.unit_in_batch(offset).is_none() {
             let mut from = offset;
-            if offset + 1 == self.batch_start && self.batch.first().is_some_and(Unit::is_blank) {
+            if offset + 1 == self.batch_start && self.batch.first().is_some_and(ConsumeQueueEntry::is_blank) {
                 let oldest = self.queue.first_file_start().unwrap_or_else(|| self.queue.written_end());
                 // Stay within one file, because retention may delete the previous one.
                 let lowest = self.queues.file_start(offset).max(oldest).min(offset);
-                from = lowest.max(offset + 1 - BLANK_SCAN_UNITS);
+                from = lowest.max(offset + 1 - BLANK_SCAN_ENTRIES);
             }
             let count = usize::try_from(offset + 1 - from).unwrap_or(0);
             self.batch = self.queues.read(self.queue, from, count, read_mode)?;
@@ -108,11 +108,11 @@ impl<'a> UnitReader<'a> {
         Ok(self.unit_in_batch(offset))
     }
 
-    fn unit_in_batch(&self, offset: i64) -> Option<Unit> {
+    fn unit_in_batch(&self, offset: i64) -> Option<ConsumeQueueEntry> {
         self.batch.get(usize::try_from(offset - self.batch_start).ok()?).copied()
     }
 
-    fn read_blocking(&mut self, offset: i64) -> Result<Option<Unit>, Error> {
+    fn read_blocking(&mut self, offset: i64) -> Result<Option<ConsumeQueueEntry>, Error> {
         match self.read(offset, ReadMode::Blocking) {
             Ok(unit) => Ok(unit),
             Err(ReadError::Failed(error)) => Err(error),
@@ -126,14 +126,14 @@ impl<'a> UnitReader<'a> {
         &mut self,
         search: Search,
         offsets: Range<i64>,
-        is_before: impl Fn(Unit) -> bool,
-    ) -> Result<(i64, Option<Unit>), Error> {
+        is_before: impl Fn(ConsumeQueueEntry) -> bool,
+    ) -> Result<(i64, Option<ConsumeQueueEntry>), Error> {
         let found = search.boundary(offsets.clone(), |at| self.read_blocking(at), |unit| Ok(is_before(unit)))?.end;
         Ok((found, if found < offsets.end { self.read_blocking(found)? } else { None }))
     }
 
     /// Returns the entry of the last message in `offsets`.
-    pub(super) fn last_message(&mut self, offsets: Range<i64>) -> Result<Option<Unit>, Error> {
+    pub(super) fn last_message(&mut self, offsets: Range<i64>) -> Result<Option<ConsumeQueueEntry>, Error> {
         skip_trailing_blanks(offsets, |at| self.read_blocking(at)).map(|(_, unit)| unit)
     }
 }
@@ -154,7 +154,7 @@ fn partition_point<E>(mut low: i64, mut high: i64, mut is_before: impl FnMut(i64
 
 /// Returns the first value in `low..high` for which `is_before` is false, like the binary search `partition_point`.
 /// Uses exponential search because the result is likely to be near `low`.
-pub(super) fn partition_point_near<E>(
+pub(super) fn exponential_partition_point<E>(
     mut low: i64,
     high: i64,
     mut is_before: impl FnMut(i64) -> Result<bool, E>,
@@ -181,7 +181,7 @@ mod tests {
     use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
     use crate::store::consume_queue::end_offsets::QueueEndsFile;
     use crate::store::consume_queue::queue::{OffsetSource, TailSelection, UNIT_BYTES};
-    use crate::store::consume_queue::queue_files::FileSearch;
+    use crate::store::consume_queue::queue_files::LmqFileSearch;
     use crate::store::files::open_files::OpenFiles;
 
     /// Queue offsets of messages. With 1,000 entries per file, every file starts with blanks and one has only blanks.
@@ -189,8 +189,8 @@ mod tests {
     const MAX_OFFSET: i64 = 3_901;
 
     /// Returns the entry of a message whose log position equals its queue offset.
-    fn message(offset: i64) -> Unit {
-        Unit { physical: PhysicalOffset(offset), size: 1, tags_code: 0 }
+    fn message(offset: i64) -> ConsumeQueueEntry {
+        ConsumeQueueEntry { physical_offset: PhysicalOffset(offset), size: 1, tags_code: 0 }
     }
 
     fn first_message_from(position: i64) -> Option<i64> {
@@ -223,12 +223,12 @@ mod tests {
     fn the_boundary_is_found_in_every_arrangement_of_blanks() {
         for blank_mask in 0..1_i64 << 10 {
             let is_message = |offset: &i64| (blank_mask >> *offset) & 1 == 0;
-            let read = |at: i64| Ok::<_, ()>(Some(if is_message(&at) { message(at) } else { Unit::BLANK }));
+            let read = |at: i64| Ok::<_, ()>(Some(if is_message(&at) { message(at) } else { ConsumeQueueEntry::BLANK }));
             for position in 0..=10_i64 {
                 let start = (0..position).rfind(is_message).map_or(0, |offset| offset + 1);
                 let end = (position..10).find(is_message).unwrap_or(10);
                 for search in [Search::Binary, Search::Exponential] {
-                    let found = search.boundary(0..10, read, |unit| Ok(unit.physical.0 < position));
+                    let found = search.boundary(0..10, read, |unit| Ok(unit.physical_offset.0 < position));
                     assert_eq!(found, Ok(start..end), "{search:?} for {position} in {blank_mask:b}");
                 }
             }
@@ -269,7 +269,7 @@ mod tests {
         for start in positions() {
             for end in positions().filter(|end| *end >= start) {
                 let log_range = PhysicalOffset(start)..PhysicalOffset(end);
-                let stale = queues.load(&SystemDisk, &log_range, FileSearch::ListAll).unwrap();
+                let stale = queues.load(&SystemDisk, &log_range, LmqFileSearch::ListAll).unwrap();
                 let range = queues.get("t", QueueId(0)).unwrap().range();
                 let expected = [start, end].map(|position| first_message_from(position).unwrap_or(MAX_OFFSET));
                 assert_eq!([range.min.0, range.max.0], expected, "{log_range:?}");

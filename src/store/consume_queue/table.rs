@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use hashbrown::HashMap;
 
 use super::end_offsets::QueueEndsFile;
-use super::queue::{OffsetSource, Queue, QueueWrite, TailSelection, UNIT_BYTES, Unit, WriteLists};
-use super::search::{Search, UnitReader};
+use super::queue::{OffsetSource, Queue, QueueWrite, TailSelection, UNIT_BYTES, ConsumeQueueEntry, WriteLists};
+use super::search::{Search, EntryReader};
 use super::tail::Slabs;
 use crate::env::{Disk, OpenMode};
 use crate::protocol::ids::{PhysicalOffset, QueueId};
@@ -204,7 +204,7 @@ impl QueueTable {
         let mut entry_count = 0;
         for old in self.remove(topic) {
             if let Some(next) = old.next_offset_for_replacement(offset_source) {
-                self.get_or_create_replacement(&old).assign_from(next);
+                self.get_or_create_replacement(&old).preset_next_offset(next);
             }
             entry_count += old.delete();
         }
@@ -362,7 +362,7 @@ impl QueueTable {
     }
 
     pub(crate) fn path_of(&self, queue: &Queue, file_start: i64) -> PathBuf {
-        self.queue_dir(queue).join(layout::offset_name(file_start * UNIT_BYTES as i64))
+        self.queue_dir(queue).join(layout::file_name_for_offset(file_start * UNIT_BYTES as i64))
     }
 
     pub(crate) fn file_bytes(&self) -> u64 {
@@ -377,7 +377,7 @@ impl QueueTable {
         from: i64,
         count: usize,
         read_mode: ReadMode,
-    ) -> Result<Vec<Unit>, ReadError> {
+    ) -> Result<Vec<ConsumeQueueEntry>, ReadError> {
         let locations = queue.locate_units(from, count);
         let mut units = Vec::with_capacity(locations.in_files + locations.tail.len());
         while units.len() < locations.in_files {
@@ -410,7 +410,7 @@ impl QueueTable {
         index_in_file: i64,
         count: usize,
         read_mode: ReadMode,
-    ) -> Result<Vec<Unit>, ReadError> {
+    ) -> Result<Vec<ConsumeQueueEntry>, ReadError> {
         let id = FileId::Queue(queue.serial, file_start);
         let handle = match (self.files.cached(id), read_mode) {
             (Some(handle), _) => handle,
@@ -426,7 +426,7 @@ impl QueueTable {
             ReadMode::CacheOnly => handle.try_read_exact_at(file_offset, &mut bytes),
         };
         match read {
-            Ok(true) => Ok(bytes.as_chunks::<UNIT_BYTES>().0.iter().map(Unit::from_bytes).collect()),
+            Ok(true) => Ok(bytes.as_chunks::<UNIT_BYTES>().0.iter().map(ConsumeQueueEntry::from_bytes).collect()),
             Ok(false) => Err(ReadError::WouldBlock),
             Err(error) => Err(Error::io("read", &self.path_of(queue, file_start))(error).into()),
         }
@@ -451,7 +451,7 @@ impl QueueTable {
             // A queue that does not start at a file boundary gets blank (filler) entries before its first real one.
             let blank_count =
                 if write.is_first_write && queue_offset == write.from { queue_offset - file_start } else { 0 };
-            let mut bytes = Unit::BLANK.to_bytes().repeat(usize::try_from(blank_count).unwrap_or(0));
+            let mut bytes = ConsumeQueueEntry::BLANK.to_bytes().repeat(usize::try_from(blank_count).unwrap_or(0));
             bytes.extend_from_slice(bytes_for_file);
             let file_offset = (queue_offset - blank_count - file_start).unsigned_abs() * UNIT_BYTES as u64;
             handle.write_all_at(file_offset, &bytes).map_err(Error::io("write", &path))?;
@@ -476,8 +476,8 @@ impl QueueTable {
     pub(crate) fn max_physical_offset(&self) -> Result<Option<PhysicalOffset>, Error> {
         let mut newest = None;
         for queue in self.all() {
-            let last = UnitReader::new(self, &queue).last_message(0..queue.range().max.0)?;
-            newest = newest.max(last.map(|unit| unit.physical));
+            let last = EntryReader::new(self, &queue).last_message(0..queue.range().max.0)?;
+            newest = newest.max(last.map(|unit| unit.physical_offset));
         }
         Ok(newest)
     }
@@ -486,18 +486,18 @@ impl QueueTable {
     pub(crate) fn advance_min(&self, queue: &Queue, log_start: PhysicalOffset) -> Result<(), Error> {
         let truncations = queue.truncations();
         let range = queue.range();
-        let is_expired = |unit: Unit| unit.physical < log_start;
+        let is_expired = |unit: ConsumeQueueEntry| unit.physical_offset < log_start;
         let (new_min, min_unit) =
-            UnitReader::new(self, queue).first_message(Search::Binary, range.min.0..range.max.0, is_expired)?;
-        queue.set_min(new_min, min_unit.map_or(i64::MAX, |unit| unit.physical.0), truncations);
+            EntryReader::new(self, queue).first_message(Search::Binary, range.min.0..range.max.0, is_expired)?;
+        queue.set_min(new_min, min_unit.map_or(i64::MAX, |unit| unit.physical_offset.0), truncations);
         Ok(())
     }
 
     /// Returns the physical offset of a queue's newest message.
     pub(crate) fn last_position(&self, queue: &Queue) -> Result<Option<PhysicalOffset>, Error> {
         let range = queue.range();
-        let last = UnitReader::new(self, queue).last_message(range.min.0..range.max.0)?;
-        Ok(last.map(|unit| unit.physical))
+        let last = EntryReader::new(self, queue).last_message(range.min.0..range.max.0)?;
+        Ok(last.map(|unit| unit.physical_offset))
     }
 
     /// Returns the queue offset of the first entry that points at or after `end`, if there is one.
@@ -506,9 +506,9 @@ impl QueueTable {
         if self.last_position(queue)?.is_none_or(|last| last < end) {
             return Ok(None);
         }
-        let is_before = |unit: Unit| unit.physical < end;
+        let is_before = |unit: ConsumeQueueEntry| unit.physical_offset < end;
         let (offset, _) =
-            UnitReader::new(self, queue).first_message(Search::Binary, range.min.0..range.max.0, is_before)?;
+            EntryReader::new(self, queue).first_message(Search::Binary, range.min.0..range.max.0, is_before)?;
         Ok(Some(offset))
     }
 

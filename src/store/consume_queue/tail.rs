@@ -14,7 +14,7 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::{Buf, BytesMut};
 
-use super::queue::{UNIT_BYTES, Unit};
+use super::queue::{UNIT_BYTES, ConsumeQueueEntry};
 
 /// Size of one slab. Only the pages that are touched use physical memory.
 const SLAB_BYTES: usize = 256 << 10;
@@ -66,7 +66,7 @@ impl Tail {
 
     /// Appends an entry. `is_busy` says that the queue has high traffic. Its tail then does not allocate from the
     /// slabs, because other queues' tails would keep that memory alive after this tail is written.
-    pub(crate) fn push(&mut self, unit: Unit, slabs: &Slabs, is_busy: bool) {
+    pub(crate) fn push(&mut self, unit: ConsumeQueueEntry, slabs: &Slabs, is_busy: bool) {
         if self.bytes.capacity() < self.bytes.len() + UNIT_BYTES {
             let new_capacity = (self.len() * 4).max(UNITS_MIN);
             let mut larger = match new_capacity <= SLAB_UNITS_MAX && !is_busy {
@@ -80,9 +80,9 @@ impl Tail {
     }
 
     /// Returns up to `count` entries after skipping the first `skip`.
-    pub(crate) fn units(&self, skip: usize, count: usize) -> Vec<Unit> {
+    pub(crate) fn units(&self, skip: usize, count: usize) -> Vec<ConsumeQueueEntry> {
         let units = self.bytes.as_chunks::<UNIT_BYTES>().0;
-        units.iter().skip(skip).take(count).map(Unit::from_bytes).collect()
+        units.iter().skip(skip).take(count).map(ConsumeQueueEntry::from_bytes).collect()
     }
 
     /// Returns all entries in file format.
@@ -113,8 +113,8 @@ mod tests {
     use super::*;
     use crate::protocol::ids::PhysicalOffset;
 
-    fn unit(sequence: usize) -> Unit {
-        Unit { physical: PhysicalOffset(i64::try_from(sequence).unwrap()), size: 1, tags_code: -1 }
+    fn unit(sequence: usize) -> ConsumeQueueEntry {
+        ConsumeQueueEntry { physical_offset: PhysicalOffset(i64::try_from(sequence).unwrap()), size: 1, tags_code: -1 }
     }
 
     #[test]
@@ -132,7 +132,7 @@ mod tests {
         }
         for (index, tail) in tails.iter_mut().enumerate() {
             let first = 100 + index;
-            let expected: Vec<Unit> = (first..500).map(|sequence| unit(sequence * 10 + index)).collect();
+            let expected: Vec<ConsumeQueueEntry> = (first..500).map(|sequence| unit(sequence * 10 + index)).collect();
             assert_eq!(tail.units(0, usize::MAX), expected);
             assert_eq!(tail.units(7, 3), expected[7..10]);
             tail.truncate(2);

@@ -93,7 +93,7 @@ impl Tombstones {
     }
 
     /// Records that this store became leader when the log ended at `end`.
-    pub(crate) fn set_inherited_end(&self, end: PhysicalOffset) {
+    pub(crate) fn set_previous_leader_log_end(&self, end: PhysicalOffset) {
         self.lock().inherited_end = end;
     }
 

@@ -15,10 +15,10 @@ use crate::protocol::properties::{self, key};
 use crate::protocol::record::RecordView;
 use crate::protocol::sys_flag;
 use crate::protocol::topic_name;
-use crate::store::commit_log::append::{DigestedRecord, QueueAssignment};
+use crate::store::commit_log::append::{PrehashedRecord, QueueAssignment};
 use crate::store::consume_queue::lite_deletions;
 use crate::store::consume_queue::lmq;
-use crate::store::consume_queue::queue::{OffsetSource, PushOutcome, Queue, Unit};
+use crate::store::consume_queue::queue::{OffsetSource, PushOutcome, Queue, ConsumeQueueEntry};
 use crate::store::consume_queue::tombstones;
 use crate::store::files::layout;
 use crate::store::index::Key;
@@ -46,7 +46,7 @@ pub struct Arrival {
     /// Size of the message's record in bytes.
     pub size: i32,
     /// The commit log offset at which the record starts.
-    pub physical: PhysicalOffset,
+    pub physical_offset: PhysicalOffset,
 }
 
 /// A mismatch between a record's queue offset and the offset that its queue expected.
@@ -64,7 +64,7 @@ pub(crate) enum Dispatched {
     Readable(Enqueued),
     /// The record gets no queue entry: it is a half or rolled back message, its topic is deleted, or its topic is not a
     /// valid directory name.
-    Hidden,
+    NotEnqueued,
 }
 
 /// The result of adding a record to its queue.
@@ -74,7 +74,7 @@ pub(crate) struct Enqueued {
     pub(crate) tail_growth: isize,
     /// The queue, if it had to drop its entries to restart at the record's queue offset, as when its topic was deleted
     /// and recreated. The queue's files still hold the dropped entries, and the caller must erase them.
-    pub(crate) restarted_queue: Option<Arc<Queue>>,
+    pub(crate) reset_queue: Option<Arc<Queue>>,
 }
 
 /// Returns whether a record has a queue offset. Half and rolled back messages have none. The exception is the
@@ -156,7 +156,7 @@ pub(crate) fn dispatch(
     if matches!(offset_source, OffsetSource::Recovered)
         && shared.deleted_topics.covers(record.topic, record.physical_offset, record.store_timestamp)
     {
-        return Ok(Dispatched::Hidden);
+        return Ok(Dispatched::NotEnqueued);
     }
     let props = DispatchProperties::parse(record.properties);
     let known_queue = known_queue.filter(|queue| !queue.is_deleted());
@@ -164,11 +164,11 @@ pub(crate) fn dispatch(
         Some(queue) => {
             Dispatched::Readable(enqueue(shared, (&queue, record.queue_offset), record, &props, offset_source)?)
         }
-        None => Dispatched::Hidden,
+        None => Dispatched::NotEnqueued,
     };
     let rolled_back = sys_flag::transaction(record.sys_flag) == sys_flag::TRANSACTION_ROLLBACK;
     if shared.index.is_enabled() && !rolled_back {
-        let key = |hash| Key { hash, physical: record.physical_offset, store_time: record.store_timestamp };
+        let key = |hash| Key { hash, physical_offset: record.physical_offset, store_time: record.store_timestamp };
         shared.index.push(key_hashes(record.topic, &props).map(key));
     }
     Ok(dispatched)
@@ -176,15 +176,15 @@ pub(crate) fn dispatch(
 
 /// The tags code and index key hashes, precomputed from a message's properties.
 #[derive(Clone, Debug)]
-pub(crate) struct DispatchDigest {
+pub(crate) struct DispatchHashes {
     tags_code: i64,
     key_hashes: SmallVec<[i32; 3]>,
 }
 
-impl DispatchDigest {
-    /// Computes the digest at append time. Returns `None` for messages that list light message queues and for special
+impl DispatchHashes {
+    /// Computes the hashes at append time. Returns `None` for messages that list light message queues and for special
     /// system topics, because dispatch has to parse their records.
-    pub(crate) fn new(topic: &str, properties: &[u8]) -> Option<DispatchDigest> {
+    pub(crate) fn new(topic: &str, properties: &[u8]) -> Option<DispatchHashes> {
         let props = DispatchProperties::parse(properties);
         let is_special = matches!(
             topic,
@@ -196,7 +196,7 @@ impl DispatchDigest {
         );
         let is_plain = !is_special && dispatch_list(properties).is_none();
         let tags_code = java_hash::tags_code(props.tags);
-        is_plain.then(|| DispatchDigest { tags_code, key_hashes: key_hashes(topic, &props).collect() })
+        is_plain.then(|| DispatchHashes { tags_code, key_hashes: key_hashes(topic, &props).collect() })
     }
 
     pub(crate) fn add_unique_key(&mut self, topic: &str, unique_key: &str) {
@@ -204,19 +204,18 @@ impl DispatchDigest {
     }
 }
 
-/// Like [`dispatch`], but uses the precomputed digest instead of parsing the record.
-pub(super) fn dispatch_digested(
+/// Like [`dispatch`], but uses the precomputed hashes instead of parsing the record.
+pub(super) fn dispatch_prehashed(
     shared: &Shared,
     assignment: &QueueAssignment,
-    record: &DigestedRecord,
+    record: &PrehashedRecord,
     offset_source: OffsetSource,
 ) -> Result<Dispatched, QueueGap> {
-    let &DigestedRecord { position: physical, size, store_time, ref digest } = record;
-    // A `Unit` is a consume queue entry.
-    let unit = Unit { physical, size, tags_code: digest.tags_code };
-    let enqueued = push_unit(shared, (&assignment.queue, assignment.offset), (unit, store_time), offset_source)?;
+    let &PrehashedRecord { position: physical_offset, size, store_time, ref dispatch_hashes } = record;
+    let unit = ConsumeQueueEntry { physical_offset, size, tags_code: dispatch_hashes.tags_code };
+    let enqueued = push_entry(shared, (&assignment.queue, assignment.offset), (unit, store_time), offset_source)?;
     if shared.index.is_enabled() {
-        shared.index.push(digest.key_hashes.iter().map(|&hash| Key { hash, physical, store_time }));
+        shared.index.push(dispatch_hashes.key_hashes.iter().map(|&hash| Key { hash, physical_offset, store_time }));
     }
     Ok(Dispatched::Readable(enqueued))
 }
@@ -260,17 +259,17 @@ fn enqueue(
     // The size always fits, because a record is no larger than a commit log file.
     let size = i32::try_from(record.bytes.len()).unwrap_or(i32::MAX);
     let tags_code = tags_code(record, props, &shared.options.delay_levels);
-    let unit = Unit { physical: record.physical_offset, size, tags_code };
-    push_unit(shared, (queue, offset), (unit, record.store_timestamp), offset_source)
+    let unit = ConsumeQueueEntry { physical_offset: record.physical_offset, size, tags_code };
+    push_entry(shared, (queue, offset), (unit, record.store_timestamp), offset_source)
 }
 
-fn push_unit(
+fn push_entry(
     shared: &Shared,
     (queue, offset): (&Arc<Queue>, QueueOffset),
-    (unit, store_time): (Unit, Millis),
+    (unit, store_time): (ConsumeQueueEntry, Millis),
     offset_source: OffsetSource,
 ) -> Result<Enqueued, QueueGap> {
-    let Unit { physical, size, tags_code } = unit;
+    let ConsumeQueueEntry { physical_offset, size, tags_code } = unit;
     let arrival = Arrival {
         topic: Arc::clone(&queue.topic),
         queue: queue.id,
@@ -278,11 +277,11 @@ fn push_unit(
         tags_code,
         store_time,
         size,
-        physical,
+        physical_offset,
     };
     let pushed = queue.push(offset, unit, offset_source, &shared.queues.slabs);
-    shared.queues.add_to_write_lists(queue, pushed.lists);
-    let restarted_queue = match pushed.outcome {
+    shared.queues.add_to_write_lists(queue, pushed.write_lists);
+    let reset_queue = match pushed.outcome {
         PushOutcome::Appended => None,
         PushOutcome::Restarted => Some(Arc::clone(queue)),
         PushOutcome::Gap { expected } => {
@@ -290,7 +289,7 @@ fn push_unit(
             return Err(QueueGap { topic, queue: queue.id, expected, found: offset });
         }
     };
-    Ok(Enqueued { arrival, tail_growth: pushed.tail_growth, restarted_queue })
+    Ok(Enqueued { arrival, tail_growth: pushed.tail_growth, reset_queue })
 }
 
 /// The properties that dispatch needs, parsed in one pass. If a name is repeated, the last value wins.

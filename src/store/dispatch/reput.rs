@@ -20,7 +20,7 @@ use super::dispatcher::{self, Arrival, Dispatched, QueueGap};
 use crate::protocol::ids::{Millis, PhysicalOffset};
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::protocol::topic_name;
-use crate::store::commit_log::append::{Chunk, DigestedRecord, QueueAssignment};
+use crate::store::commit_log::append::{Chunk, PrehashedRecord, QueueAssignment};
 use crate::store::commit_log::record::{self, RecordParseResult};
 use crate::store::consume_queue::queue::{OffsetSource, Queue};
 use crate::store::recovery::corruption;
@@ -67,19 +67,19 @@ pub(crate) enum ReputError {
 
 /// Identifies which broker assigned the queue offsets of the records to dispatch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum OffsetOrigin {
+pub(crate) enum OffsetSourceByPosition {
     /// The master assigned all of them.
     Replicated,
     /// This broker assigned those at or after the given log position. A former master assigned the earlier ones.
     LocalFrom(PhysicalOffset),
 }
 
-impl OffsetOrigin {
+impl OffsetSourceByPosition {
     fn source_at(self, position: PhysicalOffset) -> OffsetSource {
         match self {
-            OffsetOrigin::Replicated => OffsetSource::Replicated,
-            OffsetOrigin::LocalFrom(start) if position < start => OffsetSource::Inherited,
-            OffsetOrigin::LocalFrom(_) => OffsetSource::Local,
+            OffsetSourceByPosition::Replicated => OffsetSource::Replicated,
+            OffsetSourceByPosition::LocalFrom(start) if position < start => OffsetSource::Inherited,
+            OffsetSourceByPosition::LocalFrom(_) => OffsetSource::Local,
         }
     }
 }
@@ -92,7 +92,7 @@ pub(crate) struct ReputOutput<'a> {
     pub(crate) tail_growth: isize,
     /// Queues that dropped their entries because a record's queue offset jumped, as when a topic was deleted and
     /// recreated. The caller must erase those entries from the queue files.
-    pub(crate) restarted_queues: Vec<Arc<Queue>>,
+    pub(crate) reset_queues: Vec<Arc<Queue>>,
     /// The dispatched DLedger metadata change records, each with its position.
     pub(crate) metadata_changes: &'a mut Vec<(PhysicalOffset, Bytes)>,
     /// Topics deleted by dispatched records. Their queue files must still be deleted.
@@ -104,7 +104,7 @@ impl ReputOutput<'_> {
         let Dispatched::Readable(enqueued) = dispatched else { return };
         self.arrivals.push(enqueued.arrival);
         self.tail_growth += enqueued.tail_growth;
-        self.restarted_queues.extend(enqueued.restarted_queue);
+        self.reset_queues.extend(enqueued.reset_queue);
     }
 
     /// Handles a dispatched record that changes metadata: collects it if it is a DLedger metadata change, and removes
@@ -195,16 +195,16 @@ impl Reput {
         shared: &Shared,
         confirmed: PhysicalOffset,
         mut records_left: usize,
-        origin: OffsetOrigin,
+        origin: OffsetSourceByPosition,
         output: &mut ReputOutput<'_>,
     ) -> Result<(), ReputError> {
         if self.dispatched < confirmed {
             output.arrivals.reserve(self.chunks.front().map_or(0, |chunk| chunk.assignments.len()));
         }
         while self.dispatched < confirmed && records_left > 0 && shared.index.has_capacity() {
-            if let Some((assignment, record)) = self.take_digested(confirmed) {
+            if let Some((assignment, record)) = self.take_prehashed(confirmed) {
                 let dispatched =
-                    dispatcher::dispatch_digested(shared, &assignment, &record, origin.source_at(assignment.position));
+                    dispatcher::dispatch_prehashed(shared, &assignment, &record, origin.source_at(assignment.position));
                 output.add(dispatched.map_err(ReputError::Gap)?);
                 self.advance_past_record(record.size.into(), record.store_time);
                 records_left -= 1;
@@ -277,13 +277,13 @@ impl Reput {
     }
 
     /// Takes what the append has precomputed for the next record, so that the record need not be parsed: its assignment
-    /// (queue and queue offset) and its digest (tags code and key hashes). Returns `None` if the record has no digest
+    /// (queue and queue offset) and its hashes (tags code and key hashes). Returns `None` if the record has no hashes
     /// or is not confirmed, if its queue was deleted since the append, or if any deleted topic still has undispatched
     /// records.
-    fn take_digested(&mut self, confirmed: PhysicalOffset) -> Option<(QueueAssignment, DigestedRecord)> {
-        let (position, Chunk { assignments, digested_records, .. }) = (self.dispatched, self.chunks.front_mut()?);
-        while digested_records.pop_front_if(|record| record.position < position).is_some() {}
-        let record = digested_records
+    fn take_prehashed(&mut self, confirmed: PhysicalOffset) -> Option<(QueueAssignment, PrehashedRecord)> {
+        let (position, Chunk { assignments, prehashed_records, .. }) = (self.dispatched, self.chunks.front_mut()?);
+        while prehashed_records.pop_front_if(|record| record.position < position).is_some() {}
+        let record = prehashed_records
             .pop_front_if(|record| record.position == position && position + i64::from(record.size) <= confirmed)?;
         while assignments.pop_front_if(|assignment| assignment.position < position).is_some() {}
         let is_usable = |assignment: &mut QueueAssignment| {

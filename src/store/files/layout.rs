@@ -9,7 +9,7 @@ use crate::store::error::TopicError;
 pub(crate) const TOPIC_BYTES_MAX: usize = 255;
 
 /// Returns the 20-digit name of the file that starts at byte `offset`.
-pub(crate) fn offset_name(offset: i64) -> String {
+pub(crate) fn file_name_for_offset(offset: i64) -> String {
     format!("{offset:020}")
 }
 
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn offset_names_are_exactly_twenty_digits() {
-        assert_eq!(offset_name(1_073_741_824), "00000000001073741824");
+        assert_eq!(file_name_for_offset(1_073_741_824), "00000000001073741824");
         assert_eq!(parse_offset_name("00000000001073741824"), Some(1_073_741_824));
         for invalid in ["", "1073741824", "0000000000107374182x", "00000000001073741824.tmp", "-0000000001073741824"] {
             assert_eq!(parse_offset_name(invalid), None, "{invalid}");

@@ -56,9 +56,11 @@ pub struct OwnerMarker {
     pub cluster: String,
     /// The copy id: a random id that distinguishes this replica of the broker's log from its other replicas. It stays
     /// the same for the lifetime of the directory. If an operator copies the directory, the duplicate gets a new id.
-    pub copy: String,
+    #[serde(rename = "copy")]
+    pub copy_id: String,
     /// Inode of the lock file when the marker was written. A different inode shows that the directory was copied.
-    pub lock: u64,
+    #[serde(rename = "lock")]
+    pub lock_inode: u64,
     /// The DLedger member that has opened the store, if any. The store holds that member's Raft votes, so no other
     /// member may ever open it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -76,12 +78,12 @@ pub fn may_open(marker: Option<&OwnerMarker>, opener: &StoreOwner) -> bool {
 /// Builds the marker for a directory that `opener` may open and whose lock file has inode `lock_inode`. A copied
 /// directory, such as one used to seed a slave, gets `new_copy_id`.
 fn new_marker(existing: Option<&OwnerMarker>, opener: &StoreOwner, lock_inode: u64, new_copy_id: u64) -> OwnerMarker {
-    let marker_if_not_copied = existing.filter(|marker| marker.lock == lock_inode);
+    let marker_if_not_copied = existing.filter(|marker| marker.lock_inode == lock_inode);
     OwnerMarker {
         cluster: opener.cluster.clone(),
         broker: opener.broker.clone(),
-        copy: marker_if_not_copied.map_or_else(|| format!("{new_copy_id:016x}"), |marker| marker.copy.clone()),
-        lock: lock_inode,
+        copy_id: marker_if_not_copied.map_or_else(|| format!("{new_copy_id:016x}"), |marker| marker.copy_id.clone()),
+        lock_inode,
         member: opener.member.or(existing.and_then(|marker| marker.member)),
     }
 }
@@ -214,7 +216,7 @@ pub fn check(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner) -> Resu
 ///
 /// # Errors
 /// [`Error::ForeignStore`], or an I/O error if a marker cannot be written.
-pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, new_copy_id: u64) -> Result<(), Error> {
+pub(crate) fn check_and_record_owner(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, new_copy_id: u64) -> Result<(), Error> {
     check(disk, store, opener)?;
     let path = store.lock();
     let lock_inode = disk.inode(&path).map_err(Error::io("inspect", &path))?;
@@ -230,7 +232,7 @@ pub(crate) fn claim(disk: &dyn Disk, store: &StoreOptions, opener: &StoreOwner, 
         disk.create_dir(&marker_dir).map_err(Error::io("create", &marker_dir))?;
         disk.replace(&path, &json::to_java(&marker), None).map_err(Error::io("write", &path))?;
         disk.sync_dir(&marker_root).map_err(Error::io("sync", &marker_root))?;
-        tracing::info!(dir = %marker_root.display(), owner = %opener, copy = marker.copy, "marked the directory as owned by this broker");
+        tracing::info!(dir = %marker_root.display(), owner = %opener, copy = marker.copy_id, "marked the directory as owned by this broker");
     }
     Ok(())
 }
@@ -252,7 +254,7 @@ mod tests {
         for (index, (opener, lock_inode)) in attempts.iter().enumerate() {
             if may_open(marker.as_ref(), opener) {
                 let updated = new_marker(marker.as_ref(), opener, *lock_inode, index as u64);
-                copy_ids.push(updated.copy.trim_start_matches('0').to_owned());
+                copy_ids.push(updated.copy_id.trim_start_matches('0').to_owned());
                 marker = Some(updated);
             } else {
                 refused.push(index);

@@ -15,8 +15,8 @@ pub(super) const SLOT_BYTES: u64 = 4;
 pub(in crate::store) struct Header {
     pub(in crate::store) begin_time: i64,
     pub(in crate::store) end_time: i64,
-    pub(in crate::store) begin_physical: i64,
-    pub(in crate::store) end_physical: i64,
+    pub(in crate::store) begin_physical_offset: i64,
+    pub(in crate::store) end_physical_offset: i64,
     /// Number of hash slots that point to an item.
     pub(in crate::store) used_slots: i32,
     /// Number of the next item; item 0 is never used.
@@ -30,8 +30,8 @@ impl Header {
         let mut bytes = [0; Header::BYTES];
         bytes[..8].copy_from_slice(&self.begin_time.to_be_bytes());
         bytes[8..16].copy_from_slice(&self.end_time.to_be_bytes());
-        bytes[16..24].copy_from_slice(&self.begin_physical.to_be_bytes());
-        bytes[24..32].copy_from_slice(&self.end_physical.to_be_bytes());
+        bytes[16..24].copy_from_slice(&self.begin_physical_offset.to_be_bytes());
+        bytes[24..32].copy_from_slice(&self.end_physical_offset.to_be_bytes());
         bytes[32..36].copy_from_slice(&self.used_slots.to_be_bytes());
         bytes[36..].copy_from_slice(&self.next_item_number.to_be_bytes());
         bytes
@@ -43,8 +43,8 @@ impl Header {
         Header {
             begin_time: read_i64(0),
             end_time: read_i64(8),
-            begin_physical: read_i64(16),
-            end_physical: read_i64(24),
+            begin_physical_offset: read_i64(16),
+            end_physical_offset: read_i64(24),
             used_slots: read_i32(32),
             // Like Java, treat a stored number below 1 as 1.
             next_item_number: read_i32(36).max(1),
@@ -63,7 +63,7 @@ impl Header {
 pub(in crate::store) struct Item {
     pub(in crate::store) hash: i32,
     /// Commit log position of the message.
-    pub(in crate::store) physical: i64,
+    pub(in crate::store) physical_offset: i64,
     /// Store time of the message, in seconds since the header's `begin_time`.
     pub(in crate::store) seconds_since_begin: i32,
     /// Number of the previous item in the same hash slot; 0 ends the chain.
@@ -76,7 +76,7 @@ impl Item {
     pub(super) fn to_bytes(self) -> [u8; Item::BYTES] {
         let mut bytes = [0; Item::BYTES];
         bytes[..4].copy_from_slice(&self.hash.to_be_bytes());
-        bytes[4..12].copy_from_slice(&self.physical.to_be_bytes());
+        bytes[4..12].copy_from_slice(&self.physical_offset.to_be_bytes());
         bytes[12..16].copy_from_slice(&self.seconds_since_begin.to_be_bytes());
         bytes[16..].copy_from_slice(&self.previous.to_be_bytes());
         bytes
@@ -84,8 +84,8 @@ impl Item {
 
     pub(in crate::store) fn from_bytes(bytes: &[u8; Item::BYTES]) -> Item {
         let read_i32 = |at: usize| bytes[at..].first_chunk().map_or(0, |chunk| i32::from_be_bytes(*chunk));
-        let physical = bytes[4..].first_chunk().map_or(0, |chunk| i64::from_be_bytes(*chunk));
-        Item { hash: read_i32(0), physical, seconds_since_begin: read_i32(12), previous: read_i32(16) }
+        let physical_offset = bytes[4..].first_chunk().map_or(0, |chunk| i64::from_be_bytes(*chunk));
+        Item { hash: read_i32(0), physical_offset, seconds_since_begin: read_i32(12), previous: read_i32(16) }
     }
 }
 

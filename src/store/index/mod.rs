@@ -39,7 +39,7 @@ pub(super) struct Key {
     /// Hash of `topic#key`, computed by `java_hash::index_key_hash`.
     pub(super) hash: i32,
     /// Commit log position of the message.
-    pub(super) physical: PhysicalOffset,
+    pub(super) physical_offset: PhysicalOffset,
     pub(super) store_time: Millis,
 }
 
@@ -74,7 +74,7 @@ struct State {
 pub(super) struct IndexLookup {
     pub(super) positions: Vec<PhysicalOffset>,
     pub(super) last_update_time: Millis,
-    pub(super) last_physical: PhysicalOffset,
+    pub(super) last_physical_offset: PhysicalOffset,
 }
 
 impl Index {
@@ -137,7 +137,7 @@ impl Index {
 
     /// Replaces the file list and discards all pending keys. Each file must hold at least one item.
     pub(super) fn set_files(&self, files: Vec<IndexFile>) {
-        let newest = files.last().map_or(-1, |file| file.header.end_physical);
+        let newest = files.last().map_or(-1, |file| file.header.end_physical_offset);
         *self.lock() = State { files, pending: Vec::new(), newest_physical_offset: newest };
     }
 
@@ -149,9 +149,9 @@ impl Index {
     /// Replaces the file list and drops the pending keys that point at or after `end`.
     pub(super) fn truncate(&self, files: Vec<IndexFile>, end: PhysicalOffset) {
         let mut state = self.lock();
-        state.pending.retain(|key| key.physical < end);
-        let newest_in_files = files.last().map_or(-1, |file| file.header.end_physical);
-        state.newest_physical_offset = state.pending.last().map_or(newest_in_files, |key| key.physical.0);
+        state.pending.retain(|key| key.physical_offset < end);
+        let newest_in_files = files.last().map_or(-1, |file| file.header.end_physical_offset);
+        state.newest_physical_offset = state.pending.last().map_or(newest_in_files, |key| key.physical_offset.0);
         state.files = files;
     }
 
@@ -164,11 +164,11 @@ impl Index {
         let mut state = self.lock();
         let newest = state.newest_physical_offset;
         let before = state.pending.len();
-        state.pending.extend(keys.filter(|key| key.physical.0 > newest));
+        state.pending.extend(keys.filter(|key| key.physical_offset.0 > newest));
         if state.pending.len() > before
             && let Some(last) = state.pending.last()
         {
-            state.newest_physical_offset = last.physical.0;
+            state.newest_physical_offset = last.physical_offset.0;
         }
     }
 
@@ -214,7 +214,7 @@ impl Index {
             let older_file_count = state.files.len().saturating_sub(1);
             let count = state.files[..older_file_count]
                 .iter()
-                .take_while(|file| file.header.end_physical < log_start.0)
+                .take_while(|file| file.header.end_physical_offset < log_start.0)
                 .count();
             state.files.drain(..count).map(|file| file.name).collect()
         };
@@ -279,7 +279,7 @@ impl Index {
         while item_number > 0 && item_number < self.item_number_limit() && found.len() < max_positions {
             let item = self.read_item(file, item_number)?;
             let time = header.begin_time + i64::from(item.seconds_since_begin) * 1000;
-            let position = PhysicalOffset(item.physical);
+            let position = PhysicalOffset(item.physical_offset);
             if item.seconds_since_begin < 0 {
                 break;
             }
@@ -305,16 +305,16 @@ impl Index {
 impl State {
     fn query_pending(&self, hash: i32, max_positions: usize, begin: Millis, end: Millis) -> IndexLookup {
         let matches = |key: &&Key| key.hash == hash && key.store_time >= begin && key.store_time <= end;
-        let mut found: Vec<_> = self.pending.iter().rev().filter(matches).map(|key| key.physical).collect();
+        let mut found: Vec<_> = self.pending.iter().rev().filter(matches).map(|key| key.physical_offset).collect();
         found.dedup();
         found.truncate(max_positions);
-        let newest_in_files = self.files.last().map(|file| (file.header.end_time, file.header.end_physical));
-        let newest = self.pending.last().map(|key| (key.store_time.0, key.physical.0)).or(newest_in_files);
-        let (last_update, last_physical) = newest.unwrap_or_default();
+        let newest_in_files = self.files.last().map(|file| (file.header.end_time, file.header.end_physical_offset));
+        let newest = self.pending.last().map(|key| (key.store_time.0, key.physical_offset.0)).or(newest_in_files);
+        let (last_update, last_physical_offset) = newest.unwrap_or_default();
         IndexLookup {
             positions: found,
             last_update_time: Millis(last_update),
-            last_physical: PhysicalOffset(last_physical),
+            last_physical_offset: PhysicalOffset(last_physical_offset),
         }
     }
 }

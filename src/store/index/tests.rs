@@ -34,9 +34,9 @@ fn keys_are_found_after_writes_of_all_sizes() {
             sequence += 1;
             // Use 1,500 slots spread over the file, with three hashes per slot.
             let hash = sequence * 7_919 % 1_500 * 13 + SLOTS.cast_signed() * (sequence / 1_500 % 3);
-            let physical = PhysicalOffset(i64::from(sequence) * 100);
-            index.push(std::iter::once(Key { hash, physical, store_time: Millis(physical.0) }));
-            expected.entry(hash).or_default().insert(0, physical);
+            let physical_offset = PhysicalOffset(i64::from(sequence) * 100);
+            index.push(std::iter::once(Key { hash, physical_offset, store_time: Millis(physical_offset.0) }));
+            expected.entry(hash).or_default().insert(0, physical_offset);
         }
         let written = index.write(&SystemDisk, FILE_TIMESTAMP).unwrap();
         assert_eq!(written.key_count, count);
@@ -91,9 +91,9 @@ fn keys_are_found_after_partially_failed_writes() {
     let mut expected = Vec::new();
     let mut failed_rounds = 0;
     for round in 0_usize.. {
-        let physical = PhysicalOffset(i64::try_from(round).unwrap() * 100);
-        expected.insert(0, physical);
-        index.push(hashes.map(|hash| Key { hash, physical, store_time: Millis(physical.0) }).into_iter());
+        let physical_offset = PhysicalOffset(i64::try_from(round).unwrap() * 100);
+        expected.insert(0, physical_offset);
+        index.push(hashes.map(|hash| Key { hash, physical_offset, store_time: Millis(physical_offset.0) }).into_iter());
         if let Some(IndexFile { name, mut header }) = index.files().last().copied() {
             let file = FailingFile { inner: index.open(name, false).unwrap(), writes_left: AtomicUsize::new(round - 1) };
             if index.write_keys(&file, &mut header, 0..index.pending_count()).is_ok() {

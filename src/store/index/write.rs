@@ -93,8 +93,8 @@ impl Index {
         let header = Header {
             begin_time: previous_header.end_time,
             end_time: previous_header.end_time,
-            begin_physical: previous_header.end_physical,
-            end_physical: previous_header.end_physical,
+            begin_physical_offset: previous_header.end_physical_offset,
+            end_physical_offset: previous_header.end_physical_offset,
             used_slots: 0,
             next_item_number: 1,
         };
@@ -142,16 +142,16 @@ impl Index {
 /// in the key's slot, or 0 if there is none.
 fn add_item(header: &mut Header, key: &Key, previous: i32) -> [u8; Item::BYTES] {
     if header.next_item_number <= 1 {
-        header.begin_physical = key.physical.0;
+        header.begin_physical_offset = key.physical_offset.0;
         header.begin_time = key.store_time.0;
     }
-    header.end_physical = key.physical.0;
+    header.end_physical_offset = key.physical_offset.0;
     header.end_time = key.store_time.0;
     header.used_slots += i32::from(previous == 0);
     header.next_item_number += 1;
     let seconds = ((key.store_time.0 - header.begin_time) / 1000).clamp(0, i64::from(i32::MAX));
     let seconds = i32::try_from(seconds).unwrap_or(i32::MAX);
-    Item { hash: key.hash, physical: key.physical.0, seconds_since_begin: seconds, previous }.to_bytes()
+    Item { hash: key.hash, physical_offset: key.physical_offset.0, seconds_since_begin: seconds, previous }.to_bytes()
 }
 
 impl<'f> Batch<'f> {

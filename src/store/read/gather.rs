@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::block_cache::{BLOCK_BYTES, Block, BlockCache, BlockLookup};
 use crate::protocol::ids::PhysicalOffset;
 use crate::store::commit_log::segments::{CommitLog, ReadMode};
-use crate::store::consume_queue::queue::Unit;
+use crate::store::consume_queue::queue::ConsumeQueueEntry;
 use crate::store::error::ReadError;
 
 /// Contiguous records of at least this total size bypass the block cache, because the extra copy would cost more than
@@ -48,7 +48,7 @@ impl<'a> RecordGatherer<'a> {
     /// Appends the `len` bytes at `start`. `units` holds the consume queue entry for `start`, followed by the entries
     /// that will be read next. These entries only help to decide whether to cache a block: the more of their records it
     /// holds, the more reads it saves. Returns `false` and adds nothing if any part of the range is outside the log.
-    pub(crate) fn add(&mut self, start: PhysicalOffset, len: usize, units: &[Unit]) -> Result<bool, ReadError> {
+    pub(crate) fn try_append_range(&mut self, start: PhysicalOffset, len: usize, units: &[ConsumeQueueEntry]) -> Result<bool, ReadError> {
         if !self.log.contains(start, len) {
             return Ok(false);
         }
@@ -69,7 +69,7 @@ impl<'a> RecordGatherer<'a> {
     }
 
     /// Copies the range from cached blocks. Returns `false` if a block is unavailable, possibly after a partial copy.
-    fn copy_from_blocks(&mut self, start: PhysicalOffset, len: usize, units: &[Unit]) -> bool {
+    fn copy_from_blocks(&mut self, start: PhysicalOffset, len: usize, units: &[ConsumeQueueEntry]) -> bool {
         let (mut at, mut bytes_left) = (start, len);
         while bytes_left > 0 {
             let slice = match &self.block {
@@ -91,8 +91,8 @@ impl<'a> RecordGatherer<'a> {
     }
 
     /// Returns the block that contains `at`, loading it if that is worthwhile.
-    fn find_block(&self, at: PhysicalOffset, units: &[Unit]) -> Option<Arc<Block>> {
-        let file_start = self.log.base_of(at);
+    fn find_block(&self, at: PhysicalOffset, units: &[ConsumeQueueEntry]) -> Option<Arc<Block>> {
+        let file_start = self.log.file_start(at);
         let start = PhysicalOffset(at.0 - (at.0 - file_start) % BLOCK_BYTES);
         let end = (start + BLOCK_BYTES).min(self.log.file_end(at));
         let len = usize::try_from(end - start).unwrap_or(0);
@@ -100,7 +100,7 @@ impl<'a> RecordGatherer<'a> {
             // The block is not entirely in the log, typically because the log ends inside it.
             return None;
         }
-        let upcoming_records = units.iter().skip(1).take_while(|unit| unit.physical < end).count();
+        let upcoming_records = units.iter().skip(1).take_while(|unit| unit.physical_offset < end).count();
         match self.block_cache.lookup(start, self.initial_truncations, upcoming_records) {
             BlockLookup::Hit(block) => Some(block),
             BlockLookup::Bypass => None,
@@ -135,13 +135,13 @@ mod tests {
     fn log(dir: &tempfile::TempDir) -> CommitLog {
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let log = CommitLog::new(Arc::new(OpenFiles::new(disk, 8)), PathBuf::from(dir.path()), FILE_BYTES, 0, LOG_END);
-        log.create(0).unwrap().write_all_at(0, &content(0, FILE_BYTES)).unwrap();
-        log.create(FILE_BYTES).unwrap().write_all_at(0, &content(FILE_BYTES, LOG_END - FILE_BYTES)).unwrap();
+        log.create_segment(0).unwrap().write_all_at(0, &content(0, FILE_BYTES)).unwrap();
+        log.create_segment(FILE_BYTES).unwrap().write_all_at(0, &content(FILE_BYTES, LOG_END - FILE_BYTES)).unwrap();
         log
     }
 
-    fn units(locations: &[(i64, i32)]) -> Vec<Unit> {
-        locations.iter().map(|(at, size)| Unit { physical: PhysicalOffset(*at), size: *size, tags_code: 0 }).collect()
+    fn units(locations: &[(i64, i32)]) -> Vec<ConsumeQueueEntry> {
+        locations.iter().map(|(at, size)| ConsumeQueueEntry { physical_offset: PhysicalOffset(*at), size: *size, tags_code: 0 }).collect()
     }
 
     /// Gathers the records one by one, checks their bytes and returns which of them were found. Each location is a
@@ -152,9 +152,9 @@ mod tests {
         let (mut found, mut expected) = (Vec::new(), Vec::new());
         for (index, unit) in units.iter().enumerate() {
             let len = usize::try_from(unit.size).unwrap();
-            let is_found = gatherer.add(unit.physical, len, &units[index..]).unwrap();
+            let is_found = gatherer.try_append_range(unit.physical_offset, len, &units[index..]).unwrap();
             if is_found {
-                expected.extend(content(unit.physical.0, i64::from(unit.size)));
+                expected.extend(content(unit.physical_offset.0, i64::from(unit.size)));
             }
             found.push(is_found);
         }
@@ -193,12 +193,12 @@ mod tests {
         let records = [(100, 50), (1_000, 50), (2_000, 50), (3_000, 50)];
         assert_eq!(gather(&log, &block_cache, &records), [true; 4]);
         // Truncate the log and write different bytes at the same offsets.
-        log.truncate(PhysicalOffset(500));
-        log.open(0).unwrap().write_all_at(500, &[9; 5_000]).unwrap();
+        log.truncate_readable_range(PhysicalOffset(500));
+        log.open_segment(0).unwrap().write_all_at(500, &[9; 5_000]).unwrap();
         log.set_written(PhysicalOffset(LOG_END));
         let mut gatherer = RecordGatherer::new(&log, &block_cache, ReadMode::Blocking, 0);
         let units = units(&records);
-        assert!(gatherer.add(units[1].physical, 50, &units[1..]).unwrap());
+        assert!(gatherer.try_append_range(units[1].physical_offset, 50, &units[1..]).unwrap());
         assert_eq!(gatherer.bytes, [9; 50]);
         // Retention deletes the first file while one of its blocks is cached.
         assert_eq!(gather(&log, &block_cache, &[(100, 50)]), [true]);
@@ -216,7 +216,7 @@ mod tests {
         file.set_len(10_000).unwrap();
         assert_eq!(gather(&log, &block_cache, &[(0, 50), (1_000, 50), (2_000, 50), (3_000, 50), (9_950, 50)]), [true; 5]);
         let mut gatherer = RecordGatherer::new(&log, &block_cache, ReadMode::Blocking, 0);
-        assert!(gatherer.add(PhysicalOffset(9_990), 50, &[]).is_err());
+        assert!(gatherer.try_append_range(PhysicalOffset(9_990), 50, &[]).is_err());
         assert!(gatherer.bytes.is_empty());
     }
 }

@@ -10,7 +10,7 @@ use super::view::View;
 use crate::config::Transfer;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::store::commit_log::segments::ReadMode;
-use crate::store::consume_queue::queue::{Range, Unit};
+use crate::store::consume_queue::queue::{QueueRange, ConsumeQueueEntry};
 use crate::store::error::ReadError;
 use crate::store::recovery::corruption;
 
@@ -81,7 +81,7 @@ pub struct ReadResult {
 }
 
 impl ReadResult {
-    fn empty(status: GetStatus, next: QueueOffset, range: Range) -> ReadResult {
+    fn empty(status: GetStatus, next: QueueOffset, range: QueueRange) -> ReadResult {
         ReadResult { status, next, min: range.min, max: range.max, messages: Vec::new(), bytes: 0, is_cold: false }
     }
 }
@@ -90,7 +90,7 @@ impl ReadResult {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadBatch {
     /// The status and offsets. `read.messages` is empty, because the messages are in `records`.
-    pub read: ReadResult,
+    pub result: ReadResult,
     /// The concatenated records.
     pub records: Bytes,
     /// The length of each record.
@@ -98,8 +98,8 @@ pub struct ReadBatch {
 }
 
 impl ReadBatch {
-    fn empty(status: GetStatus, next: QueueOffset, range: Range) -> ReadBatch {
-        ReadBatch { read: ReadResult::empty(status, next, range), records: Bytes::new(), lengths: Vec::new() }
+    fn empty(status: GetStatus, next: QueueOffset, range: QueueRange) -> ReadBatch {
+        ReadBatch { result: ReadResult::empty(status, next, range), records: Bytes::new(), lengths: Vec::new() }
     }
 }
 
@@ -110,7 +110,7 @@ impl View {
     /// [`ReadError::WouldBlock`] if a `ReadMode::CacheOnly` read would wait for the disk, or [`ReadError::Failed`] on
     /// an I/O error.
     pub fn read(&self, request: &ReadRequest<'_>, read_mode: ReadMode) -> Result<ReadResult, ReadError> {
-        let ReadBatch { mut read, mut records, lengths } = self.read_batch(request, read_mode)?;
+        let ReadBatch { result: mut read, mut records, lengths } = self.read_batch(request, read_mode)?;
         read.messages = lengths.into_iter().map(|len| records.split_to(len)).collect();
         Ok(read)
     }
@@ -123,7 +123,7 @@ impl View {
         let from = request.from;
         let truncation_count_before = self.shared.log.truncations();
         let Some(queue) = self.shared.queues.get(request.topic, request.queue) else {
-            return Ok(ReadBatch::empty(GetStatus::NoMessageInQueue, QueueOffset(0), Range::default()));
+            return Ok(ReadBatch::empty(GetStatus::NoMessageInQueue, QueueOffset(0), QueueRange::default()));
         };
         let range = queue.range();
         if range.max.0 == 0 {
@@ -161,7 +161,7 @@ impl View {
     }
 
     /// Selects queue entries until the batch is full.
-    fn select_units(&self, request: &ReadRequest<'_>, units: &[Unit], limits: &Limits) -> Selection {
+    fn select_units(&self, request: &ReadRequest<'_>, units: &[ConsumeQueueEntry], limits: &Limits) -> Selection {
         let log_end = self.shared.log.written();
         let hot_bytes = self.shared.options.hot_bytes();
         let units_max = units.len().min(limits.largest_message_limit());
@@ -169,7 +169,7 @@ impl View {
             Selection { units: Vec::with_capacity(units_max), bytes: 0, next: request.from, is_cold: false };
         for unit in units {
             let size = usize::try_from(unit.size).unwrap_or(0);
-            let is_hot = log_end - unit.physical <= hot_bytes;
+            let is_hot = log_end - unit.physical_offset <= hot_bytes;
             if limits.is_batch_full(&selection, size, is_hot) {
                 break;
             }
@@ -185,7 +185,7 @@ impl View {
     }
 
     /// Reads the selected records, using one read for records that are adjacent in the log.
-    fn load_records(&self, selection: Selection, range: Range, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
+    fn load_records(&self, selection: Selection, range: QueueRange, read_mode: ReadMode) -> Result<ReadBatch, ReadError> {
         let mut read = ReadResult::empty(GetStatus::NoMatchedMessage, selection.next, range);
         read.is_cold = selection.is_cold;
         let log = &self.shared.log;
@@ -195,10 +195,9 @@ impl View {
         let mut lengths = Vec::with_capacity(selection.units.len());
         let mut remaining_units = selection.units.as_slice();
         while let Some((adjacent_units, len)) = contiguous_prefix(remaining_units, log.segment_bytes()) {
-            let start = adjacent_units.first().map_or(PhysicalOffset(0), |unit| unit.physical);
+            let start = adjacent_units.first().map_or(PhysicalOffset(0), |unit| unit.physical_offset);
             let buffer_start = gatherer.bytes.len();
-            // `add` appends the log range to `gatherer.bytes`, or returns false if the log does not contain it.
-            if gatherer.add(start, len, remaining_units)? {
+            if gatherer.try_append_range(start, len, remaining_units)? {
                 self.retain_valid_records(&mut gatherer.bytes, buffer_start, adjacent_units, read.is_cold, &mut lengths);
             } else if lengths.is_empty() {
                 // Retention deleted the records in the meantime.
@@ -210,7 +209,7 @@ impl View {
             read.status = GetStatus::Found;
         }
         read.bytes = gatherer.bytes.len();
-        Ok(ReadBatch { read, records: gatherer.bytes.into(), lengths })
+        Ok(ReadBatch { result: read, records: gatherer.bytes.into(), lengths })
     }
 }
 
@@ -222,7 +221,7 @@ impl View {
         &self,
         bytes: &mut Vec<u8>,
         start: usize,
-        adjacent_units: &[Unit],
+        adjacent_units: &[ConsumeQueueEntry],
         is_cold: bool,
         lengths: &mut Vec<usize>,
     ) {
@@ -232,8 +231,8 @@ impl View {
             let record = bytes.get(read_at..end).unwrap_or_default();
             if corruption::is_readable(
                 record,
-                unit.physical,
-                is_cold || self.shared.is_from_previous_run(unit.physical),
+                unit.physical_offset,
+                is_cold || self.shared.is_from_previous_run(unit.physical_offset),
             ) {
                 lengths.push(end - read_at);
                 if read_at != write_at {
@@ -241,7 +240,7 @@ impl View {
                 }
                 write_at += end - read_at;
             } else {
-                self.shared.log.report_corrupt(unit.physical);
+                self.shared.log.report_corrupt(unit.physical_offset);
             }
             read_at = end;
         }
@@ -286,24 +285,24 @@ impl Limits {
 
 /// The queue entries selected for loading.
 struct Selection {
-    units: Vec<Unit>,
+    units: Vec<ConsumeQueueEntry>,
     bytes: usize,
     next: QueueOffset,
     is_cold: bool,
 }
 
 /// Returns the leading entries whose records are adjacent in one file, and their total size.
-fn contiguous_prefix(units: &[Unit], segment_bytes: i64) -> Option<(&[Unit], usize)> {
+fn contiguous_prefix(units: &[ConsumeQueueEntry], segment_bytes: i64) -> Option<(&[ConsumeQueueEntry], usize)> {
     let first = units.first()?;
-    let file_end = first.physical.0 - first.physical.0.rem_euclid(segment_bytes) + segment_bytes;
-    let mut end = first.physical + i64::from(first.size);
+    let file_end = first.physical_offset.0 - first.physical_offset.0.rem_euclid(segment_bytes) + segment_bytes;
+    let mut end = first.physical_offset + i64::from(first.size);
     let mut count = 1;
     for unit in &units[1..] {
-        if unit.physical != end || (unit.physical + i64::from(unit.size)).0 > file_end {
+        if unit.physical_offset != end || (unit.physical_offset + i64::from(unit.size)).0 > file_end {
             break;
         }
-        end = unit.physical + i64::from(unit.size);
+        end = unit.physical_offset + i64::from(unit.size);
         count += 1;
     }
-    Some((&units[..count], usize::try_from(end - first.physical).ok()?))
+    Some((&units[..count], usize::try_from(end - first.physical_offset).ok()?))
 }

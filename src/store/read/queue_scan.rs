@@ -7,7 +7,7 @@ use super::gather::RecordGatherer;
 use super::view::View;
 use crate::protocol::ids::{PhysicalOffset, QueueId, QueueOffset};
 use crate::store::commit_log::segments::ReadMode;
-use crate::store::consume_queue::queue::Unit;
+use crate::store::consume_queue::queue::ConsumeQueueEntry;
 use crate::store::error::ReadError;
 use crate::store::recovery::corruption;
 
@@ -35,7 +35,7 @@ pub struct ScanEntry {
     /// The queue offset.
     pub offset: QueueOffset,
     /// The commit log offset at which its record starts.
-    pub physical: PhysicalOffset,
+    pub physical_offset: PhysicalOffset,
     /// The tags code from the consume queue entry.
     pub tags_code: i64,
     /// The record, or `None` if it has expired or is corrupt. All records of a scan share one buffer.
@@ -74,10 +74,10 @@ impl View {
         let check_body_crc = true;
         for (unit, len) in units.iter().zip(lengths) {
             let record = Some(records.split_to(len))
-                .filter(|record| corruption::is_readable(record, unit.physical, check_body_crc));
+                .filter(|record| corruption::is_readable(record, unit.physical_offset, check_body_crc));
             scan.entries.push(ScanEntry {
                 offset: scan.next,
-                physical: unit.physical,
+                physical_offset: unit.physical_offset,
                 tags_code: unit.tags_code,
                 record,
             });
@@ -90,7 +90,7 @@ impl View {
     /// lengths, using 0 for a record that is not in the log.
     fn gather_records(
         &self,
-        units: &[Unit],
+        units: &[ConsumeQueueEntry],
         max_bytes: usize,
         read_mode: ReadMode,
     ) -> Result<(Bytes, Vec<usize>), ReadError> {
@@ -98,7 +98,7 @@ impl View {
         let mut lengths = Vec::with_capacity(units.len());
         for (index, unit) in units.iter().enumerate() {
             let len = usize::try_from(unit.size).unwrap_or(0);
-            let is_found = !unit.is_blank() && gatherer.add(unit.physical, len, &units[index..])?;
+            let is_found = !unit.is_blank() && gatherer.try_append_range(unit.physical_offset, len, &units[index..])?;
             lengths.push(if is_found { len } else { 0 });
             if gatherer.bytes.len() >= max_bytes {
                 break;

@@ -4,8 +4,8 @@ use super::view::View;
 use crate::protocol::headers::offset::Boundary;
 use crate::protocol::ids::{Millis, QueueId, QueueOffset};
 use crate::store::commit_log::segments::ReadMode;
-use crate::store::consume_queue::queue::Unit;
-use crate::store::consume_queue::search::{Search, UnitReader};
+use crate::store::consume_queue::queue::ConsumeQueueEntry;
+use crate::store::consume_queue::search::{Search, EntryReader};
 use crate::store::error::ReadError;
 
 impl View {
@@ -28,15 +28,15 @@ impl View {
     ) -> Result<QueueOffset, ReadError> {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(QueueOffset(0)) };
         let range = queue.range();
-        // A `Unit` is a consume queue entry. If its message was deleted, it has no store time and counts as older than
+        // If an entry's message was deleted, it has no store time and counts as older than
         // all remaining messages.
-        let is_before = |unit: Unit| -> Result<bool, ReadError> {
+        let is_before = |unit: ConsumeQueueEntry| -> Result<bool, ReadError> {
             Ok(self.unit_store_time(&unit, read_mode)?.is_none_or(|store_time| match boundary {
                 Boundary::Lower => store_time < time,
                 Boundary::Upper => store_time <= time,
             }))
         };
-        let mut reader = UnitReader::new(&self.shared.queues, &queue);
+        let mut reader = EntryReader::new(&self.shared.queues, &queue);
         // `gap` is the range of offsets between the last message for which `is_before` holds and the next message. It
         // is empty unless blank entries (placeholders without a message) lie between the two.
         let gap = Search::Binary.boundary(range.min.0..range.max.0, |offset| reader.read(offset, read_mode), is_before)?;

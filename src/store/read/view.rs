@@ -15,7 +15,7 @@ use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
 use crate::store::commit_log::record::{self, RecordParseResult};
 use crate::store::commit_log::segments::ReadMode;
-use crate::store::consume_queue::queue::{Range, Unit};
+use crate::store::consume_queue::queue::{QueueRange, ConsumeQueueEntry};
 use crate::store::dispatch::dispatcher;
 use crate::store::error::{Error, ReadError};
 use crate::store::recovery::corruption;
@@ -104,7 +104,7 @@ impl View {
 
     /// Returns a queue's min and max offsets, or zeros if the queue does not exist.
     #[must_use]
-    pub fn queue_range(&self, topic: &str, queue: QueueId) -> Range {
+    pub fn queue_range(&self, topic: &str, queue: QueueId) -> QueueRange {
         self.shared.queues.get(topic, queue).map(|queue| queue.range()).unwrap_or_default()
     }
 
@@ -170,15 +170,15 @@ impl View {
     /// Returns whether the disk had space for messages at the last write or disk usage check.
     #[must_use]
     pub fn has_disk_space(&self) -> bool {
-        !self.shared.is_full.load(Ordering::Relaxed)
+        !self.shared.is_disk_full.load(Ordering::Relaxed)
     }
 
     /// Returns the offset below which retention is waiting to delete the log, or `None` if no deletion is waiting. A
     /// deletion waits until the records that are still needed, such as undelivered delayed messages, have been copied
     /// to the end of the log.
     #[must_use]
-    pub fn expiring_before(&self) -> Option<PhysicalOffset> {
-        self.shared.expiring_before()
+    pub fn pending_deletion_end(&self) -> Option<PhysicalOffset> {
+        self.shared.pending_deletion_end()
     }
 
     /// Returns the offset up to which records are dispatched: they are in their consume queues and readable.
@@ -191,7 +191,7 @@ impl View {
     /// (`DefaultHAConnection.WriteSocketService`).
     #[must_use]
     pub fn log_start_for_empty_slave(&self) -> PhysicalOffset {
-        PhysicalOffset(self.shared.log.base_of(self.shared.log.written()))
+        PhysicalOffset(self.shared.log.file_start(self.shared.log.written()))
     }
 
     /// Reads raw log bytes for replication: at most `max_bytes` bytes at `from`, from one file and not past the end of
@@ -217,13 +217,13 @@ impl View {
     ///
     /// # Errors
     /// As [`View::record_at`].
-    pub fn queue_unit(
+    pub fn queue_entry(
         &self,
         topic: &str,
         queue: QueueId,
         offset: QueueOffset,
         read_mode: ReadMode,
-    ) -> Result<Option<Unit>, ReadError> {
+    ) -> Result<Option<ConsumeQueueEntry>, ReadError> {
         let Some(queue) = self.shared.queues.get(topic, queue) else { return Ok(None) };
         let range = queue.range();
         if offset < range.min || offset >= range.max {
@@ -245,8 +245,8 @@ impl View {
         offset: QueueOffset,
         read_mode: ReadMode,
     ) -> Result<Option<bool>, ReadError> {
-        let unit = self.queue_unit(topic, queue, offset, read_mode)?;
-        Ok(unit.map(|unit| self.shared.dispatched() - unit.physical <= self.shared.options.hot_bytes()))
+        let unit = self.queue_entry(topic, queue, offset, read_mode)?;
+        Ok(unit.map(|unit| self.shared.dispatched() - unit.physical_offset <= self.shared.options.hot_bytes()))
     }
 
     /// When a message was stored (Java: `getMessageStoreTimeStamp`).
@@ -260,16 +260,16 @@ impl View {
         offset: QueueOffset,
         read_mode: ReadMode,
     ) -> Result<Option<Millis>, ReadError> {
-        match self.queue_unit(topic, queue, offset, read_mode)? {
+        match self.queue_entry(topic, queue, offset, read_mode)? {
             Some(unit) => self.unit_store_time(&unit, read_mode),
             None => Ok(None),
         }
     }
 
     /// Returns the store time of the record that a queue entry points to.
-    pub(super) fn unit_store_time(&self, unit: &Unit, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
+    pub(super) fn unit_store_time(&self, unit: &ConsumeQueueEntry, read_mode: ReadMode) -> Result<Option<Millis>, ReadError> {
         let len = usize::try_from(unit.size).unwrap_or(0).min(BYTES_THROUGH_STORE_TIME);
-        let Some(bytes) = self.shared.log.read(unit.physical, len, read_mode)? else { return Ok(None) };
+        let Some(bytes) = self.shared.log.read(unit.physical_offset, len, read_mode)? else { return Ok(None) };
         Ok(store_time_of(&bytes))
     }
 
@@ -306,7 +306,7 @@ impl View {
         Ok(KeyRecords {
             records,
             index_last_update_time: lookup.last_update_time,
-            index_last_update_offset: lookup.last_physical,
+            index_last_update_offset: lookup.last_physical_offset,
         })
     }
 

@@ -36,7 +36,7 @@ pub(crate) struct Checkpoint {
     /// The store time of the newest flushed message.
     pub(crate) log_time: Millis,
     /// The store time of the newest flushed consume queue entry.
-    pub(crate) queues_time: Millis,
+    pub(crate) queues_flushed_time: Millis,
     /// The store time of the newest flushed index key.
     pub(crate) index_time: Millis,
     pub(crate) master_flushed_offset: i64,
@@ -65,7 +65,7 @@ impl Checkpoint {
         let mut bytes = vec![0; FILE_BYTES];
         let fields = [
             self.log_time.0,
-            self.queues_time.0,
+            self.queues_flushed_time.0,
             self.index_time.0,
             self.master_flushed_offset,
             self.confirm_offset,
@@ -99,7 +99,7 @@ impl Checkpoint {
         let marker = bytes.get(LMQ_MARKER_OFFSET..).unwrap_or_default();
         Checkpoint {
             log_time: Millis(read_i64(0)),
-            queues_time: Millis(read_i64(8)),
+            queues_flushed_time: Millis(read_i64(8)),
             index_time: Millis(read_i64(16)),
             master_flushed_offset: read_i64(24),
             confirm_offset: read_i64(32),
@@ -112,13 +112,13 @@ impl Checkpoint {
         }
     }
 
-    /// Returns a checkpoint that declares queues and log durable only below `position`. `queues_time` is reset to 0,
+    /// Returns a checkpoint that declares queues and log durable only below `position`. `queues_flushed_time` is reset to 0,
     /// because no store time separates the records before `position` from later ones of the same millisecond. A
-    /// recovery that chooses its start by `queues_time` then starts at the oldest log file.
+    /// recovery that chooses its start by `queues_flushed_time` then starts at the oldest log file.
     pub(crate) fn lowered_to(self, position: PhysicalOffset) -> Checkpoint {
         Checkpoint {
             queues_flushed_up_to: self.queues_flushed_up_to.min(position),
-            queues_time: Millis(0),
+            queues_flushed_time: Millis(0),
             master_flushed_offset: self.master_flushed_offset.min(position.0),
             confirm_offset: self.confirm_offset.min(position.0),
             extension: None,
@@ -168,7 +168,7 @@ mod tests {
     fn sample() -> Checkpoint {
         Checkpoint {
             log_time: Millis(1_700_000_000_001),
-            queues_time: Millis(1_700_000_000_000),
+            queues_flushed_time: Millis(1_700_000_000_000),
             index_time: Millis(1_600_000_000_000),
             master_flushed_offset: 7,
             confirm_offset: 8,

@@ -43,7 +43,7 @@ const SYS_FLAG_AT: usize = 36;
 
 /// The replacement for a corrupt record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Repaired {
+pub(crate) struct Replacement {
     /// The bytes to write over the corrupt ones. They are as long as the corrupt range, unless `ends_file` is set.
     pub(crate) bytes: Vec<u8>,
     /// Whether the message was fully restored, because only its framing or one bit of its stored CRC was corrupt.
@@ -52,24 +52,24 @@ pub(crate) struct Repaired {
     pub(crate) ends_file: bool,
 }
 
-impl Repaired {
+impl Replacement {
     /// Returns an end-of-file blank for a file that is unreadable from `position` on.
-    pub(super) fn rest_of_file(position: PhysicalOffset, file_end: PhysicalOffset) -> Repaired {
+    pub(super) fn end_of_file_blank(position: PhysicalOffset, file_end: PhysicalOffset) -> Replacement {
         let remaining = i32::try_from(file_end - position).unwrap_or(i32::MAX);
         let mut bytes = blank(remaining).to_vec();
         bytes.truncate(usize::try_from(remaining).unwrap_or(0));
-        Repaired { bytes, is_lossless: false, ends_file: true }
+        Replacement { bytes, is_lossless: false, ends_file: true }
     }
 }
 
 /// A slave's search for the end of a corrupt region, whose bytes are still arriving from the master.
 #[derive(Debug, Default)]
-pub(crate) struct CorruptRegion {
+pub(crate) struct CorruptionEndSearch {
     /// Number of leading bytes already known to contain no start of a valid record.
     searched_bytes: usize,
 }
 
-impl CorruptRegion {
+impl CorruptionEndSearch {
     /// Returns the replacement for the corrupt part at the start of `bytes`, whose log position is `position`. Returns
     /// `None` if more bytes are needed to find the end of the corruption.
     pub(crate) fn repair(
@@ -77,8 +77,8 @@ impl CorruptRegion {
         bytes: &[u8],
         position: PhysicalOffset,
         file_end: PhysicalOffset,
-    ) -> Option<Repaired> {
-        if let Some(len) = framed_len(bytes, position) {
+    ) -> Option<Replacement> {
+        if let Some(len) = len_if_framing_valid(bytes, position) {
             return Some(repair(&bytes[..len], position));
         }
         self.searched_bytes = self.searched_bytes.max(RECORD_SIZE_MIN);
@@ -89,14 +89,14 @@ impl CorruptRegion {
                 BodyCrc::Check,
             ) {
                 RecordParseResult::Record(_) | RecordParseResult::Blank => {
-                    return Some(repair(&bytes[..repair_len(candidate)], position));
+                    return Some(repair(&bytes[..replacement_len(candidate)], position));
                 }
                 RecordParseResult::Incomplete { .. } => break,
                 RecordParseResult::Invalid(_) => self.searched_bytes = candidate + 1,
             }
         }
         if position + i64::try_from(bytes.len()).unwrap_or(0) >= file_end {
-            return Some(Repaired::rest_of_file(position, file_end));
+            return Some(Replacement::end_of_file_blank(position, file_end));
         }
         (bytes.len() >= REPLACEMENT_BYTES_MAX + RECORD_SIZE_MIN)
             .then(|| repair(&bytes[..REPLACEMENT_BYTES_MAX], position))
@@ -120,7 +120,7 @@ pub(crate) fn is_readable(bytes: &[u8], position: PhysicalOffset, check_body: bo
 }
 
 /// Returns the length of the record at the start of `bytes` if its framing is valid. The body CRC is not checked.
-pub(super) fn framed_len(bytes: &[u8], position: PhysicalOffset) -> Option<usize> {
+pub(super) fn len_if_framing_valid(bytes: &[u8], position: PhysicalOffset) -> Option<usize> {
     match record::parse_at(bytes, position, BodyCrc::Trust) {
         RecordParseResult::Record(record) => Some(record.bytes.len()),
         _ => None,
@@ -128,12 +128,12 @@ pub(super) fn framed_len(bytes: &[u8], position: PhysicalOffset) -> Option<usize
 }
 
 /// Returns how many bytes of a corrupt range one replacement record covers.
-pub(crate) fn repair_len(corrupt_len: usize) -> usize {
+pub(crate) fn replacement_len(corrupt_len: usize) -> usize {
     if corrupt_len >= REPLACEMENT_BYTES_MAX + RECORD_SIZE_MIN { REPLACEMENT_BYTES_MAX } else { corrupt_len }
 }
 
 /// Turns all of `corrupt`, which starts at `position`, into one valid record.
-pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Repaired {
+pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Replacement {
     let mut bytes = corrupt.to_vec();
     write_field(&mut bytes, 0, &i32::try_from(corrupt.len()).unwrap_or(i32::MAX).to_be_bytes());
     write_field(&mut bytes, PHYSICAL_OFFSET_AT, &position.0.to_be_bytes());
@@ -141,11 +141,11 @@ pub(crate) fn repair(corrupt: &[u8], position: PhysicalOffset) -> Repaired {
     let magic = if stored_magic == MAGIC_V2.to_be_bytes() { MAGIC_V2 } else { MAGIC_V1 };
     for magic in [magic, MAGIC_V1, MAGIC_V2] {
         write_field(&mut bytes, 4, &magic.to_be_bytes());
-        if framed_len(&bytes, position).is_some() || repair_bit_flip(&mut bytes, position) {
+        if len_if_framing_valid(&bytes, position).is_some() || repair_bit_flip(&mut bytes, position) {
             return fix_crc_or_mark_lost(bytes, position);
         }
     }
-    Repaired { bytes: filler_record(corrupt, position), ..Repaired::default() }
+    Replacement { bytes: filler_record(corrupt, position), ..Replacement::default() }
 }
 
 /// Searches the header and the length fields for a single flipped bit that makes the record inconsistent. Returns
@@ -159,7 +159,7 @@ fn repair_bit_flip(bytes: &mut [u8], position: PhysicalOffset) -> bool {
     for at in suspect_offsets.filter(|at| *at < len) {
         for bit in 0..8 {
             bytes[at] ^= 1 << bit;
-            if framed_len(bytes, position) == Some(len) && has_valid_framing_and_crc(bytes, position) {
+            if len_if_framing_valid(bytes, position) == Some(len) && has_valid_framing_and_crc(bytes, position) {
                 return true;
             }
             bytes[at] ^= 1 << bit;
@@ -174,9 +174,9 @@ fn has_valid_framing_and_crc(bytes: &[u8], position: PhysicalOffset) -> bool {
 
 /// Finishes the repair of a record whose framing is valid. Corrects the stored CRC if the body is intact, and marks the
 /// message as lost if the body is corrupt.
-fn fix_crc_or_mark_lost(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaired {
+fn fix_crc_or_mark_lost(mut bytes: Vec<u8>, position: PhysicalOffset) -> Replacement {
     let RecordParseResult::Record(record) = record::parse_at(&bytes, position, BodyCrc::Trust) else {
-        return Repaired::default();
+        return Replacement::default();
     };
     let (crc, flags) = (body_crc(record.body), record.sys_flag);
     let is_lossless = if record.body.is_empty() { true } else { (crc ^ record.body_crc).count_ones() <= 1 };
@@ -187,7 +187,7 @@ fn fix_crc_or_mark_lost(mut bytes: Vec<u8>, position: PhysicalOffset) -> Repaire
     } else {
         mark_lost(&mut bytes, position, crc, flags);
     }
-    Repaired { bytes, is_lossless, ends_file: false }
+    Replacement { bytes, is_lossless, ends_file: false }
 }
 
 /// Marks a record as that of a lost message: sets the body CRC, the rollback flag and `prepared_transaction_offset`.

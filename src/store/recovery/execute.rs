@@ -28,7 +28,7 @@ use crate::store::commit_log::record::{self, RecordParseResult};
 use crate::store::commit_log::segments::ReadMode;
 use crate::store::consume_queue::end_offsets;
 use crate::store::consume_queue::queue::{OffsetSource, Queue, TailSelection};
-use crate::store::consume_queue::queue_files::{FileSearch, StaleEntries};
+use crate::store::consume_queue::queue_files::{LmqFileSearch, StaleEntries};
 use crate::store::consume_queue::table::QueueFile;
 use crate::store::dispatch::dispatcher::{self, Dispatched, Enqueued, QueueGap};
 use crate::store::retention::maintenance::TAIL_UNITS_MAX;
@@ -193,9 +193,9 @@ impl Recovery<'_> {
         loop {
             self.load_queues_and_index(&plan, search)?;
             let queues_complete = self.are_queues_complete(&plan);
-            // `FileSearch::AssumeSingleFile` may have overlooked queue files. Load again with a full search before
+            // `LmqFileSearch::AssumeSingleFile` may have overlooked queue files. Load again with a full search before
             // concluding that the queues must be rebuilt.
-            if std::mem::replace(&mut search, FileSearch::ListAll) != FileSearch::ListAll && !queues_complete {
+            if std::mem::replace(&mut search, LmqFileSearch::ListAll) != LmqFileSearch::ListAll && !queues_complete {
                 continue;
             }
             delete_queues_of_deleted_topics(&self.shared, self.disk, plan.start, &mut self.checkpoint)?;
@@ -208,7 +208,7 @@ impl Recovery<'_> {
                     // the queues may lag behind the log, so the checkpoint's timestamp for the queues is used, not that
                     // for the log.
                     let checkpoint_time = match self.committed {
-                        Some(_) => self.checkpoint.queues_time,
+                        Some(_) => self.checkpoint.queues_flushed_time,
                         None => self.checkpoint.log_time,
                     };
                     return Ok((position, newest_time.unwrap_or(checkpoint_time)));
@@ -237,7 +237,7 @@ impl Recovery<'_> {
     }
 
     /// Loads the consume queue and index entries of the records before `plan.start`, where the replay begins.
-    fn load_queues_and_index(&mut self, plan: &Plan, search: FileSearch) -> Result<(), Error> {
+    fn load_queues_and_index(&mut self, plan: &Plan, search: LmqFileSearch) -> Result<(), Error> {
         let log_start = PhysicalOffset(self.disk_state.log_start);
         self.stale_entries = self.shared.queues.load(self.disk, &(log_start..plan.start), search)?;
         self.queues_to_trim.clear();
@@ -246,7 +246,7 @@ impl Recovery<'_> {
         self.tail_units = 0;
         if self.shared.index.is_enabled() {
             let position = self.disk_state.checkpoint.queues_flushed_up_to;
-            let durable_end = if self.disk_state.contains(position) { position.max(plan.start) } else { plan.start };
+            let durable_end = if self.disk_state.is_within_log_files(position) { position.max(plan.start) } else { plan.start };
             self.unsynced_index_files =
                 load_index(&self.shared.index, self.disk, self.disk_state.crashed, durable_end)?;
         }
@@ -321,7 +321,7 @@ impl Recovery<'_> {
                 }
                 // A blank is the marker that ends a log file.
                 RecordParseResult::Blank => {
-                    self.data_ends.insert(self.shared.log.base_of(position), position + BLANK_SIZE as i64);
+                    self.data_ends.insert(self.shared.log.file_start(position), position + BLANK_SIZE as i64);
                     let next = self.shared.log.file_end(position);
                     if position < dispatch_until {
                         self.dispatched = next;
@@ -368,11 +368,11 @@ impl Recovery<'_> {
     ) -> Result<Result<(), QueueGap>, Error> {
         let mut on_enqueued = |enqueued: Enqueued| {
             self.tail_units = self.tail_units.saturating_add_signed(enqueued.tail_growth);
-            self.queues_to_trim.extend(enqueued.restarted_queue);
+            self.queues_to_trim.extend(enqueued.reset_queue);
         };
         match dispatcher::dispatch(&self.shared, record, offset_source, None) {
             Ok(Dispatched::Readable(enqueued)) => on_enqueued(enqueued),
-            Ok(Dispatched::Hidden) => {}
+            Ok(Dispatched::NotEnqueued) => {}
             Err(gap) => return Ok(Err(gap)),
         }
         let is_deleted =
@@ -467,7 +467,7 @@ impl Recovery<'_> {
         let log = &self.shared.log;
         let mut position = start;
         while position < end {
-            let base = log.base_of(position);
+            let base = log.file_start(position);
             let data_end = self.data_ends.get(&base).map_or(end, |data_end| end.min(*data_end));
             if position >= data_end {
                 position = log.file_end(position);
@@ -479,7 +479,7 @@ impl Recovery<'_> {
                 Err(ReadError::Failed(error)) => return Err(error),
             };
             let file_offset = (position.0 - base).unsigned_abs();
-            log.open(base)?.write_all_at(file_offset, &bytes).map_err(Error::io("write", &log.path_of(base)))?;
+            log.open_segment(base)?.write_all_at(file_offset, &bytes).map_err(Error::io("write", &log.path_of(base)))?;
             position = position + i64::try_from(bytes.len()).unwrap_or(0);
         }
         Ok(())
@@ -493,13 +493,13 @@ impl Recovery<'_> {
         }
         durable_offset::lower(self.disk, &durable_offset::path(&self.shared.options.store), end)?;
         let log = &self.shared.log;
-        let base = log.base_of(end);
+        let base = log.file_start(end);
         let file_end = base + log.segment_bytes();
         let has_later_files = file_end < self.disk_state.files_end;
         if end.0 < self.disk_state.files_end && (self.disk_state.crashed || has_later_files || self.has_data_after(end))
         {
             let path = log.path_of(base);
-            let file = log.open(base)?;
+            let file = log.open_segment(base)?;
             let file_offset = (end.0 - base).unsigned_abs();
             let remaining_bytes = (file_end - end.0).unsigned_abs();
             file.zero(file_offset, remaining_bytes).map_err(Error::io("erase the end of", &path))?;
@@ -510,7 +510,7 @@ impl Recovery<'_> {
             while newest_base >= file_end {
                 let path = log.path_of(newest_base);
                 tracing::info!(path = %path.display(), "deleting a commit log file that lies after the end of the log");
-                log.remove(newest_base)?;
+                log.remove_segment(newest_base)?;
                 newest_base -= log.segment_bytes();
             }
         }

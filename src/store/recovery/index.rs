@@ -72,7 +72,7 @@ pub(in crate::store) fn truncate_index(
 ) -> Result<(Vec<u64>, Vec<u64>), Error> {
     let mut files = index.files();
     let (mut changed, mut deleted) = (Vec::new(), Vec::new());
-    while let Some(last) = files.pop_if(|last| last.header.end_physical >= end.0) {
+    while let Some(last) = files.pop_if(|last| last.header.end_physical_offset >= end.0) {
         let path = index.path_of(last.name);
         let file = index.open(last.name, false)?;
         let header = truncate_file(index, file.as_ref(), last.header, end).map_err(Error::io("truncate", &path))?;
@@ -101,14 +101,14 @@ fn remove(index: &Index, disk: &dyn Disk, name: u64, path: &Path) -> Result<(), 
 fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: PhysicalOffset) -> std::io::Result<Header> {
     let mut newest_item_per_slot = vec![0i32; index.slot_count() as usize];
     let mut header = Header { used_slots: 0, next_item_number: 1, ..old };
-    let mut last_physical_offset = old.begin_physical;
+    let mut last_physical_offset = old.begin_physical_offset;
     'items: while header.next_item_number < index.item_number_limit() {
         let batch_items = ITEMS_PER_READ.min(index.item_number_limit() - header.next_item_number);
         let mut bytes = vec![0; usize::try_from(batch_items).unwrap_or(0) * Item::BYTES];
         file.read_exact_at(index.item_offset(header.next_item_number), &mut bytes)?;
         for bytes in bytes.as_chunks::<{ Item::BYTES }>().0 {
             let item = Item::from_bytes(bytes);
-            let is_ordered_and_durable = item.physical >= last_physical_offset && item.physical < durable_end.0;
+            let is_ordered_and_durable = item.physical_offset >= last_physical_offset && item.physical_offset < durable_end.0;
             if !is_ordered_and_durable || item.hash < 0 || item.seconds_since_begin < 0 || *bytes == [0; Item::BYTES] {
                 break 'items;
             }
@@ -116,8 +116,8 @@ fn truncate_file(index: &Index, file: &dyn File, old: Header, durable_end: Physi
             header.used_slots += i32::from(newest_item_per_slot[slot] == 0);
             newest_item_per_slot[slot] = header.next_item_number;
             header.next_item_number += 1;
-            last_physical_offset = item.physical;
-            header.end_physical = item.physical;
+            last_physical_offset = item.physical_offset;
+            header.end_physical_offset = item.physical_offset;
             // An item stores whole seconds, so its message may be up to 999 ms newer.
             header.end_time = old.end_time.min(header.begin_time + i64::from(item.seconds_since_begin) * 1000 + 999);
         }

@@ -32,10 +32,10 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use super::consume_queue::tombstones::Tombstones;
 use super::error::Error;
-use super::files::owner::claim;
+use super::files::owner::check_and_record_owner;
 use super::options::Options;
 use super::replica::quarantine::{quarantine_store_if_requested, remove_incomplete_quarantine};
-use super::retention::disk_limits::PendingWork;
+use super::retention::disk_limits::PendingWorkPolicy;
 use super::retention::reserve;
 use super::store::Store;
 use crate::env::{Disk, LockGuard};
@@ -58,7 +58,7 @@ pub enum Phase {
     /// Inspecting files and loading the consume queues and the index.
     Loading,
     /// Replaying the commit log.
-    Scanning,
+    Replaying,
     /// Erasing the data after the log's end, and writing and fsyncing the queues.
     Finishing,
     /// The store is open.
@@ -72,7 +72,7 @@ impl Progress {
         match self.phase.load(Ordering::Relaxed) {
             0 => Phase::Waiting,
             1 => Phase::Loading,
-            2 => Phase::Scanning,
+            2 => Phase::Replaying,
             3 => Phase::Finishing,
             _ => Phase::Done,
         }
@@ -80,7 +80,7 @@ impl Progress {
 
     /// Returns the number of log bytes scanned so far and the maximum number to scan.
     #[must_use]
-    pub fn bytes(&self) -> (u64, u64) {
+    pub fn scanned_and_total_bytes(&self) -> (u64, u64) {
         (self.bytes_done.load(Ordering::Relaxed), self.bytes_total.load(Ordering::Relaxed))
     }
 
@@ -95,7 +95,7 @@ impl Progress {
     }
 
     fn begin_scan(&self, total_bytes: i64) {
-        self.enter(Phase::Scanning);
+        self.enter(Phase::Replaying);
         self.bytes_done.store(0, Ordering::Relaxed);
         self.records.store(0, Ordering::Relaxed);
         self.bytes_total.store(total_bytes.unsigned_abs(), Ordering::Relaxed);
@@ -141,7 +141,7 @@ impl Store {
         // Check that the directory belongs to this broker, and record the owner in a marker file. A directory that is
         // new or was copied from another store is a new replica, and gets the random `new_copy_id` as its id.
         if let Some((owner, new_copy_id)) = &options.owner {
-            claim(disk.as_ref(), store_options, owner, *new_copy_id)?;
+            check_and_record_owner(disk.as_ref(), store_options, owner, *new_copy_id)?;
         }
         let device = disk.device(&store_options.commit_log).map_err(Error::io("inspect", &store_options.commit_log))?;
         let disk_state = scan::scan(options, disk)?;
@@ -170,7 +170,7 @@ impl Store {
         // scheduled messages that came due during the downtime would be written before the first disk usage check
         // finishes.
         if let Ok(space) = disk.space(&store_options.commit_log) {
-            store.set_byte_limits(store.commit_log_disk(space, store.written()).limits(PendingWork::Waits));
+            store.set_disk_space_limits(store.commit_log_disk(space, store.written()).limits(PendingWorkPolicy::Waits));
         }
         Ok(store)
     }

@@ -6,7 +6,7 @@
 
 use super::checkpoint::Checkpoint;
 use crate::protocol::ids::{Millis, PhysicalOffset};
-use crate::store::consume_queue::queue_files::FileSearch;
+use crate::store::consume_queue::queue_files::LmqFileSearch;
 
 /// The state of the store's files, as found by `scan`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) struct DiskState {
     pub(super) segment_times: Vec<(i64, Option<Millis>)>,
     /// The highest log position that any consume queue entry points to. Collected only after a graceful shutdown that
     /// left no position in the checkpoint. A Java 5.5 broker leaves none if it ran for less than a minute.
-    pub(super) max_queued_position: Option<PhysicalOffset>,
+    pub(super) max_position_in_queues: Option<PhysicalOffset>,
     /// Whether the consume queue directory has at least one topic directory.
     pub(super) has_queues: bool,
     /// Whether light message queues are enabled, and the checkpoint says that they may be incomplete.
@@ -39,7 +39,7 @@ pub(super) struct DiskState {
 
 impl DiskState {
     /// Returns whether a position lies within the log files, including their end.
-    pub(super) fn contains(&self, position: PhysicalOffset) -> bool {
+    pub(super) fn is_within_log_files(&self, position: PhysicalOffset) -> bool {
         self.log_start <= position.0 && position.0 <= self.files_end
     }
 }
@@ -48,7 +48,7 @@ impl DiskState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AtCheckpoint {
     /// The checkpoint has no usable position: it is 0 or lies outside the log.
-    Outside,
+    NoUsablePosition,
     /// A record whose stored physical offset equals this position, or the marker that ends a log file.
     Record,
     /// Anything else: zeros after the log's end, or the middle of a record.
@@ -87,7 +87,7 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
         }
         (AtCheckpoint::Record, None) => plan_from(position.0),
         (AtCheckpoint::Unknown, None) => plan_from(segment_start_before(disk_state, position)),
-        (AtCheckpoint::Outside, _) => match disk_state.max_queued_position {
+        (AtCheckpoint::NoUsablePosition, _) => match disk_state.max_position_in_queues {
             Some(newest) => plan_from(segment_start_before(disk_state, newest + 1)),
             None => plan_from(segment_start_by_time(disk_state)),
         },
@@ -97,9 +97,9 @@ pub(super) fn plan(disk_state: &DiskState) -> Plan {
 /// Chooses how recovery finds the files of light message queues in its first attempt to load them. `AssumeSingleFile`
 /// is faster than listing each queue's directory, but may overlook entries. It is therefore used only if there was no
 /// power loss, and either `expected_offset_sum` would reveal missing entries or a replay from offset 0 restores them.
-pub(super) fn file_search(disk_state: &DiskState, plan: &Plan) -> FileSearch {
+pub(super) fn file_search(disk_state: &DiskState, plan: &Plan) -> LmqFileSearch {
     let is_omission_harmless = plan.expected_offset_sum.is_some() || plan.start == PhysicalOffset(0);
-    if is_omission_harmless && !disk_state.power_lost { FileSearch::AssumeSingleFile } else { FileSearch::ListAll }
+    if is_omission_harmless && !disk_state.power_lost { LmqFileSearch::AssumeSingleFile } else { LmqFileSearch::ListAll }
 }
 
 /// Returns a plan that replays the whole log.
@@ -116,7 +116,7 @@ fn segment_start_before(disk_state: &DiskState, position: PhysicalOffset) -> i64
 /// Returns the start of the newest file whose first message has a flushed queue entry. It goes by store time, because
 /// Java checkpoints before 5.5 hold no position.
 fn segment_start_by_time(disk_state: &DiskState) -> i64 {
-    let queues_flushed_time = disk_state.checkpoint.queues_time;
+    let queues_flushed_time = disk_state.checkpoint.queues_flushed_time;
     let starts_before_flush = |(_, time): &&(i64, Option<Millis>)| time.is_some_and(|time| time <= queues_flushed_time);
     let newest = disk_state.segment_times.iter().rev().find(starts_before_flush);
     newest.map_or(disk_state.log_start, |(base, _)| *base)
@@ -135,7 +135,7 @@ mod tests {
         let extension =
             max_offset_sum.map(|max_offset_sum| CheckpointExtension { max_offset_sum: Some(max_offset_sum) });
         let checkpoint =
-            Checkpoint { queues_flushed_up_to, extension, queues_time: Millis(50), ..Checkpoint::default() };
+            Checkpoint { queues_flushed_up_to, extension, queues_flushed_time: Millis(50), ..Checkpoint::default() };
         DiskState {
             crashed: true,
             power_lost: false,
@@ -146,7 +146,7 @@ mod tests {
             checkpoint,
             at_checkpoint,
             segment_times: vec![(100, Some(Millis(40))), (200, Some(Millis(50))), (300, Some(Millis(51)))],
-            max_queued_position: None,
+            max_position_in_queues: None,
             has_queues: true,
             lacks_light_queues: false,
         }
@@ -178,18 +178,18 @@ mod tests {
 
     #[test]
     fn starts_by_store_time_without_a_position() {
-        assert_plan(&disk_state(0, None, AtCheckpoint::Outside), 200, None);
-        let mut no_file_old_enough = disk_state(0, None, AtCheckpoint::Outside);
+        assert_plan(&disk_state(0, None, AtCheckpoint::NoUsablePosition), 200, None);
+        let mut no_file_old_enough = disk_state(0, None, AtCheckpoint::NoUsablePosition);
         no_file_old_enough.segment_times = vec![(100, Some(Millis(60))), (200, None), (300, None)];
         assert_plan(&no_file_old_enough, 100, None);
     }
 
     #[test]
     fn starts_from_the_newest_queue_entry_after_a_graceful_shutdown() {
-        let mut clean = disk_state(0, None, AtCheckpoint::Outside);
-        clean.max_queued_position = Some(PhysicalOffset(300));
+        let mut clean = disk_state(0, None, AtCheckpoint::NoUsablePosition);
+        clean.max_position_in_queues = Some(PhysicalOffset(300));
         assert_plan(&clean, 300, None);
-        clean.max_queued_position = Some(PhysicalOffset(299));
+        clean.max_position_in_queues = Some(PhysicalOffset(299));
         assert_plan(&clean, 200, None);
     }
 
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn the_plan_is_empty_without_a_log() {
-        let empty = DiskState { log_start: 0, files_end: 0, ..disk_state(250, None, AtCheckpoint::Outside) };
+        let empty = DiskState { log_start: 0, files_end: 0, ..disk_state(250, None, AtCheckpoint::NoUsablePosition) };
         assert_eq!(plan(&empty), Plan { start: PhysicalOffset(0), expected_offset_sum: None, is_log_empty: true });
     }
 }

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use super::super::error::Error;
-use super::corruption::{self, Repaired};
+use super::corruption::{self, Replacement};
 use super::execute::Recovery;
 use super::lost_messages;
 use crate::protocol::ids::{PhysicalOffset, QueueId};
@@ -159,7 +159,7 @@ impl Recovery<'_> {
             corruption::set_queue_offset(&mut bytes, gap.expected);
         }
         self.overwrite_and_fsync(position, &bytes)?;
-        let path = self.shared.log.path_of(self.shared.log.base_of(position));
+        let path = self.shared.log.path_of(self.shared.log.file_start(position));
         let (topic, queue, expected) = (&gap.topic, gap.queue, gap.expected);
         tracing::warn!(path = %path.display(), %position, topic, %queue, found, expected, "repaired a corrupt queue offset in the commit log");
         Ok(OffsetCheck::Repaired)
@@ -179,7 +179,7 @@ impl Recovery<'_> {
         corruption::mark_rolled_back(&mut bytes, record);
         self.record_loss(position)?;
         self.overwrite_and_fsync(position, &bytes)?;
-        let path = self.shared.log.path_of(self.shared.log.base_of(position));
+        let path = self.shared.log.path_of(self.shared.log.file_start(position));
         tracing::error!(path = %path.display(), %position, topic = ?record.topic, "commit log corruption: one message has an invalid topic and is lost");
         Ok(true)
     }
@@ -206,7 +206,7 @@ impl Recovery<'_> {
         let next_valid = corruption::find_next_valid(&self.shared.log, position, end)?;
         if self.may_be_torn(position) && (next_valid.is_none() || self.has_zero_sector(position)?) {
             if let Some(next_valid) = next_valid {
-                let path = self.shared.log.path_of(self.shared.log.base_of(position));
+                let path = self.shared.log.path_of(self.shared.log.file_start(position));
                 tracing::warn!(path = %path.display(), %position, %next_valid, "truncating the commit log here: power was lost before the following data was fully flushed");
             }
             return Ok(false);
@@ -215,7 +215,7 @@ impl Recovery<'_> {
         let Some(next) = end_from_length_fields.or(next_valid).or_else(|| self.checkpoint_after(position)) else {
             let durable = self.disk_state.durable_end;
             if position < durable {
-                let path = self.shared.log.path_of(self.shared.log.base_of(position));
+                let path = self.shared.log.path_of(self.shared.log.file_start(position));
                 tracing::error!(path = %path.display(), %position, %durable, "truncating the commit log here: no valid record follows, so flushed data is lost");
             }
             return Ok(false);
@@ -249,7 +249,7 @@ impl Recovery<'_> {
         if let RecordParseResult::Incomplete { needed } = record::parse_at(&bytes, position, BodyCrc::Trust) {
             bytes = corruption::read(log, position, end, needed)?;
         }
-        Ok(corruption::framed_len(&bytes, position).map(|len| position + i64::try_from(len).unwrap_or(0)))
+        Ok(corruption::len_if_framing_valid(&bytes, position).map(|len| position + i64::try_from(len).unwrap_or(0)))
     }
 
     /// Returns the checkpoint's position if it is a known record boundary after `position` in the same file. The
@@ -269,9 +269,9 @@ impl Recovery<'_> {
         let log = &self.shared.log;
         let file_end = log.file_end(position);
         let repaired = if next_valid_position >= file_end {
-            Repaired::rest_of_file(position, file_end)
+            Replacement::end_of_file_blank(position, file_end)
         } else {
-            let len = corruption::repair_len(usize::try_from(next_valid_position - position).unwrap_or(0));
+            let len = corruption::replacement_len(usize::try_from(next_valid_position - position).unwrap_or(0));
             corruption::repair(&corruption::read(log, position, next_valid_position, len)?, position)
         };
         if !repaired.is_lossless {
@@ -284,9 +284,9 @@ impl Recovery<'_> {
 
     fn overwrite_and_fsync(&self, position: PhysicalOffset, bytes: &[u8]) -> Result<(), Error> {
         let log = &self.shared.log;
-        let base = log.base_of(position);
+        let base = log.file_start(position);
         let path = log.path_of(base);
-        let file = log.open(base)?;
+        let file = log.open_segment(base)?;
         file.write_all_at((position.0 - base).unsigned_abs(), bytes).map_err(Error::io("repair", &path))?;
         file.sync().map_err(Error::io("sync", &path))
     }
@@ -297,8 +297,8 @@ impl Recovery<'_> {
         lost_messages::record_loss(self.disk, &self.shared.options.store.lost_messages(), position)
     }
 
-    fn log_repair(&self, position: PhysicalOffset, next: PhysicalOffset, repaired: &Repaired) {
-        let path = self.shared.log.path_of(self.shared.log.base_of(position));
+    fn log_repair(&self, position: PhysicalOffset, next: PhysicalOffset, repaired: &Replacement) {
+        let path = self.shared.log.path_of(self.shared.log.file_start(position));
         let path = path.display();
         if repaired.is_lossless {
             tracing::warn!(%path, %position, "commit log corruption was repaired; no message is lost");

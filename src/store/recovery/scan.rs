@@ -13,7 +13,7 @@ use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::record::BodyCrc;
 use crate::store::commit_log::durable_offset;
 use crate::store::commit_log::record::{self, RecordParseResult};
-use crate::store::consume_queue::queue_files::FileSearch;
+use crate::store::consume_queue::queue_files::LmqFileSearch;
 use crate::store::files::layout;
 use crate::store::read::view::store_time_of;
 
@@ -38,18 +38,18 @@ pub(super) fn scan(options: &Options, shared_disk: &Arc<dyn Disk>) -> Result<Dis
         log_start: segment_starts.first().copied().unwrap_or(0),
         files_end: segment_starts.last().map_or(0, |last| last + options.segment_bytes()),
         segment_bytes: options.segment_bytes(),
-        at_checkpoint: AtCheckpoint::Outside,
+        at_checkpoint: AtCheckpoint::NoUsablePosition,
         segment_times: Vec::new(),
-        max_queued_position: None,
+        max_position_in_queues: None,
         has_queues: !queues.is_empty(),
         lacks_light_queues: store.multi_dispatch && checkpoint.lacks_light_queues,
         checkpoint,
     };
     let position = checkpoint.queues_flushed_up_to;
-    if position.0 > 0 && disk_state.contains(position) {
+    if position.0 > 0 && disk_state.is_within_log_files(position) {
         disk_state.at_checkpoint = classify_data_at_checkpoint(options, disk, position)?;
     } else if !disk_state.crashed && disk_state.has_queues {
-        disk_state.max_queued_position = max_queued_position(options, shared_disk, disk_state.log_start)?;
+        disk_state.max_position_in_queues = max_position_in_queues(options, shared_disk, disk_state.log_start)?;
     } else {
         for segment_start in segment_starts {
             let header = read_header(options, disk, PhysicalOffset(segment_start))?;
@@ -82,7 +82,7 @@ fn list_segment_starts(options: &Options, disk: &dyn Disk) -> Result<Vec<i64>, E
         if let Some(last) = segment_starts.last()
             && last + options.segment_bytes() != segment_start
         {
-            return Err(Error::MissingFile { path: dir.join(layout::offset_name(last + options.segment_bytes())) });
+            return Err(Error::MissingFile { path: dir.join(layout::file_name_for_offset(last + options.segment_bytes())) });
         }
         segment_starts.push(segment_start);
     }
@@ -90,14 +90,14 @@ fn list_segment_starts(options: &Options, disk: &dyn Disk) -> Result<Vec<i64>, E
 }
 
 /// Returns the highest log position in any consume queue.
-fn max_queued_position(
+fn max_position_in_queues(
     options: &Options,
     disk: &Arc<dyn Disk>,
     log_start: i64,
 ) -> Result<Option<PhysicalOffset>, Error> {
     let shared = Shared::new(options.clone(), Arc::clone(disk), log_start, log_start)?;
     let range = PhysicalOffset(log_start)..PhysicalOffset(i64::MAX);
-    shared.queues.load(disk.as_ref(), &range, FileSearch::ListAll)?;
+    shared.queues.load(disk.as_ref(), &range, LmqFileSearch::ListAll)?;
     shared.queues.max_physical_offset()
 }
 
@@ -124,7 +124,7 @@ fn read_header(options: &Options, disk: &dyn Disk, position: PhysicalOffset) -> 
     let segment_bytes = options.segment_bytes();
     let file_offset = position.0.rem_euclid(segment_bytes);
     let segment_start = position.0 - file_offset;
-    let path = options.store.commit_log.join(layout::offset_name(segment_start));
+    let path = options.store.commit_log.join(layout::file_name_for_offset(segment_start));
     if !disk.exists(&path) {
         return Ok(Vec::new());
     }

@@ -25,7 +25,7 @@ use crate::store::commit_log::append::Chunk;
 use crate::store::commit_log::record::{self, RecordParseResult};
 use crate::store::commit_log::segments::READ_BYTES_MAX;
 use crate::store::error::AppendError;
-use crate::store::recovery::corruption::CorruptRegion;
+use crate::store::recovery::corruption::CorruptionEndSearch;
 use crate::store::role::{Promotion, Role};
 use crate::store::store::Store;
 
@@ -60,7 +60,7 @@ pub(crate) struct ReplicaStream {
     /// Position of and reason for the last rejection.
     last_rejection: Option<(PhysicalOffset, String)>,
     /// Set while the master's log is known to be corrupt from `end` on.
-    corrupt_region: Option<CorruptRegion>,
+    corrupt_region: Option<CorruptionEndSearch>,
     /// Whether one of the most recently parsed records has a sector of only zeros.
     has_zero_sector: bool,
 }
@@ -104,7 +104,7 @@ impl ReplicaStream {
                     {
                         return Err(AppendError::Corrupt { position, reason });
                     }
-                    self.corrupt_region = Some(CorruptRegion::default());
+                    self.corrupt_region = Some(CorruptionEndSearch::default());
                 }
                 next => return next,
             }
@@ -269,7 +269,7 @@ impl Store {
     /// # Errors
     /// After an error, some complete records from the beginning of `bytes` may have been written, but nothing else.
     /// Continue at [`Store::written`]. The store remains usable even after [`AppendError::Corrupt`].
-    pub fn append_raw(
+    pub fn append_replicated(
         &mut self,
         at: PhysicalOffset,
         mut bytes: Bytes,

@@ -76,7 +76,7 @@ pub(crate) fn quarantine_tail(
 /// Checks in advance that the copy fits, so that it does not fill a disk shared with other brokers.
 fn check_free_space(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, parent: &Path) -> Result<(), Error> {
     let (log, root) = (&shared.log, &shared.options.store.root);
-    let needed = log.written() - PhysicalOffset(log.base_of(from)).max(log.start());
+    let needed = log.written() - PhysicalOffset(log.file_start(from)).max(log.start());
     let available = disk.space(root).map_err(Error::io("measure", root))?.available;
     if available >= needed.unsigned_abs() {
         return Ok(());
@@ -90,9 +90,9 @@ fn copy_log_files(shared: &Shared, disk: &dyn Disk, from: PhysicalOffset, quaran
     let target = quarantine_dir.join("commitlog");
     disk.create_dir(&target).map_err(Error::io("create", &target))?;
     let end = log.written();
-    let mut file_start = log.base_of(from);
+    let mut file_start = log.file_start(from);
     while file_start < end.0 {
-        let path = target.join(layout::offset_name(file_start));
+        let path = target.join(layout::file_name_for_offset(file_start));
         let len = log.segment_bytes().unsigned_abs();
         let file = disk.open(&path, OpenMode::Create { len }).map_err(Error::io("create", &path))?;
         let mut position = PhysicalOffset(file_start).max(log.start());

@@ -61,7 +61,7 @@ pub(crate) struct TruncationResult {
     /// The checkpoint that is on disk.
     pub(crate) checkpoint: Checkpoint,
     /// Number of buffered consume queue entries that were dropped.
-    pub(crate) dropped_units: usize,
+    pub(crate) dropped_queue_entries: usize,
     /// Names (creation timestamps) of the index files that were truncated and not yet fsynced.
     pub(crate) truncated_index_files: Vec<u64>,
     /// Names of the index files that were deleted.
@@ -95,7 +95,7 @@ impl Store {
 
     fn request_truncation(&mut self, to: PhysicalOffset, quarantine_dir: Option<PathBuf>) -> Result<(), AppendError> {
         if let Some(reason) = self.write_failure() {
-            return Err(AppendError::Poisoned(reason.to_owned()));
+            return Err(AppendError::StoreFailed(reason.to_owned()));
         }
         if self.is_leading() {
             return Err(AppendError::NotFollowing);
@@ -193,7 +193,7 @@ pub(crate) fn truncate(
 ) -> Result<TruncationResult, Error> {
     let end = record_boundary(shared, to)?;
     shared.truncate(end);
-    let (dropped_units, shortened_queues) = truncate_queues(shared, end)?;
+    let (dropped_queue_entries, shortened_queues) = truncate_queues(shared, end)?;
     let checkpoint = lower_checkpoint(shared, disk, end, checkpoint)?;
     durable_offset::lower(disk, &durable_offset::path(&shared.options.store), end)?;
     timers::invalidate_timer_log_if_stale(shared, disk, end)?;
@@ -202,7 +202,7 @@ pub(crate) fn truncate(
         shared.queues.erase_stale_entries(disk, queue)?;
     }
     let (truncated_index_files, deleted_index_files) = truncate_index(&shared.index, disk, end)?;
-    Ok(TruncationResult { end, checkpoint, dropped_units, truncated_index_files, deleted_index_files })
+    Ok(TruncationResult { end, checkpoint, dropped_queue_entries, truncated_index_files, deleted_index_files })
 }
 
 /// Returns the last record boundary at or before `to`.
@@ -217,19 +217,19 @@ fn record_boundary(shared: &Shared, to: PhysicalOffset) -> Result<PhysicalOffset
     if to == written || matches!(record::parse_at(&data, to, BodyCrc::Check), RecordParseResult::Record(_)) {
         return Ok(to);
     }
-    walk(shared, PhysicalOffset(shared.log.base_of(to)), to, |_| ControlFlow::Continue(()))
+    walk(shared, PhysicalOffset(shared.log.file_start(to)), to, |_| ControlFlow::Continue(()))
 }
 
 /// Truncates the queues in memory. Returns the number of buffered entries dropped and the queues that became shorter.
 fn truncate_queues(shared: &Shared, end: PhysicalOffset) -> Result<(usize, Vec<Arc<Queue>>), Error> {
-    let (mut dropped_units, mut shortened_queues) = (0, Vec::new());
+    let (mut dropped_queue_entries, mut shortened_queues) = (0, Vec::new());
     for queue in shared.queues.all() {
         if let Some(offset) = shared.queues.first_offset_at_or_after(&queue, end)? {
-            dropped_units += queue.truncate(offset);
+            dropped_queue_entries += queue.truncate(offset);
             shortened_queues.push(queue);
         }
     }
-    Ok((dropped_units, shortened_queues))
+    Ok((dropped_queue_entries, shortened_queues))
 }
 
 /// Lowers the checkpoint, the saved position up to which the queues are durable, to `end` if it is higher. This is
@@ -253,17 +253,17 @@ fn lower_checkpoint(
 /// Erases the log after `end`.
 fn erase_after(shared: &Shared, disk: &dyn Disk, end: PhysicalOffset) -> Result<(), Error> {
     let (log, dir) = (&shared.log, &shared.options.store.commit_log);
-    let end_file_start = log.base_of(end);
+    let end_file_start = log.file_start(end);
     let entries = disk.list(dir).map_err(Error::io("list", dir))?;
     let mut later_file_starts: Vec<i64> =
         entries.iter().filter_map(|entry| layout::parse_offset_name(&entry.name)).collect();
     let has_end_file = later_file_starts.contains(&end_file_start);
     later_file_starts.retain(|file| *file > end_file_start);
     later_file_starts.sort();
-    later_file_starts.iter().rev().try_for_each(|file| log.remove(*file))?;
+    later_file_starts.iter().rev().try_for_each(|file| log.remove_segment(*file))?;
     if has_end_file {
         let path = log.path_of(end_file_start);
-        let file = log.open(end_file_start)?;
+        let file = log.open_segment(end_file_start)?;
         let file_offset = (end.0 - end_file_start).unsigned_abs();
         let rest = log.segment_bytes().unsigned_abs() - file_offset;
         file.zero(file_offset, rest).map_err(Error::io("erase the end of", &path))?;

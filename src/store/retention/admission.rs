@@ -2,7 +2,7 @@
 //! level is `diskSpaceWarningLevelRatio`.
 //!
 //! An append has one of three priorities. `Send` (a new message) is allowed until the log reaches the position
-//! `send_limit_offset`. `Pending` (work that the broker has already accepted, such as the delivery of a delayed
+//! `send_limit_offset`. `PendingWork` (work that the broker has already accepted, such as the delivery of a delayed
 //! message) is allowed until `pending_work_limit_offset`. `Essential` (such as a write that lets retention delete a
 //! file) is always allowed.
 
@@ -16,14 +16,14 @@ use crate::protocol::record::NewRecord;
 use crate::protocol::topic_name;
 use crate::store::consume_queue::lmq;
 use crate::store::error::AppendError;
-use crate::store::message::Entry;
+use crate::store::message::AppendItem;
 use crate::store::read::view::View;
 use crate::store::shared::Shared;
 use crate::store::store::Store;
 
 /// The current disk space and inode limits for appends.
 #[derive(Debug, Default)]
-pub(crate) struct Admission {
+pub(crate) struct AppendLimits {
     /// The reason why sends are rejected; `None` while the disk has space.
     pub(crate) disk_full_reason: Option<String>,
     pub(crate) byte_limits: ByteLimits,
@@ -33,25 +33,25 @@ pub(crate) struct Admission {
     lacks_inodes: bool,
 }
 
-impl Admission {
+impl AppendLimits {
     /// Checks whether an entry (a message or a batch) may be written at log offset `position`. `priority` is called
     /// only when space is short.
     pub(crate) fn check(
         &self,
         shared: &Shared,
-        entry: &Entry<'_>,
+        entry: &AppendItem<'_>,
         position: PhysicalOffset,
         priority: impl Fn() -> Priority,
     ) -> Result<(), AppendError> {
         if self.disk_full_reason.is_some() || position >= self.byte_limits.send_limit_offset {
             let is_admitted = match priority() {
                 Priority::Send => false,
-                Priority::Pending => position < self.byte_limits.pending_work_limit_offset,
+                Priority::PendingWork => position < self.byte_limits.pending_work_limit_offset,
                 Priority::Essential => true,
             };
             if !is_admitted {
                 return Err(AppendError::DiskFull(
-                    self.disk_full_reason.clone().unwrap_or_else(|| usage_limit_reason(shared, LOG_DISK)),
+                    self.disk_full_reason.clone().unwrap_or_else(|| usage_limit_reason(shared, LOG_DISK_DESCRIPTION)),
                 ));
             }
         }
@@ -68,7 +68,7 @@ impl Admission {
 }
 
 /// The name of the commit log's disk in rejection reasons.
-pub(super) const LOG_DISK: &str = "disk of the commit log";
+pub(super) const LOG_DISK_DESCRIPTION: &str = "disk of the commit log";
 
 /// Returns the rejection reason for a `resource` whose usage is above the warning level.
 pub(super) fn usage_limit_reason(shared: &Shared, resource: &str) -> String {
@@ -103,7 +103,7 @@ impl Store {
     }
 
     /// Applies the byte limits from a disk usage check.
-    pub(crate) fn set_byte_limits(&mut self, limits: ByteLimits) {
+    pub(crate) fn set_disk_space_limits(&mut self, limits: ByteLimits) {
         self.admission.byte_limits = limits;
         self.shared.send_limit_offset.store(limits.send_limit_offset.0, Ordering::Relaxed);
         self.shared.pending_work_limit_offset.store(limits.pending_work_limit_offset.0, Ordering::Relaxed);
@@ -134,7 +134,7 @@ impl Store {
     /// queues, so that the disk usage check counts their inodes.
     pub(crate) fn check_disk_limits(&mut self) {
         if self.admission.disk_full_reason.is_none() && self.written() >= self.admission.byte_limits.send_limit_offset {
-            self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK)), &mut Vec::new());
+            self.set_disk_full(Some(usage_limit_reason(&self.shared, LOG_DISK_DESCRIPTION)), &mut Vec::new());
         }
         if self.shared.queues.created_count() >= self.admission.queue_limits.checkpoint_at_queue_count {
             self.admission.queue_limits.checkpoint_at_queue_count = u64::MAX;
@@ -150,7 +150,7 @@ impl View {
         if self.has_disk_space() { self.bytes_until(&self.shared.send_limit_offset) } else { 0 }
     }
 
-    /// Returns the number of bytes that may still be written with [`Priority::Pending`].
+    /// Returns the number of bytes that may still be written with [`Priority::PendingWork`].
     #[must_use]
     pub fn bytes_available_for_pending_work(&self) -> u64 {
         self.bytes_available_for_sends().max(self.bytes_until(&self.shared.pending_work_limit_offset))

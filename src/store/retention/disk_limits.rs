@@ -10,7 +10,7 @@
 //! ```text
 //! used:  ... | diskSpaceCleanForciblyRatio | diskSpaceWarningLevelRatio | headroom | 100 %
 //! Priority::Send      ------------------------------------------------->
-//! Priority::Pending   ------------------------------------------------->  (*)
+//! Priority::PendingWork ----------------------------------------------->  (*)
 //! Priority::Essential ----------------------------------------------------------------->
 //! (*) and beyond the warning level until only the headroom is free, if that lets retention free space
 //! ```
@@ -29,7 +29,7 @@ const CHECK_INTERVAL_DIVISOR: u64 = 200;
 /// forward also writes records that mark the originals as done.
 const HEADROOM_FILES: u64 = 2;
 
-/// Space that `PendingWork::MustProceed` leaves free for copying the next file forward, in percent of one log file. It
+/// Space that `PendingWorkPolicy::MustProceed` leaves free for copying the next file forward, in percent of one log file. It
 /// is less than the headroom. Otherwise, a disk that has only the headroom left could never finish pending work and
 /// free space.
 const MIN_FREE_PERCENT_OF_FILE: u64 = 150;
@@ -52,7 +52,7 @@ pub enum Priority {
     /// New messages, and any other write that can be rejected.
     Send,
     /// A write that finishes accepted work, such as a transaction commit or the delivery of a delayed message.
-    Pending,
+    PendingWork,
     /// A write that lets retention delete a file, or lets consumers make progress.
     Essential,
 }
@@ -84,7 +84,7 @@ impl Default for ByteLimits {
 
 /// Whether pending work may be written above the warning level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PendingWork {
+pub(crate) enum PendingWorkPolicy {
     /// Pending work waits, because writing it would not let retention free any space.
     Waits,
     /// Pending work is written until only the headroom is free.
@@ -117,7 +117,7 @@ impl LogDisk {
     }
 
     /// Returns whether nothing but the headroom is free.
-    pub(super) fn is_exhausted(&self) -> bool {
+    pub(super) fn has_only_headroom_left(&self) -> bool {
         self.space.available <= self.headroom()
     }
 
@@ -127,16 +127,16 @@ impl LogDisk {
         part_above_percent(self.space.total, self.warning_percent) < HEADROOM_FILES * self.file_bytes
     }
 
-    pub(crate) fn limits(&self, pending: PendingWork) -> ByteLimits {
+    pub(crate) fn limits(&self, pending: PendingWorkPolicy) -> ByteLimits {
         let position_after = |bytes: u64| PhysicalOffset(self.log_end.0.saturating_add_unsigned(bytes));
         let position_leaving_free = |free: u64| position_after(self.space.available.saturating_sub(free));
         if self.space.total == 0 {
             return ByteLimits::default();
         }
         let pending_work_limit_offset = match pending {
-            PendingWork::Waits => PhysicalOffset(0),
-            PendingWork::Proceeds => position_leaving_free(self.headroom()),
-            PendingWork::MustProceed => position_leaving_free(
+            PendingWorkPolicy::Waits => PhysicalOffset(0),
+            PendingWorkPolicy::Proceeds => position_leaving_free(self.headroom()),
+            PendingWorkPolicy::MustProceed => position_leaving_free(
                 self.headroom().min(self.space.available / 2).max(self.file_bytes * MIN_FREE_PERCENT_OF_FILE / 100),
             ),
         };
@@ -208,39 +208,39 @@ mod tests {
     }
 
     /// Returns how many bytes sends and pending work may write.
-    fn writable_bytes(disk: LogDisk, pending: PendingWork) -> (i64, i64) {
+    fn writable_bytes(disk: LogDisk, pending: PendingWorkPolicy) -> (i64, i64) {
         let limits = disk.limits(pending);
         (limits.send_limit_offset - disk.log_end, (limits.pending_work_limit_offset - disk.log_end).max(0))
     }
 
     #[test]
     fn pending_work_may_pass_the_warning_level_and_leaves_the_headroom() {
-        assert_eq!(writable_bytes(disk(12_000, 100, LEADER), PendingWork::Waits), (2_001, 0));
-        assert_eq!(writable_bytes(disk(12_000, 100, LEADER), PendingWork::Proceeds), (2_001, 7_000));
-        assert_eq!(writable_bytes(disk(8_000, 100, LEADER), PendingWork::Proceeds), (0, 3_000));
-        assert_eq!(writable_bytes(disk(4_000, 100, LEADER), PendingWork::Proceeds), (0, 0));
-        assert_eq!(writable_bytes(disk(4_000, 100, LEADER), PendingWork::MustProceed), (0, 2_000));
-        assert_eq!(writable_bytes(disk(4_000, 1_500, LEADER), PendingWork::MustProceed), (0, 1_750));
+        assert_eq!(writable_bytes(disk(12_000, 100, LEADER), PendingWorkPolicy::Waits), (2_001, 0));
+        assert_eq!(writable_bytes(disk(12_000, 100, LEADER), PendingWorkPolicy::Proceeds), (2_001, 7_000));
+        assert_eq!(writable_bytes(disk(8_000, 100, LEADER), PendingWorkPolicy::Proceeds), (0, 3_000));
+        assert_eq!(writable_bytes(disk(4_000, 100, LEADER), PendingWorkPolicy::Proceeds), (0, 0));
+        assert_eq!(writable_bytes(disk(4_000, 100, LEADER), PendingWorkPolicy::MustProceed), (0, 2_000));
+        assert_eq!(writable_bytes(disk(4_000, 1_500, LEADER), PendingWorkPolicy::MustProceed), (0, 1_750));
     }
 
     #[test]
     fn pending_work_can_proceed_when_the_smallest_supported_disk_is_full() {
         let smallest = disk(10_000, 5_000, LEADER);
-        assert!(!smallest.is_too_small() && smallest.is_exhausted());
-        assert_eq!(writable_bytes(smallest, PendingWork::MustProceed).1, 2_500);
+        assert!(!smallest.is_too_small() && smallest.has_only_headroom_left());
+        assert_eq!(writable_bytes(smallest, PendingWorkPolicy::MustProceed).1, 2_500);
     }
 
     #[test]
     fn the_headroom_holds_two_files_and_a_follower_may_use_most_of_it() {
-        assert_eq!(writable_bytes(disk(9_000, 4_000, LEADER), PendingWork::Proceeds), (0, 1_000));
-        assert_eq!(writable_bytes(disk(9_000, 4_000, FOLLOWER), PendingWork::Proceeds), (0, 7_000));
+        assert_eq!(writable_bytes(disk(9_000, 4_000, LEADER), PendingWorkPolicy::Proceeds), (0, 1_000));
+        assert_eq!(writable_bytes(disk(9_000, 4_000, FOLLOWER), PendingWorkPolicy::Proceeds), (0, 7_000));
         assert!(!disk(9_000, 5_000, LEADER).is_too_small() && disk(9_000, 5_001, LEADER).is_too_small());
     }
 
     #[test]
     fn a_file_system_that_reports_no_size_or_no_inodes_sets_no_limit() {
         let unknown = LogDisk { space: DiskSpace { total: 0, available: 0 }, ..disk(0, 100, LEADER) };
-        assert_eq!(unknown.limits(PendingWork::Waits), ByteLimits::default());
+        assert_eq!(unknown.limits(PendingWorkPolicy::Waits), ByteLimits::default());
         assert_eq!(QueueLimits::new(None, 90, 7).refuse_at_queue_count, u64::MAX);
     }
 

@@ -9,14 +9,14 @@ use super::reserve;
 use crate::env::{Disk, Inodes, OpenMode};
 use crate::protocol::ids::{Moment, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::topic_name::{SCHEDULE, TRANSACTION_HALF};
-use crate::store::consume_queue::search::{Search, UnitReader};
+use crate::store::consume_queue::search::{Search, EntryReader};
 use crate::store::error::Error;
 use crate::store::shared::Shared;
 
 /// The queue offsets of the oldest unresolved half message and undelivered delayed messages. Converting them to log
 /// positions may need disk I/O, so the broker leaves that to the disk usage check.
 #[derive(Clone, Debug, Default)]
-pub struct Backlog {
+pub struct OldestPendingMessages {
     /// Queue offset of the oldest half message whose transaction may be unresolved.
     pub oldest_half_offset: Option<QueueOffset>,
     /// The oldest message of each delay level that may not have been delivered.
@@ -32,7 +32,7 @@ pub(crate) struct DiskCheckInput {
     /// How many of the consume queues loaded or created since the store was opened have files on disk. The others get
     /// their files at the next checkpoint, so the measured inode usage does not include them yet.
     pub(super) queues_with_files: u64,
-    pub(super) backlog: Backlog,
+    pub(super) oldest_pending: OldestPendingMessages,
 }
 
 /// The result of a disk usage check.
@@ -62,7 +62,7 @@ pub(crate) fn check_disk(shared: &Shared, disk: &dyn Disk, input: DiskCheckInput
         tracing::warn!(%error, "cannot create the reserve file; the broker may be unable to start on a full disk");
     }
     let inodes = disk.inodes(queues_dir).map_err(Error::io("measure", queues_dir))?;
-    let Backlog { oldest_half_offset, oldest_delayed_offsets } = &input.backlog;
+    let OldestPendingMessages { oldest_half_offset, oldest_delayed_offsets } = &input.oldest_pending;
     Ok(DiskReport {
         segments: policy::list_segments(&entries),
         disks,
@@ -102,10 +102,10 @@ fn oldest_pending_position(
     if oldest >= range.max {
         return Some(dispatched);
     }
-    let mut reader = UnitReader::new(&shared.queues, &queue);
+    let mut reader = EntryReader::new(&shared.queues, &queue);
     // A unit is a consume queue entry. The closure skips no message, so this finds the first one in the range.
     match reader.first_message(Search::Exponential, oldest.0..range.max.0, |_| false) {
-        Ok((_, unit)) => Some(unit.map_or(dispatched, |unit| unit.physical)),
+        Ok((_, unit)) => Some(unit.map_or(dispatched, |unit| unit.physical_offset)),
         Err(error) => {
             tracing::warn!(topic, %error, "cannot find the oldest pending message; retention keeps all files for now");
             Some(PhysicalOffset(0))

@@ -21,9 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::admission::{LOG_DISK, usage_limit_reason};
-use super::disk_limits::{LogDisk, PendingWork};
-use super::disk_usage::{Backlog, DiskCheckInput, DiskReport};
+use super::admission::{LOG_DISK_DESCRIPTION, usage_limit_reason};
+use super::disk_limits::{LogDisk, PendingWorkPolicy};
+use super::disk_usage::{OldestPendingMessages, DiskCheckInput, DiskReport};
 use super::pins::{DiskPressure, RetentionPins};
 use super::policy;
 use crate::protocol::ids::{Millis, Moment, Now, PhysicalOffset, millis};
@@ -81,9 +81,9 @@ pub(crate) struct Maintenance {
     pub(crate) clock_jumps: policy::ClockJumps,
     pins: RetentionPins,
     /// Position of the oldest record that the broker or the timer wheel needs, apart from the half and delayed messages
-    /// in `backlog`.
+    /// in `oldest_pending`.
     pinned_from: Option<PhysicalOffset>,
-    backlog: Backlog,
+    oldest_pending: OldestPendingMessages,
     /// How many of the queues loaded or created since the store was opened have files on disk. The rest of them get
     /// their files at the next checkpoint.
     queues_with_files: u64,
@@ -161,7 +161,7 @@ impl Maintenance {
             clock_jumps: policy::ClockJumps::default(),
             pins: RetentionPins::default(),
             pinned_from: None,
-            backlog: Backlog::default(),
+            oldest_pending: OldestPendingMessages::default(),
             queues_with_files: shared
                 .queues
                 .created_count()
@@ -210,7 +210,7 @@ impl Maintenance {
     /// Updates the state after the log was truncated, possibly below checkpointed or written data.
     pub(crate) fn truncate(&mut self, result: &TruncationResult) {
         self.checkpoint = result.checkpoint;
-        self.tail_units -= result.dropped_units;
+        self.tail_units -= result.dropped_queue_entries;
         self.checkpoint_target = None;
         self.is_checkpoint_requested = true;
         self.unsynced_files.retain(|(_, file_start), file| file.queue.uses_file(*file_start));
@@ -243,13 +243,13 @@ impl Store {
     }
 
     /// Sets the oldest record that the broker still needs. Retention keeps it until it is copied forward
-    /// ([`crate::store::View::expiring_before`]).
+    /// ([`crate::store::View::pending_deletion_end`]).
     pub fn pin_pending_work_from(&mut self, position: Option<PhysicalOffset>) {
         self.maintenance.pinned_from = position.into_iter().chain(self.timer_retention_pin()).min();
     }
 
     /// Returns whether the next [`Store::take_due_jobs`] call starts a disk usage check. If so, call
-    /// [`Store::set_backlog`] first.
+    /// [`Store::pin_pending_messages`] first.
     #[must_use]
     pub fn is_disk_check_due(&self, now: Moment) -> bool {
         !self.stopping && self.disk_check_deadline().is_some_and(|deadline| now >= deadline)
@@ -257,8 +257,8 @@ impl Store {
 
     /// Sets the oldest half and delayed messages that retention must keep, like [`Store::pin_pending_work_from`] but by
     /// queue offset.
-    pub fn set_backlog(&mut self, backlog: Backlog) {
-        self.maintenance.backlog = backlog;
+    pub fn pin_pending_messages(&mut self, oldest_pending: OldestPendingMessages) {
+        self.maintenance.oldest_pending = oldest_pending;
     }
 
     pub(crate) fn begin_disk_check(&mut self, now: Now) -> DiskCheckInput {
@@ -267,8 +267,8 @@ impl Store {
         // retried only after the normal interval.
         self.admission.byte_limits.disk_check_offset = PhysicalOffset(i64::MAX);
         self.maintenance.clock_jumps.observe(now, millis(self.shared.settings().retention.file_reserved));
-        let (queues_with_files, backlog) = (self.maintenance.queues_with_files, self.maintenance.backlog.clone());
-        DiskCheckInput { started_at: now.steady, written: self.written(), queues_with_files, backlog }
+        let (queues_with_files, oldest_pending) = (self.maintenance.queues_with_files, self.maintenance.oldest_pending.clone());
+        DiskCheckInput { started_at: now.steady, written: self.written(), queues_with_files, oldest_pending }
     }
 
     /// Deletes the queue and index files whose entries all point to deleted log files (request code 306). Without this
@@ -288,7 +288,7 @@ impl Store {
             let topics = std::mem::take(&mut self.maintenance.topics_to_delete);
             return Some(Work::DeleteTopics { topics, checkpoint: self.maintenance.checkpoint });
         }
-        if let Some(work) = self.take_save_ends_work() {
+        if let Some(work) = self.take_save_queue_ends_work() {
             return Some(work);
         }
         let log_start = self.shared.log.start();
@@ -430,7 +430,7 @@ impl Store {
         Checkpoint {
             confirm_offset,
             log_time: self.reput.newest_time(),
-            queues_time: self.reput.newest_time(),
+            queues_flushed_time: self.reput.newest_time(),
             queues_flushed_up_to: position,
             extension: Some(CheckpointExtension { max_offset_sum: target.map(|target| target.max_offset_sum) }),
             ..self.maintenance.checkpoint
@@ -446,7 +446,7 @@ impl Store {
         }
         let interval = millis(self.shared.settings().retention.clean_interval);
         let is_urgent =
-            self.shared.expiring_before().is_some() || self.written() >= self.admission.byte_limits.send_limit_offset;
+            self.shared.pending_deletion_end().is_some() || self.written() >= self.admission.byte_limits.send_limit_offset;
         let interval = if is_urgent { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         Some(self.maintenance.last_disk_check.map_or(Moment(0), |last| last.plus(interval)))
     }
@@ -491,7 +491,7 @@ impl Store {
         let retained_from = self.flush.flushed().min(self.reput.dispatched());
         // Also keep the records of metadata changes that are not yet saved in the metadata files.
         let retained_from = self.retained_from.map_or(retained_from, |position| position.min(retained_from));
-        let first_retained_base = self.shared.log.base_of(retained_from);
+        let first_retained_base = self.shared.log.file_start(retained_from);
         let is_manual = self.maintenance.manual_checks_left > 0;
         // A replica's log start may have moved since the check ran.
         let log_start = self.shared.log.start();
@@ -504,10 +504,10 @@ impl Store {
         let is_copying = self.advance_copy_pass(first_pinned_file_end, &disk, report.input.started_at);
         // On an almost full disk, the copies from the next pinned file may fit only after the files in `to_delete` are
         // gone, so copying waits for their deletion.
-        let has_space = !disk.is_exhausted() || decision.to_delete.is_empty();
+        let has_space = !disk.has_only_headroom_left() || decision.to_delete.is_empty();
         // Ask the broker to copy the pending work below this position forward.
         let copy_forward_before = first_pinned_file_end.filter(|_| is_copying && has_space);
-        self.shared.expiring_before.store(copy_forward_before.unwrap_or_default().0, Ordering::Relaxed);
+        self.shared.pending_deletion_end.store(copy_forward_before.unwrap_or_default().0, Ordering::Relaxed);
         // Decide whether pending messages are still delivered on a disk that is too full for sends. A delivery appends
         // a record, so it helps only if retention can then delete the old record:
         // - `Proceeds`: a pinned file awaits deletion, or forced cleaning can delete the old records.
@@ -515,15 +515,15 @@ impl Store {
         //   use the space that is reserved for such copies.
         // - `Waits`: deliveries would free no space.
         let can_reclaim_old_records = disk.is_leader && retention.clean_forcibly && !decision.is_queue_disk_full();
-        self.set_byte_limits(disk.limits(match first_pinned_file_end {
-            Some(_) if disk.is_leader && !is_copying => PendingWork::MustProceed,
-            None if !can_reclaim_old_records => PendingWork::Waits,
-            _ => PendingWork::Proceeds,
+        self.set_disk_space_limits(disk.limits(match first_pinned_file_end {
+            Some(_) if disk.is_leader && !is_copying => PendingWorkPolicy::MustProceed,
+            None if !can_reclaim_old_records => PendingWorkPolicy::Waits,
+            _ => PendingWorkPolicy::Proceeds,
         }));
         self.update_queue_limits(report.inodes, report.input.queues_with_files);
         // The log may have grown during the check.
         let full_disk =
-            decision.full_disk.or((self.written() >= self.admission.byte_limits.send_limit_offset).then_some(LOG_DISK));
+            decision.full_disk.or((self.written() >= self.admission.byte_limits.send_limit_offset).then_some(LOG_DISK_DESCRIPTION));
         self.maintenance.is_out_of_space &= full_disk.is_some();
         self.set_disk_full(full_disk.map(|disk| usage_limit_reason(&self.shared, disk)), events);
         if !is_copying {
@@ -559,7 +559,7 @@ impl Store {
         let is_low_on_space = decision.full_disk.is_some() || decision.is_forced;
         let pressure = match disk.is_leader {
             true if decision.full_disk.is_some() => DiskPressure::Full,
-            false if is_low_on_space && (disk.is_exhausted() || decision.is_queue_disk_full()) => {
+            false if is_low_on_space && (disk.has_only_headroom_left() || decision.is_queue_disk_full()) => {
                 DiskPressure::FollowerExhausted
             }
             false if is_low_on_space => DiskPressure::FollowerLow,
@@ -587,7 +587,7 @@ impl Store {
         // Pause only briefly when there is no space to deliver pending messages, because then only the next copy pass
         // can free space.
         let pause_millis =
-            COPY_PAUSE_CHECKS * if disk.is_exhausted() { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
+            COPY_PAUSE_CHECKS * if disk.has_only_headroom_left() { interval.min(URGENT_INTERVAL_MILLIS) } else { interval };
         let pinned_file_end = first_pinned_file_end.filter(|_| disk.is_leader);
         let (end, file_bytes) = (self.written(), self.shared.log.segment_bytes());
         self.maintenance.pins.advance_copy_pass(pinned_file_end, end, file_bytes, (now, pause_millis))
@@ -596,7 +596,7 @@ impl Store {
     /// Schedules the deletion of those candidate log files that the checkpoint covers, and requests a checkpoint for
     /// the rest.
     fn schedule_segment_deletion(&mut self, candidates: Vec<i64>) {
-        let checkpointed_base = self.shared.log.base_of(self.maintenance.checkpoint.queues_flushed_up_to);
+        let checkpointed_base = self.shared.log.file_start(self.maintenance.checkpoint.queues_flushed_up_to);
         let candidate_count = candidates.len();
         let segments = policy::limit_to_checkpointed(candidates, checkpointed_base, self.maintenance.is_out_of_space);
         if segments.len() < candidate_count {

@@ -4,7 +4,7 @@
 //! message. The broker releases a pinned file by copying these messages forward, which means appending them again.
 //!
 //! ```text
-//! disk usage check finds a pinned file --> the broker is notified (View::expiring_before) and appends copies
+//! disk usage check finds a pinned file --> the broker is notified (View::pending_deletion_end) and appends copies
 //!     --> the next check deletes the file
 //! ```
 //!

@@ -3,7 +3,7 @@
 
 use chrono::{Local, TimeZone, Timelike};
 
-use super::admission::LOG_DISK;
+use super::admission::LOG_DISK_DESCRIPTION;
 use crate::config::Retention;
 use crate::env::{DirEntry, DiskSpace};
 use crate::protocol::ids::{Millis, Now, millis};
@@ -125,7 +125,7 @@ pub(crate) struct RetentionDecision {
 impl RetentionDecision {
     /// Returns whether the full disk is the separate disk of the consume queues.
     pub(super) fn is_queue_disk_full(&self) -> bool {
-        self.full_disk.is_some_and(|disk| disk != LOG_DISK)
+        self.full_disk.is_some_and(|disk| disk != LOG_DISK_DESCRIPTION)
     }
 }
 
@@ -153,7 +153,7 @@ pub(crate) fn decide(
     let is_above_max_usage =
         is_usage_above(log, options.disk_max_used_percent) || is_queue_disk_above(options.disk_max_used_percent);
     let full_disk = match options.disk_warning_percent {
-        limit if is_usage_above(log, limit) => Some(LOG_DISK),
+        limit if is_usage_above(log, limit) => Some(LOG_DISK_DESCRIPTION),
         limit if is_queue_disk_above(limit) => Some("disk of the consume queues and the index"),
         _ => None,
     };

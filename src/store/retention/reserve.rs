@@ -31,7 +31,7 @@ pub(crate) fn ensure(disk: &dyn Disk, reserve_path: &Path, space: DiskSpace) -> 
 /// Removes the `abort` file, which marks a running broker, at a graceful shutdown. If the reserve at `reserve_path` has
 /// been deleted to free space, the `abort` file is renamed to be the new reserve, so that no other program takes the
 /// block and the inode that the next start needs.
-pub(crate) fn remove_abort(disk: &dyn Disk, abort_path: &Path, reserve_path: &Path) -> io::Result<()> {
+pub(crate) fn remove_abort_file(disk: &dyn Disk, abort_path: &Path, reserve_path: &Path) -> io::Result<()> {
     if !disk.exists(reserve_path) && disk.rename(abort_path, reserve_path).is_ok() {
         Ok(())
     } else {

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 use bytes::{Buf, BufMut};
 
-use super::delivery_gaps::ProgressExceptions;
+use super::delivery_gaps::InexactProgressRanges;
 use super::progress::{Tick, TimerProgress};
 use super::timer_log;
 use super::unit::{TimerLogOffset, TimerUnit};
@@ -42,7 +42,7 @@ pub struct ExternalProgress {
     /// The Java checkpoint's data version; `None` for timers that this broker delivered itself.
     pub(super) version: Option<DataVersion>,
     /// The time before which a Java broker has delivered all slots.
-    pub(super) last_read: Millis,
+    pub(super) java_delivered_until: Millis,
 }
 
 /// Delivery progress of an mqcontainer slave that was acting master. Such a slave skips the timers that only its master
@@ -63,7 +63,7 @@ impl EscapedProgress {
 
     /// Returns whether the slave has processed this timer.
     pub(super) fn covers(&self, unit: &TimerUnit) -> bool {
-        unit.offset >= self.min_offset && self.progress.covers(unit.tick, unit.offset)
+        unit.queue_offset >= self.min_offset && self.progress.is_done(unit.tick, unit.queue_offset)
     }
 
     /// Merges another slave's progress, limited to queue offsets below `end`.
@@ -95,7 +95,7 @@ impl ExternalProgress {
                 external.escaped =
                     EscapedProgress { progress: TimerProgress::decode(extension)?, min_offset: QueueOffset(min_offset) }
             }
-            Err(_) => (external.progress, external.last_read) = (java_progress(&java), java.last_read),
+            Err(_) => (external.progress, external.java_delivered_until) = (java_progress(&java), java.last_read),
         }
         Some(external)
     }
@@ -104,7 +104,7 @@ impl ExternalProgress {
         self.progress.merge(&other.progress);
         self.escaped.merge(&other.escaped, QueueOffset(i64::MAX));
         self.version = self.version.max(other.version);
-        self.last_read = self.last_read.max(other.last_read);
+        self.java_delivered_until = self.java_delivered_until.max(other.java_delivered_until);
     }
 }
 
@@ -133,7 +133,7 @@ pub(super) struct TimerCheckpointFile {
     /// The checksum of the snapshot of the wheel's slots (`config/timerslots`) that belongs to this timer log.
     pub(super) snapshot_checksum: u32,
     /// The time ranges in which the progress is inaccurate, for example because it counts skipped timers as delivered.
-    pub(super) exceptions: ProgressExceptions,
+    pub(super) inexact_ranges: InexactProgressRanges,
 }
 
 impl TimerCheckpointFile {
@@ -157,7 +157,7 @@ impl TimerCheckpointFile {
         let (external_progress, mut rest) = extension.split_at_checked(usize::try_from(len).ok()?)?;
         let is_valid = crc32fast::hash(&bytes[..bytes.len() - rest.len()]) == rest.try_get_u32().ok()?;
         let snapshot_checksum = rest.try_get_u32().unwrap_or_default();
-        let exceptions = ProgressExceptions::decode(rest).unwrap_or_default();
+        let inexact_ranges = InexactProgressRanges::decode(rest).unwrap_or_default();
         is_valid.then_some(TimerCheckpointFile {
             java,
             commit_log_end,
@@ -165,7 +165,7 @@ impl TimerCheckpointFile {
             timer_log_format,
             external_progress: TimerProgress::decode(external_progress)?,
             snapshot_checksum,
-            exceptions,
+            inexact_ranges,
         })
     }
 
@@ -176,7 +176,7 @@ impl TimerCheckpointFile {
         bytes.extend(fields.into_iter().flat_map(i64::to_be_bytes).chain(external_progress));
         bytes.put_u32(crc32fast::hash(&bytes));
         bytes.put_u32(self.snapshot_checksum);
-        bytes.extend(self.exceptions.encode());
+        bytes.extend(self.inexact_ranges.encode());
         bytes.resize(bytes.len().max(FILE_BYTES), 0);
         let (path, dir) = (path(shared), shared.options.store.config_dir());
         disk.create_dir(&dir).and_then(|()| disk.replace(&path, &bytes, None)).map_err(Error::io("write", &path))
@@ -186,12 +186,12 @@ impl TimerCheckpointFile {
     pub(super) fn without_timer_log(mut self, shared: &Shared) -> TimerCheckpointFile {
         let end = shared.queues.get(WHEEL_TIMER, QueueId(0)).map(|queue| queue.range().max).unwrap_or_default();
         self.external_progress.cap_offsets_at(end);
-        self.exceptions.escaped.cap_offsets_at(end);
+        self.inexact_ranges.processed_as_acting_master.cap_offsets_at(end);
         let java = TimerCheckpoint { log_flushed: 0, queue_offset: 0, master_queue_offset: 0, ..self.java };
         TimerCheckpointFile {
             java,
             external_progress: self.external_progress,
-            exceptions: self.exceptions,
+            inexact_ranges: self.inexact_ranges,
             ..TimerCheckpointFile::default()
         }
     }
@@ -203,7 +203,7 @@ impl TimerCheckpointFile {
         // A Java master cannot represent delivery gaps, the time ranges in which this slave has not delivered every
         // timer. If there are gaps, send a data version below the master's own, so that the master ignores this
         // checkpoint and continues from its own progress.
-        if self.exceptions.has_gaps() {
+        if self.inexact_ranges.has_gaps() {
             java.version.state_version = -1;
         }
         [java.encode(), min_offset.0.to_be_bytes().into(), self.external_progress.encode()].concat()

@@ -19,7 +19,7 @@ use crate::protocol::ids::Millis;
 /// The time ranges in which the delivery progress is not accurate. They form the last section of `config/timercheck`.
 /// All ranges are ranges of slot times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ProgressExceptions {
+pub(super) struct InexactProgressRanges {
     /// Slots in which the master may have timers that this replica lacks.
     pub(super) not_replicated: Range<Millis>,
     /// Slots in which this slave, as acting master, skipped POP timers (those that POP consumption uses internally).
@@ -31,10 +31,10 @@ pub(super) struct ProgressExceptions {
     /// rest to other masters (Java: escape). If this broker is promoted to master, it rescans the slots of
     /// `left_to_master` to deliver the POP timers. This set keeps the rescan from delivering the forwarded timers
     /// again.
-    pub(super) escaped: TimerProgress,
+    pub(super) processed_as_acting_master: TimerProgress,
 }
 
-impl ProgressExceptions {
+impl InexactProgressRanges {
     /// Returns whether a Java master that continued from this slave's progress would lose timers.
     pub(super) fn has_gaps(&self) -> bool {
         !self.not_replicated.is_empty() || !self.left_to_master.is_empty()
@@ -48,7 +48,7 @@ impl ProgressExceptions {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let escaped = self.escaped.encode();
+        let escaped = self.processed_as_acting_master.encode();
         let times = [&self.not_replicated, &self.left_to_master, &self.rolled]
             .into_iter()
             .flat_map(|slots| [slots.start.0, slots.end.0]);
@@ -59,18 +59,18 @@ impl ProgressExceptions {
     }
 
     /// Returns `None` if the data is corrupt or the file was written by a release without this section.
-    pub(super) fn decode(bytes: &[u8]) -> Option<ProgressExceptions> {
+    pub(super) fn decode(bytes: &[u8]) -> Option<InexactProgressRanges> {
         let mut fields = bytes;
         let mut next_range = || Some(Millis(fields.try_get_i64().ok()?)..Millis(fields.try_get_i64().ok()?));
         let (not_replicated, left_to_master, rolled) = (next_range()?, next_range()?, next_range()?);
         let len = usize::try_from(fields.try_get_i64().ok()?).ok()?;
         let (escaped, mut rest) = fields.split_at_checked(len)?;
         let is_valid = crc32fast::hash(&bytes[..bytes.len() - rest.len()]) == rest.try_get_u32().ok()?;
-        is_valid.then_some(ProgressExceptions {
+        is_valid.then_some(InexactProgressRanges {
             not_replicated,
             left_to_master,
             rolled,
-            escaped: TimerProgress::decode(escaped)?,
+            processed_as_acting_master: TimerProgress::decode(escaped)?,
         })
     }
 }
@@ -89,10 +89,10 @@ mod tests {
     #[test]
     fn round_trips_and_decodes_zeros_of_an_older_file_as_none() {
         let [not_replicated, left_to_master, rolled] = [1, 3, 5].map(|time| Millis(time)..Millis(time + 1));
-        let mut exceptions =
-            ProgressExceptions { not_replicated, left_to_master, rolled, escaped: TimerProgress::default() };
-        exceptions.escaped.mark_done_below(Tick::ALL, QueueOffset(7));
-        assert_eq!(ProgressExceptions::decode(&[exceptions.encode(), vec![0; 100]].concat()), Some(exceptions));
-        assert_eq!(ProgressExceptions::decode(&[0; 100]), None);
+        let mut inexact_ranges =
+            InexactProgressRanges { not_replicated, left_to_master, rolled, processed_as_acting_master: TimerProgress::default() };
+        inexact_ranges.processed_as_acting_master.mark_done_below(Tick::ALL, QueueOffset(7));
+        assert_eq!(InexactProgressRanges::decode(&[inexact_ranges.encode(), vec![0; 100]].concat()), Some(inexact_ranges));
+        assert_eq!(InexactProgressRanges::decode(&[0; 100]), None);
     }
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use super::progress::{Tick, TimerProgress};
 use super::slots::{self, Slot};
 use super::unit::{TimerLogOffset, TimerUnit};
-use super::wheel::{STEP_UNITS, Wheel};
+use super::wheel::{UNITS_PER_STEP_MAX, Wheel};
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{BodyCrc, RecordView};
@@ -53,7 +53,7 @@ pub enum DeliveryMode {
 #[derive(Debug)]
 pub struct DueBatch {
     /// The delivery mode for which the batch was built.
-    pub delivery: DeliveryMode,
+    pub delivery_mode: DeliveryMode,
     /// The timers in delivery order; empty if the batch only records progress.
     pub timers: Vec<DueTimer>,
     /// The progress before this batch.
@@ -164,9 +164,9 @@ impl Wheel {
     /// Returns the next batch of timers that are due at `now` or that retention needs copied forward. The remaining
     /// capacity of the batch goes to the smallest due burst. Bursts whose unit counts have the same order of magnitude
     /// count as equally small, and the oldest of them is chosen.
-    pub(super) fn next_due_batch(&mut self, now: Millis, delivery: DeliveryMode) -> Result<Option<DueBatch>, Error> {
+    pub(super) fn next_due_batch(&mut self, now: Millis, delivery_mode: DeliveryMode) -> Result<Option<DueBatch>, Error> {
         let Some(indexed_until) = self.indexed_until else { return Ok(None) };
-        let is_appending = delivery == DeliveryMode::Append;
+        let is_appending = delivery_mode == DeliveryMode::Append;
         let available_bytes = if is_appending {
             usize::try_from(self.view.bytes_available_for_pending_work()).unwrap_or(usize::MAX)
         } else {
@@ -174,7 +174,7 @@ impl Wheel {
         };
         let mut builder = BatchBuilder {
             batch: DueBatch {
-                delivery,
+                delivery_mode,
                 timers: Vec::new(),
                 progress_before: self.done.clone(),
                 progress_after: self.done.clone(),
@@ -189,19 +189,19 @@ impl Wheel {
             } else {
                 (available_bytes / 2).clamp(1, BATCH_BYTES_MAX)
             },
-            units_left: STEP_UNITS,
+            units_left: UNITS_PER_STEP_MAX,
         };
         // If the disk has no space for deliveries, the broker accepts only a batch of requeued timers, which lets
         // retention delete their old commit log file. The wheel therefore tries to build such a batch first.
-        if let Some(expiring_before) = self.view.expiring_before().filter(|_| available_bytes == 0) {
-            self.add_expiring(expiring_before, &mut builder)?;
+        if let Some(pending_deletion_end) = self.view.pending_deletion_end().filter(|_| available_bytes == 0) {
+            self.add_expiring(pending_deletion_end, &mut builder)?;
             if builder.has_progressed {
                 return Ok(Some(DueBatch { has_lost_timers: self.has_lost_timers, ..builder.batch }));
             }
         }
         let bursts = self.add_due_ticks(indexed_until.min(now), &mut builder)?;
-        if let Some(expiring_before) = self.view.expiring_before().filter(|_| is_appending) {
-            self.add_expiring(expiring_before, &mut builder)?;
+        if let Some(pending_deletion_end) = self.view.pending_deletion_end().filter(|_| is_appending) {
+            self.add_expiring(pending_deletion_end, &mut builder)?;
         }
         if let Some((tick, slot)) = bursts.into_iter().min_by_key(|(_, slot)| slot.unit_count.ilog10()) {
             self.add_tick(tick, slot, &mut builder)?;
@@ -212,8 +212,8 @@ impl Wheel {
     /// Drops the unfinished scans whose timers have all been delivered, here or by another broker.
     pub(super) fn drop_finished_scans(&mut self) {
         self.unfinished_scans.retain(|scan| match scan.bookmarks.first() {
-            Some((_, newest)) => !self.done.covers(scan.tick, *newest),
-            None => scan.next.is_some() && self.slots.contains_key(&scan.tick.slot()),
+            Some((_, newest)) => !self.done.is_done(scan.tick, *newest),
+            None => scan.next.is_some() && self.slots.contains_key(&scan.tick.slot_time()),
         });
     }
 
@@ -265,11 +265,11 @@ impl Wheel {
                 let record = if unit.is_recall && !unit.is_beyond_span {
                     None
                 } else {
-                    self.deliverable_record(&unit, builder.batch.delivery)?
+                    self.deliverable_record(&unit, builder.batch.delivery_mode)?
                 };
                 let record = record.filter(|record| unit.is_beyond_span || !scan.is_cancelled(record));
                 builder.add(record.map(|record| DueTimer { record, should_requeue: unit.is_beyond_span }));
-                done_below = unit.offset + 1;
+                done_below = unit.queue_offset + 1;
             }
             builder.batch.progress_after.mark_done_below(tick..tick.next(), done_below);
         }
@@ -290,9 +290,9 @@ impl Wheel {
             {
                 scan.track_cancellations(&record);
             }
-            if unit.tick == scan.tick && !self.done.covers(unit.tick, unit.offset) {
+            if unit.tick == scan.tick && !self.done.is_done(unit.tick, unit.queue_offset) {
                 if scan.timers_seen.is_multiple_of(APPEND_BATCH_TIMERS_MAX) {
-                    scan.bookmarks.push((position, unit.offset));
+                    scan.bookmarks.push((position, unit.queue_offset));
                 }
                 scan.timers_seen += 1;
             }
@@ -311,7 +311,7 @@ impl Wheel {
         let (mut units, mut next) = (Vec::new(), Some(bookmark));
         while let Some(position) = next {
             let unit = self.timer_log.read_backward(position)?;
-            if unit.offset < done_below {
+            if unit.queue_offset < done_below {
                 break;
             }
             units.extend(Some(unit).filter(|unit| unit.tick == tick));
@@ -320,23 +320,23 @@ impl Wheel {
         Ok(units)
     }
 
-    /// Adds the oldest timers and recalls whose records lie below the commit log offset `expiring_before` to the batch,
+    /// Adds the oldest timers and recalls whose records lie below the commit log offset `pending_deletion_end` to the batch,
     /// regardless of their due time. They are requeued so that retention can delete their commit log file.
-    fn add_expiring(&mut self, expiring_before: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
+    fn add_expiring(&mut self, pending_deletion_end: PhysicalOffset, builder: &mut BatchBuilder) -> Result<(), Error> {
         let (mut position, mut done_below) = (self.oldest_pending, QueueOffset(0));
         while position < self.timer_log.end() && !builder.is_full() && builder.units_left > 0 {
             let unit = self.timer_log.read_forward(position)?;
-            if unit.physical >= expiring_before || self.must_keep_recall(&unit) {
+            if unit.physical_offset >= pending_deletion_end || self.must_keep_recall(&unit) {
                 break;
             }
-            if !builder.batch.progress_after.covers(unit.tick, unit.offset) {
+            if !builder.batch.progress_after.is_done(unit.tick, unit.queue_offset) {
                 builder.add(
                     self.deliverable_record(&unit, DeliveryMode::Append)?
                         .map(|record| DueTimer { record, should_requeue: true }),
                 );
             }
             (position, done_below, builder.units_left) =
-                (self.timer_log.next_position(position), unit.offset + 1, builder.units_left - 1);
+                (self.timer_log.next_position(position), unit.queue_offset + 1, builder.units_left - 1);
         }
         builder.batch.progress_after.mark_done_below(Tick::ALL, done_below);
         Ok(())
@@ -374,13 +374,13 @@ impl Wheel {
     /// Returns the record of a timer, unless another broker is responsible for delivering it. A master skips the timers
     /// that a slave has already escaped. A slave leaves the timers that POP consumption uses internally to its own
     /// master, because they refer to that master's queues.
-    fn deliverable_record(&mut self, unit: &TimerUnit, delivery: DeliveryMode) -> Result<Option<Bytes>, Error> {
+    fn deliverable_record(&mut self, unit: &TimerUnit, delivery_mode: DeliveryMode) -> Result<Option<Bytes>, Error> {
         let is_pop_timer = |record: &[u8]| {
             let topic =
                 RecordView::parse(record, BodyCrc::Trust).ok().and_then(|record| record.property(key::REAL_TOPIC));
             topic.is_some_and(|topic| topic.starts_with(topic_name::REVIVE_LOG_PREFIX))
         };
-        Ok(self.read_record(unit)?.filter(|record| match delivery {
+        Ok(self.read_record(unit)?.filter(|record| match delivery_mode {
             DeliveryMode::Append => !self.escaped.covers(unit) || is_pop_timer(record),
             DeliveryMode::Escape if is_pop_timer(record) => {
                 self.mark_left_to_master(unit);
@@ -391,12 +391,12 @@ impl Wheel {
     }
 
     fn read_record(&mut self, unit: &TimerUnit) -> Result<Option<Bytes>, Error> {
-        let record = match self.view.shared.log.read(unit.physical, unit.size as usize, ReadMode::Blocking) {
+        let record = match self.view.shared.log.read(unit.physical_offset, unit.size as usize, ReadMode::Blocking) {
             Err(ReadError::Failed(error)) => return Err(error),
-            read => read.ok().flatten().filter(|record| corruption::is_readable(record, unit.physical, true)),
+            read => read.ok().flatten().filter(|record| corruption::is_readable(record, unit.physical_offset, true)),
         };
-        if record.is_none() && !self.done.covers(unit.tick, unit.offset) {
-            tracing::error!(position = %unit.physical, "the record of a timer message is corrupt or deleted; skipping it");
+        if record.is_none() && !self.done.is_done(unit.tick, unit.queue_offset) {
+            tracing::error!(position = %unit.physical_offset, "the record of a timer message is corrupt or deleted; skipping it");
             self.has_lost_timers = true;
         }
         Ok(record)

@@ -43,7 +43,7 @@ pub struct WheelMetrics {
     /// Counts by the hash of the topic, since a timer log unit stores only the hash.
     topics: BTreeMap<i32, TimerCounts>,
     /// Number of waiting timers per bucket of [`DUE_BOUNDS_SECONDS`].
-    pub due_within: [i64; DUE_BOUNDS_SECONDS.len()],
+    pub waiting_by_due_bucket: [i64; DUE_BOUNDS_SECONDS.len()],
     /// Records per second that entered the wheel since the previous sample.
     pub enqueue_rate: u64,
     /// Records per second that left the wheel since the previous sample.
@@ -101,7 +101,7 @@ impl WheelMetrics {
         for counts in [&mut self.totals, self.topics.entry(unit.topic_hash).or_default()] {
             counts.waiting += waiting_count_delta(unit);
             if is_new {
-                let slot_time = unit.tick.slot();
+                let slot_time = unit.tick.slot_time();
                 let delay_seconds = slot_time.since(unit.store_time).max(0).unsigned_abs() / 1_000;
                 counts.enqueued += 1;
                 counts.delay_buckets[DELAY_BOUNDS_SECONDS.partition_point(|bound| *bound < delay_seconds)] += 1;
@@ -128,10 +128,10 @@ impl WheelMetrics {
         if self.topics.len() > TOPICS_MAX {
             self.topics.retain(|_, counts| counts.waiting != 0);
         }
-        (self.sampled_at, self.due_within, self.congested_slots) = (now, Default::default(), Vec::new());
+        (self.sampled_at, self.waiting_by_due_bucket, self.congested_slots) = (now, Default::default(), Vec::new());
         for (time, slot) in slots.iter() {
             let bucket = DUE_BOUNDS_SECONDS.partition_point(|seconds| now.wall.plus(seconds * 1_000) <= *time);
-            if let Some(count) = self.due_within.get_mut(bucket) {
+            if let Some(count) = self.waiting_by_due_bucket.get_mut(bucket) {
                 *count += i64::from(slot.unit_count);
             }
             if slot.unit_count > congestion_threshold {

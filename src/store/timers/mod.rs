@@ -46,6 +46,6 @@ pub(super) use checkpoint::invalidate_timer_log_if_stale;
 pub use dequeue::{DeliveryMode, DueBatch, DueTimer};
 pub(super) use metrics::PublishedTimerState;
 pub use metrics::{DELAY_BOUNDS_SECONDS, DUE_BOUNDS_SECONDS, TimerCounts, WheelMetrics};
-pub use partial_batch::{BATCH_START_FLAG, timer_backlink};
+pub use partial_batch::{BATCH_START_FLAG, decode_backlink, encode_backlink};
 pub use progress::TimerProgress;
 pub(super) use scheduler::{TimerScheduler, TimerStep, TimerStepResult};

@@ -10,7 +10,7 @@
 //!
 //! Each message has a *backlink* to its timer: its PREPARED_TRANSACTION_OFFSET field holds `-1 - position`, where
 //! `position` is the commit log offset of the timer's record. No client can set that field. If the last progress record
-//! in the log starts a batch, the batch is incomplete, and `Wheel::open_batch` holds that record's offset. The
+//! in the log starts a batch, the batch is incomplete, and `Wheel::incomplete_batch_start` holds that record's offset. The
 //! backlinks of the messages after that record then show which timers were delivered.
 
 use std::ops::ControlFlow;
@@ -27,21 +27,27 @@ use crate::store::error::{Error, ReadError};
 /// Value of the message `flag` field that marks a progress record as the start of a batch.
 pub const BATCH_START_FLAG: i32 = 1;
 
-/// Converts a timer's log position to the backlink stored in its delivered message, and vice versa: the bitwise
+/// Converts a timer's log position to the backlink stored in its delivered message: the bitwise
 /// complement equals `-1 - position`. A backlink is negative, so it cannot be mistaken for the position of a half
 /// message, which transactions store in the same field.
 #[must_use]
-pub fn timer_backlink(position: PhysicalOffset) -> PhysicalOffset {
+pub fn encode_backlink(position: PhysicalOffset) -> PhysicalOffset {
     PhysicalOffset(!position.0)
+}
+
+/// Converts a backlink to the log position of its timer. The result is negative if the value is not a backlink.
+#[must_use]
+pub fn decode_backlink(backlink: PhysicalOffset) -> PhysicalOffset {
+    PhysicalOffset(!backlink.0)
 }
 
 impl Wheel {
     /// Marks the delivered timers of a partly written batch as done.
     pub(super) fn recover_partial_batch(&mut self) -> Result<(), Error> {
-        let Some(batch_start) = self.open_batch else { return Ok(()) };
+        let Some(batch_start) = self.incomplete_batch_start else { return Ok(()) };
         let mut timer_positions = Vec::new();
         let end = walk(&self.view.shared, batch_start, self.view.dispatched(), |record| {
-            match timer_backlink(record.prepared_transaction_offset) {
+            match decode_backlink(record.prepared_transaction_offset) {
                 timer_position if timer_position.0 >= 0 => timer_positions.push(timer_position),
                 _ if record.physical_offset == batch_start => {}
                 _ => return ControlFlow::Break(()),
@@ -61,7 +67,7 @@ impl Wheel {
             // offsets, so those before this timer are done too.
             if let Some(unit) = record.and_then(|record| TimerUnit::from_record(&record, self.options.precision_millis))
             {
-                self.done.mark_done_below(unit.tick..unit.tick.next(), unit.offset + 1);
+                self.done.mark_done_below(unit.tick..unit.tick.next(), unit.queue_offset + 1);
             }
         }
         Ok(())

@@ -33,7 +33,7 @@ impl Tick {
         Tick(slot.0.clamp(0, i64::MAX / 4) * 2 + i64::from(is_second_half))
     }
 
-    pub(super) fn slot(self) -> Millis {
+    pub(super) fn slot_time(self) -> Millis {
         Millis(self.0 / 2)
     }
 
@@ -47,7 +47,7 @@ impl Tick {
 
     /// Returns the time at which all timers of the tick are due.
     pub(super) fn due_time(self, precision_millis: i64) -> Millis {
-        self.slot().plus(if self.is_second_half() { precision_millis } else { precision_millis / 2 })
+        self.slot_time().plus(if self.is_second_half() { precision_millis } else { precision_millis / 2 })
     }
 }
 
@@ -67,7 +67,7 @@ impl TimerProgress {
     }
 
     /// Returns whether the timer with this tick and queue offset is done.
-    pub(super) fn covers(&self, tick: Tick, offset: QueueOffset) -> bool {
+    pub(super) fn is_done(&self, tick: Tick, offset: QueueOffset) -> bool {
         offset < self.done_below(tick)
     }
 

@@ -56,7 +56,7 @@ struct WheelStatus {
     has_unlogged_progress: bool,
     /// Commit log position of the oldest pending timer.
     oldest_pending_record_offset: Option<PhysicalOffset>,
-    pin: TimerRetentionPin,
+    retention_pin: TimerRetentionPin,
 }
 
 impl TimerScheduler {
@@ -128,7 +128,7 @@ impl TimerStep {
             next_due: wheel.next_due().map(|due| due.max(next_due_min)),
             has_unlogged_progress: wheel.has_unlogged_progress(),
             oldest_pending_record_offset: wheel.oldest_pending_record_offset(),
-            pin: wheel.pin,
+            retention_pin: wheel.retention_pin,
         };
         Ok((status, due_batch))
     }
@@ -175,7 +175,7 @@ impl Store {
     /// Returns the commit log offset from which retention must keep the log for the wheel. Returns `None` if the wheel
     /// needed no record at its last step and the timer topic has not grown since.
     pub(in crate::store) fn timer_retention_pin(&self) -> Option<PhysicalOffset> {
-        let TimerRetentionPin { from: keep_from, max_offset_when_idle } = self.timers.status.pin;
+        let TimerRetentionPin { from: keep_from, max_offset_when_idle } = self.timers.status.retention_pin;
         (self.timers.is_active && max_offset_when_idle != Some(self.view().queue_range(WHEEL_TIMER, QueueId(0)).max))
             .then_some(keep_from)
     }
@@ -187,7 +187,7 @@ impl Store {
         };
         // Timers in a log file that retention wants to delete must be copied to the end of the log.
         let has_timers_in_expiring_file =
-            status.oldest_pending_record_offset.zip(self.shared.expiring_before()).is_some_and(|(oldest, before)| oldest < before);
+            status.oldest_pending_record_offset.zip(self.shared.pending_deletion_end()).is_some_and(|(oldest, before)| oldest < before);
         let has_to_append = delivery == Some(DeliveryMode::Append) && (has_timers_in_expiring_file || status.has_unlogged_progress);
         let deadlines = [
             status.next_maintenance,
@@ -240,7 +240,7 @@ impl Store {
                 let is_current = |due: &DueBatch| {
                     due.progress_topic_end == progress_topic_end
                         && timers.external_progress.is_none()
-                        && timers.delivery == Some(due.delivery)
+                        && timers.delivery == Some(due.delivery_mode)
                 };
                 events.extend(due_batch.filter(is_current).map(Event::TimersDue));
             }

@@ -44,7 +44,7 @@ impl Slot {
 
     pub(super) fn add(&mut self, position: TimerLogOffset, unit: &TimerUnit) {
         (self.last, self.unit_count) = (position, self.unit_count.saturating_add(1));
-        self.tick_end_offsets[usize::from(unit.tick.is_second_half())] = unit.offset + 1;
+        self.tick_end_offsets[usize::from(unit.tick.is_second_half())] = unit.queue_offset + 1;
     }
 
     /// Returns whether `tick`, one half of this slot, has unfinished timers. `progress` records which timers have been
@@ -56,7 +56,7 @@ impl Slot {
 
 /// Returns the first tick at or after `from` with pending timers.
 pub(super) fn next_pending(slots: &Slots, from: Tick, progress: &TimerProgress) -> Option<(Tick, Slot)> {
-    let later_slots = slots.range(from.slot()..);
+    let later_slots = slots.range(from.slot_time()..);
     let mut ticks =
         later_slots.flat_map(|(time, slot)| [false, true].map(|is_second_half| (Tick::new(*time, is_second_half), *slot)));
     ticks.find(|(tick, slot)| *tick >= from && slot.has_pending(*tick, progress))

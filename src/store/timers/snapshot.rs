@@ -22,7 +22,7 @@ use crate::store::shared::Shared;
 const WRITE_CHUNK_BYTES: usize = 64 << 10;
 
 /// The header of the snapshot file, which precedes the slots.
-pub(super) struct Snapshot {
+pub(super) struct SnapshotHeader {
     /// The range of timer log units that the slots cover.
     pub(super) units: Range<TimerLogOffset>,
     /// The commit log position and store time of the newest timer message that `units` covers.
@@ -31,10 +31,10 @@ pub(super) struct Snapshot {
     pub(super) waiting_counts: Vec<(i32, i64)>,
 }
 
-impl Snapshot {
+impl SnapshotHeader {
     /// Writes the snapshot and returns its checksum.
     pub(super) fn save(&self, slots: &Slots, shared: &Shared, disk: &dyn Disk) -> io::Result<u32> {
-        let Snapshot { units, newest_message, waiting_counts } = self;
+        let SnapshotHeader { units, newest_message, waiting_counts } = self;
         let mut header = vec![units.start.0, units.end.0, newest_message.0.0, newest_message.1.0, waiting_counts.len() as i64];
         header.extend(waiting_counts.iter().flat_map(|(topic_hash, count)| [i64::from(*topic_hash), *count]));
         // Every field has 8 bytes, and a slot has 6 fields.
@@ -63,7 +63,7 @@ impl Snapshot {
     }
 
     /// Loads the snapshot if it exists and has this checksum.
-    pub(super) fn load(checksum: u32, shared: &Shared, disk: &dyn Disk) -> Option<(Snapshot, Slots)> {
+    pub(super) fn load(checksum: u32, shared: &Shared, disk: &dyn Disk) -> Option<(SnapshotHeader, Slots)> {
         let bytes = disk.read(&path(shared)).ok().filter(|bytes| crc32fast::hash(bytes) == checksum)?;
         let mut rest = &bytes[..];
         let mut next_i64 = || rest.try_get_i64().ok();
@@ -82,7 +82,7 @@ impl Snapshot {
                 Slot { first, last, unit_count, tick_end_offsets: [next_i64()?, next_i64()?].map(QueueOffset) },
             );
         }
-        Some((Snapshot { units, newest_message, waiting_counts }, slots))
+        Some((SnapshotHeader { units, newest_message, waiting_counts }, slots))
     }
 }
 

@@ -66,7 +66,7 @@ impl TimerLog {
             }
         }
         // Walk back from the end of the last file to find where the unbroken sequence of files starts.
-        let mut start = log.base_of(TimerLogOffset(end.0 + file_bytes - 1));
+        let mut start = log.file_start(TimerLogOffset(end.0 + file_bytes - 1));
         while bases.contains(&(start - file_bytes)) {
             start -= file_bytes;
         }
@@ -74,7 +74,7 @@ impl TimerLog {
             return Err(log.corruption_error(log.saved.start));
         }
         log.saved.start = TimerLogOffset(start);
-        if log.base_of(end) < end.0 {
+        if log.file_start(end) < end.0 {
             log.with_file("erase the end of", end, |file, at| file.zero(at, file_bytes.unsigned_abs() - at))?;
         }
         Ok(log)
@@ -96,7 +96,7 @@ impl TimerLog {
 
     /// Returns the position of the unit after the one at `position`.
     pub(super) fn next_position(&self, position: TimerLogOffset) -> TimerLogOffset {
-        let (next, file_end) = (position.0 + UNIT_LEN, self.base_of(position) + self.file_bytes);
+        let (next, file_end) = (position.0 + UNIT_LEN, self.file_start(position) + self.file_bytes);
         TimerLogOffset(if next + UNIT_LEN + BLANK_BYTES > file_end { file_end } else { next })
     }
 
@@ -134,7 +134,7 @@ impl TimerLog {
         let mut found =
             unit_in(self.saved.end, &self.unsaved).or_else(|| unit_in(self.read_cache.0, &self.read_cache.1));
         if found.is_none() && self.saved.contains(&position) {
-            let base = self.base_of(position);
+            let base = self.file_start(position);
             let (from, to) = (
                 TimerLogOffset(range_to_cache.start.max(base)),
                 range_to_cache.end.min(base + self.file_bytes).min(self.saved.end.0),
@@ -152,7 +152,7 @@ impl TimerLog {
     pub(super) fn save(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
         let (mut from, mut rest) = (self.saved.end, &self.unsaved[..]);
         while !rest.is_empty() {
-            let base = self.base_of(from);
+            let base = self.file_start(from);
             if base == from.0 {
                 self.create_file(disk, base)?;
             }
@@ -160,7 +160,7 @@ impl TimerLog {
             self.with_file("write", from, |file, at| file.write_all_at(at, chunk).and_then(|()| file.sync()))?;
             (from, rest) = (TimerLogOffset(base + self.file_bytes), more);
         }
-        let has_filled_file = self.base_of(self.saved.end) < self.base_of(self.end());
+        let has_filled_file = self.file_start(self.saved.end) < self.file_start(self.end());
         (self.saved.end, self.unsaved) = (self.end(), Vec::new());
         Ok(has_filled_file)
     }
@@ -209,7 +209,7 @@ impl TimerLog {
         position: TimerLogOffset,
         work: impl FnOnce(&dyn File, u64) -> std::io::Result<()>,
     ) -> Result<(), Error> {
-        let base = self.base_of(position);
+        let base = self.file_start(position);
         let file = match self.files.cached(FileId::Timer(base)) {
             Some(file) => file,
             None => self.files.get_or_open(FileId::Timer(base), &self.path_of(base), OpenMode::Existing)?,
@@ -218,15 +218,15 @@ impl TimerLog {
     }
 
     fn corruption_error(&self, position: TimerLogOffset) -> Error {
-        Error::TimerLogCorrupt { path: self.path_of(self.base_of(position)) }
+        Error::TimerLogCorrupt { path: self.path_of(self.file_start(position)) }
     }
 
-    fn base_of(&self, position: TimerLogOffset) -> i64 {
+    fn file_start(&self, position: TimerLogOffset) -> i64 {
         position.0 - position.0 % self.file_bytes
     }
 
     fn path_of(&self, base: i64) -> PathBuf {
-        self.dir.join(layout::offset_name(base))
+        self.dir.join(layout::file_name_for_offset(base))
     }
 }
 

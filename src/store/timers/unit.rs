@@ -43,9 +43,9 @@ pub(super) struct TimerUnit {
     pub(super) tick: Tick,
     pub(super) store_time: Millis,
     /// Queue offset of the timer's record in the timer topic.
-    pub(super) offset: QueueOffset,
+    pub(super) queue_offset: QueueOffset,
     /// Commit log position of the timer's record, which has `size` bytes.
-    pub(super) physical: PhysicalOffset,
+    pub(super) physical_offset: PhysicalOffset,
     pub(super) size: u32,
     /// Hash of the topic to which the message is delivered.
     pub(super) topic_hash: i32,
@@ -77,8 +77,8 @@ impl TimerUnit {
             // A recall goes into the slot's second tick, because the timer that it cancels may be in either tick.
             tick: Tick::new(slot.min(last_slot), is_recall || !is_in_first_half),
             store_time,
-            offset: record.queue_offset,
-            physical: record.physical_offset,
+            queue_offset: record.queue_offset,
+            physical_offset: record.physical_offset,
             size: u32::try_from(record.bytes.len()).ok()?,
             topic_hash: properties.topic.map_or(0, java_hash::string_hash),
             is_recall,
@@ -88,7 +88,7 @@ impl TimerUnit {
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        let (start, slot) = (out.len(), self.tick.slot());
+        let (start, slot) = (out.len(), self.tick.slot_time());
         let delay = i32::try_from(slot.since(self.store_time)).unwrap_or(0);
         let flags = [self.tick.is_second_half(), self.is_recall, self.is_beyond_span, self.is_rolled];
         out.put_uint(UNIT_BYTES as u64, 4);
@@ -96,10 +96,10 @@ impl TimerUnit {
         out.put_i32(MAGIC_DEFAULT + MAGIC_ROLL * i32::from(self.is_beyond_span) + MAGIC_DELETE * i32::from(self.is_recall));
         out.put_i64(slot.0 - i64::from(delay));
         out.put_i32(delay);
-        out.put_i64(self.physical.0);
+        out.put_i64(self.physical_offset.0);
         out.put_u32(self.size);
         out.put_i32(self.topic_hash);
-        out.put_int(flags.into_iter().fold(self.offset.0, |bits, flag| bits << 1 | i64::from(flag)), 6);
+        out.put_int(flags.into_iter().fold(self.queue_offset.0, |bits, flag| bits << 1 | i64::from(flag)), 6);
         out.extend(checksum(&out[start..]));
     }
 
@@ -111,17 +111,17 @@ impl TimerUnit {
         }
         let (previous, _magic, store_time, delay) =
             (fields.get_i64(), fields.get_i32(), Millis(fields.get_i64()), fields.get_i32());
-        let (physical, size, topic_hash) = (PhysicalOffset(fields.get_i64()), fields.get_u32(), fields.get_i32());
+        let (physical_offset, size, topic_hash) = (PhysicalOffset(fields.get_i64()), fields.get_u32(), fields.get_i32());
         let offset_and_flags = fields.get_uint(6).cast_signed();
         let [is_second_half, is_recall, is_beyond_span, is_rolled] = [8, 4, 2, 1].map(|flag| offset_and_flags & flag != 0);
-        let (previous, offset) = ((previous >= 0).then_some(TimerLogOffset(previous)), QueueOffset(offset_and_flags >> 4));
+        let (previous, queue_offset) = ((previous >= 0).then_some(TimerLogOffset(previous)), QueueOffset(offset_and_flags >> 4));
         let tick = Tick::new(store_time.plus(delay.into()), is_second_half);
         Some(TimerUnit {
             previous,
             tick,
             store_time,
-            offset,
-            physical,
+            queue_offset,
+            physical_offset,
             size,
             topic_hash,
             is_recall,
@@ -152,10 +152,10 @@ mod tests {
             flags: [bool; 5],
             bit in 0..UNIT_BYTES * 8,
         ) {
-            let ([previous, slot, offset, physical], [has_previous, is_second_half, is_recall, is_beyond_span, is_rolled]) = (numbers, flags);
+            let ([previous, slot, queue_offset, physical_offset], [has_previous, is_second_half, is_recall, is_beyond_span, is_rolled]) = (numbers, flags);
             let (previous, tick) = (has_previous.then_some(TimerLogOffset(previous)), Tick::new(Millis(slot), is_second_half));
-            let (store_time, offset, physical) = (Millis(slot - i64::from(delay)), QueueOffset(offset), PhysicalOffset(physical));
-            let unit = TimerUnit { previous, tick, store_time, offset, physical, size, topic_hash, is_recall, is_beyond_span, is_rolled };
+            let (store_time, queue_offset, physical_offset) = (Millis(slot - i64::from(delay)), QueueOffset(queue_offset), PhysicalOffset(physical_offset));
+            let unit = TimerUnit { previous, tick, store_time, queue_offset, physical_offset, size, topic_hash, is_recall, is_beyond_span, is_rolled };
             let mut bytes = Vec::new();
             unit.encode(&mut bytes);
             let mut bytes: [u8; UNIT_BYTES] = bytes.try_into().unwrap();

@@ -22,7 +22,7 @@ use super::metrics::WheelMetrics;
 use super::partial_batch::BATCH_START_FLAG;
 use super::progress::{Tick, TimerProgress};
 use super::slots::{self, Slot, Slots};
-use super::snapshot::Snapshot;
+use super::snapshot::SnapshotHeader;
 use super::timer_log::TimerLog;
 use super::unit::{TimerLogOffset, TimerUnit};
 use crate::config::Timers;
@@ -33,14 +33,14 @@ use crate::protocol::timer;
 use crate::protocol::topic_name::{TIMER_PROGRESS, WHEEL_TIMER};
 use crate::store::error::{Error, ReadError};
 use crate::store::job::sync_log;
-use crate::store::{QueueScan, Range, ReadMode, ScanEntry, ScanLimit, View};
+use crate::store::{QueueScan, QueueRange, ReadMode, ScanEntry, ScanLimit, View};
 
 /// Limit for one read of the timer topic. One step makes at most `SCANS_PER_STEP` such reads.
 const SCAN_LIMIT: ScanLimit = ScanLimit { messages: 2_048, bytes: 512 << 10 };
 const SCANS_PER_STEP: usize = 8;
 /// Maximum number of units that one step processes in each phase: loading units at startup, removing finished ones, and
 /// scanning chains for due timers.
-pub(super) const STEP_UNITS: usize = 32 << 10;
+pub(super) const UNITS_PER_STEP_MAX: usize = 32 << 10;
 /// Number of most recent progress records to read. The last one is sufficient, and the others are a fallback if it is
 /// corrupt.
 const PROGRESS_RECORDS_TO_READ: i64 = 4;
@@ -80,7 +80,7 @@ pub(super) struct Wheel {
     pub(super) next_progress_offset: QueueOffset,
     /// Position of the last progress record, if it starts a batch that has no closing progress record yet. A batch is a
     /// run of delivered messages between two progress records (`partial_batch.rs`).
-    pub(super) open_batch: Option<PhysicalOffset>,
+    pub(super) incomplete_batch_start: Option<PhysicalOffset>,
     /// All timers that are done: logged progress, external progress and timers deleted by retention.
     pub(super) done: TimerProgress,
     /// The timers that a slave processed as acting master. The slave skipped POP's internal timers, which only the
@@ -104,7 +104,7 @@ pub(super) struct Wheel {
     is_dirty: bool,
     saved_at: Option<Moment>,
     /// The part of the commit log that the wheel would need after a crash.
-    pub(super) pin: TimerRetentionPin,
+    pub(super) retention_pin: TimerRetentionPin,
 }
 
 /// The part of the commit log that retention must keep for the timer wheel.
@@ -143,9 +143,9 @@ impl Wheel {
             indexed_until: None,
             logged_progress: TimerProgress::default(),
             next_progress_offset: QueueOffset(0),
-            open_batch: None,
+            incomplete_batch_start: None,
             done: checkpoint.external_progress.clone(),
-            escaped: EscapedProgress::local(checkpoint.exceptions.escaped.clone()),
+            escaped: EscapedProgress::local(checkpoint.inexact_ranges.processed_as_acting_master.clone()),
             has_lost_timers: false,
             oldest_pending: checkpoint.oldest_pending,
             oldest_pending_unit: None,
@@ -155,7 +155,7 @@ impl Wheel {
             changes_since_snapshot: 0,
             is_dirty: true,
             saved_at: None,
-            pin: TimerRetentionPin::default(),
+            retention_pin: TimerRetentionPin::default(),
             checkpoint,
             options,
             view,
@@ -166,7 +166,7 @@ impl Wheel {
 
     /// Restores the state from the snapshot, unless the snapshot refers to units that were deleted from the timer log.
     fn restore_from_snapshot(&mut self, disk: &dyn Disk) {
-        if let Some((snapshot, slots)) = Snapshot::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
+        if let Some((snapshot, slots)) = SnapshotHeader::load(self.checkpoint.snapshot_checksum, &self.view.shared, disk)
             && snapshot.units.start >= self.timer_log.start()
         {
             (self.oldest_pending, self.loaded_until) = (snapshot.units.start, snapshot.units.end);
@@ -206,7 +206,7 @@ impl Wheel {
     /// Returns whether a unit is a recall for which no later copy exists or is planned. A recall is appended again when
     /// it is copied forward, or when it is due beyond the time span that the wheel covers.
     fn is_last_copy_of_recall(&self, unit: &TimerUnit) -> bool {
-        unit.is_recall && !unit.is_beyond_span && unit.offset >= self.done_below_in_all_ticks()
+        unit.is_recall && !unit.is_beyond_span && unit.queue_offset >= self.done_below_in_all_ticks()
     }
 
     /// Returns whether a unit is a recall that counts as done but must be kept. The timer that it cancels may have been
@@ -214,9 +214,9 @@ impl Wheel {
     /// were removed.
     pub(super) fn must_keep_recall(&self, unit: &TimerUnit) -> bool {
         let slot_has_pending =
-            || self.slots.get(&unit.tick.slot()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));
+            || self.slots.get(&unit.tick.slot_time()).is_some_and(|slot| slot.has_pending(unit.tick, &self.done));
         self.is_last_copy_of_recall(unit)
-            && self.done.covers(unit.tick, unit.offset)
+            && self.done.is_done(unit.tick, unit.queue_offset)
             && (self.has_indexing_backlog() || slot_has_pending())
     }
 
@@ -224,7 +224,7 @@ impl Wheel {
         self.loaded_until >= self.timer_log.end()
     }
 
-    fn timer_queue_range(&self) -> Range {
+    fn timer_queue_range(&self) -> QueueRange {
         self.view.queue_range(WHEEL_TIMER, QueueId(0))
     }
 
@@ -232,7 +232,7 @@ impl Wheel {
         match self.view.scan_queue(topic, QueueId(0), from, SCAN_LIMIT, ReadMode::Blocking) {
             Ok(scan) => {
                 self.require_log_flush_before_save(
-                    scan.entries.last().map(|last| last.physical + 1).unwrap_or_default(),
+                    scan.entries.last().map(|last| last.physical_offset + 1).unwrap_or_default(),
                 );
                 Ok(scan)
             }
@@ -251,7 +251,7 @@ impl Wheel {
         let scan = self.scan_topic(TIMER_PROGRESS, self.next_progress_offset.max(end + -PROGRESS_RECORDS_TO_READ))?;
         for record in scan.entries.iter().filter_map(parse_record) {
             self.logged_progress.merge(&TimerProgress::decode(record.body).unwrap_or_default());
-            self.open_batch = (record.flag == BATCH_START_FLAG).then_some(record.physical_offset);
+            self.incomplete_batch_start = (record.flag == BATCH_START_FLAG).then_some(record.physical_offset);
             self.is_dirty = true;
         }
         self.next_progress_offset = scan.next;
@@ -264,9 +264,9 @@ impl Wheel {
     /// the progress comes from, or `None` if this broker delivered the timers itself as acting master.
     pub(super) fn apply_external_progress(
         &mut self,
-        ExternalProgress { mut progress, escaped, version, last_read }: ExternalProgress,
+        ExternalProgress { mut progress, escaped, version, java_delivered_until }: ExternalProgress,
     ) {
-        self.checkpoint.exceptions.close_gaps(last_read);
+        self.checkpoint.inexact_ranges.close_gaps(java_delivered_until);
         self.escaped.merge(&escaped, self.timer_queue_range().max);
         let local_version = &mut self.checkpoint.java.version;
         *local_version = version.map_or(*local_version, |version| version.max(*local_version));
@@ -288,21 +288,21 @@ impl Wheel {
 
     /// Records that this slave skipped a timer that only its master can deliver.
     pub(super) fn mark_left_to_master(&mut self, unit: &TimerUnit) {
-        delivery_gaps::extend_range(&mut self.checkpoint.exceptions.left_to_master, unit.tick.slot());
+        delivery_gaps::extend_range(&mut self.checkpoint.inexact_ranges.left_to_master, unit.tick.slot_time());
     }
 
     /// Takes over the timers that this broker, now the leader, skipped as a slave because only a master can deliver
     /// them. Returns `true` if the wheel must be reopened, because their units were already removed.
     pub(super) fn reclaim_timers_left_to_master(&mut self, disk: &dyn Disk) -> Result<bool, Error> {
-        if self.checkpoint.exceptions.left_to_master.is_empty()
+        if self.checkpoint.inexact_ranges.left_to_master.is_empty()
             || self.logged_progress.includes(&self.checkpoint.external_progress)
         {
-            self.checkpoint.exceptions.left_to_master = Millis(0)..Millis(0);
+            self.checkpoint.inexact_ranges.left_to_master = Millis(0)..Millis(0);
             return Ok(false);
         }
         let mut checkpoint = self.checkpoint.clone().without_timer_log(&self.view.shared);
-        let left_to_master = std::mem::take(&mut checkpoint.exceptions.left_to_master);
-        checkpoint.exceptions.escaped.merge(&checkpoint.external_progress);
+        let left_to_master = std::mem::take(&mut checkpoint.inexact_ranges.left_to_master);
+        checkpoint.inexact_ranges.processed_as_acting_master.merge(&checkpoint.external_progress);
         checkpoint.external_progress.clear_from(Tick::new(left_to_master.start, false));
         checkpoint.save(&self.view.shared, disk)?;
         Ok(true)
@@ -310,19 +310,19 @@ impl Wheel {
 
     /// Returns whether the wheel knows of progress that the last progress record lacks.
     pub(super) fn has_unlogged_progress(&self) -> bool {
-        self.open_batch.is_some() || !self.logged_progress.includes(&self.checkpoint.external_progress)
+        self.incomplete_batch_start.is_some() || !self.logged_progress.includes(&self.checkpoint.external_progress)
     }
 
-    /// After a start, loads up to `STEP_UNITS` units from the timer log into the slots.
+    /// After a start, loads up to `UNITS_PER_STEP_MAX` units from the timer log into the slots.
     fn load_units(&mut self) -> Result<(), Error> {
-        for _ in 0..STEP_UNITS {
+        for _ in 0..UNITS_PER_STEP_MAX {
             if self.is_loaded() {
                 break;
             }
             let unit = self.timer_log.read_forward(self.loaded_until)?;
             // This unit started a new chain, so the earlier units of its slot were already done.
             if unit.previous.is_none()
-                && let Some(slot) = self.slots.remove(&unit.tick.slot())
+                && let Some(slot) = self.slots.remove(&unit.tick.slot_time())
             {
                 self.finish_slot(slot);
             }
@@ -353,9 +353,9 @@ impl Wheel {
                         self.first_unindexed_offset = entry.offset + 1;
                     }
                     // Retention has deleted the record.
-                    None if entry.physical < self.view.log_range().0 => {}
+                    None if entry.physical_offset < self.view.log_range().0 => {}
                     None => {
-                        tracing::error!(position = %entry.physical, "skipping a timer message that is corrupt or has no delivery time");
+                        tracing::error!(position = %entry.physical_offset, "skipping a timer message that is corrupt or has no delivery time");
                         self.has_lost_timers |= entry.record.is_none();
                     }
                 }
@@ -372,17 +372,17 @@ impl Wheel {
     /// Records two kinds of time ranges in the checkpoint: those in which this replica may lack timers, and those with
     /// rolled timers. A Java broker that takes over could otherwise lose the former and deliver the latter twice.
     fn record_progress_exceptions(&mut self, unit: &TimerUnit) {
-        let exceptions = &mut self.checkpoint.exceptions;
+        let inexact_ranges = &mut self.checkpoint.inexact_ranges;
         // A gap in the queue offsets means that timers are missing, because the replica's log starts after them or they
         // are corrupt. They were stored before this one, so they are due by its store time plus the maximum delay.
-        if unit.offset > self.first_unindexed_offset {
+        if unit.queue_offset > self.first_unindexed_offset {
             delivery_gaps::extend_range(
-                &mut exceptions.not_replicated,
+                &mut inexact_ranges.not_replicated,
                 unit.store_time.plus(self.options.delay_max_millis),
             );
         }
         if unit.is_rolled {
-            delivery_gaps::extend_range(&mut exceptions.rolled, unit.tick.slot());
+            delivery_gaps::extend_range(&mut inexact_ranges.rolled, unit.tick.slot_time());
         }
     }
 
@@ -390,11 +390,11 @@ impl Wheel {
     /// does not create a slot, unless it is a recall: a copy of the timer that it cancels may come later in the log.
     /// `is_new` is false for a unit reloaded from the timer log at startup.
     fn add_to_slot(&mut self, unit: &TimerUnit, is_new: bool) -> Option<TimerLogOffset> {
-        let (position, time) = (self.loaded_until, unit.tick.slot());
+        let (position, time) = (self.loaded_until, unit.tick.slot_time());
         (self.loaded_until, self.newest_indexed) =
-            (self.timer_log.next_position(position), (unit.physical, unit.store_time));
+            (self.timer_log.next_position(position), (unit.physical_offset, unit.store_time));
         self.changes_since_snapshot += 1;
-        if self.done.covers(unit.tick, unit.offset)
+        if self.done.is_done(unit.tick, unit.queue_offset)
             && !self.slots.contains_key(&time)
             && !self.is_last_copy_of_recall(unit)
         {
@@ -409,15 +409,15 @@ impl Wheel {
 
     /// Removes finished units and slots, oldest first. Returns whether more work remains.
     fn remove_finished(&mut self, now: Millis) -> Result<bool, Error> {
-        let mut units_left = STEP_UNITS;
+        let mut units_left = UNITS_PER_STEP_MAX;
         self.oldest_pending_unit = None;
         while self.oldest_pending < self.timer_log.end() {
             let unit = self.timer_log.read_forward(self.oldest_pending)?;
-            if units_left == 0 || !self.done.covers(unit.tick, unit.offset) || self.must_keep_recall(&unit) {
+            if units_left == 0 || !self.done.is_done(unit.tick, unit.queue_offset) || self.must_keep_recall(&unit) {
                 self.oldest_pending_unit = Some(unit);
                 break;
             }
-            if let Some(slot) = self.slots.get_mut(&unit.tick.slot()).filter(|slot| slot.first <= self.oldest_pending) {
+            if let Some(slot) = self.slots.get_mut(&unit.tick.slot_time()).filter(|slot| slot.first <= self.oldest_pending) {
                 slot.unit_count -= 1;
                 self.metrics.on_dequeued(&unit);
             }
@@ -439,7 +439,7 @@ impl Wheel {
                 .extend(unit.previous.filter(|previous| chain.contains(previous)).map(|last| *chain.start()..=last));
             (self.is_dirty, units_left) = (true, units_left - 1);
         }
-        self.changes_since_snapshot += STEP_UNITS - units_left;
+        self.changes_since_snapshot += UNITS_PER_STEP_MAX - units_left;
         Ok(units_left == 0)
     }
 
@@ -469,9 +469,9 @@ impl Wheel {
     /// Returns a time before which all due timers have been delivered. See [`View::timers_delivered_until`].
     pub(super) fn delivered_until(&self) -> Millis {
         let Some(indexed_until) = self.indexed_until else { return Millis(0) };
-        let first_pending_slot = slots::next_pending(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot());
+        let first_pending_slot = slots::next_pending(&self.slots, Tick::ALL.start, &self.done).map(|(tick, _)| tick.slot_time());
         // Timers that a slave has left to its master count as done here, but have not been delivered.
-        let left_to_master = Some(&self.checkpoint.exceptions.left_to_master)
+        let left_to_master = Some(&self.checkpoint.inexact_ranges.left_to_master)
             .filter(|left_to_master| !left_to_master.is_empty())
             .map(|left_to_master| left_to_master.start);
         first_pending_slot
@@ -484,7 +484,7 @@ impl Wheel {
 
     /// Returns the commit log position of the oldest pending timer.
     pub(super) fn oldest_pending_record_offset(&self) -> Option<PhysicalOffset> {
-        self.oldest_pending_unit.map(|unit| unit.physical)
+        self.oldest_pending_unit.map(|unit| unit.physical_offset)
     }
 
     /// Returns when the wheel next needs to remove a finished slot, save its state or publish metrics.
@@ -524,7 +524,7 @@ impl Wheel {
         if flushed < required_end {
             sync_log(&self.view.shared, flushed, required_end)?;
         }
-        self.pin = match self.oldest_pending_record_offset() {
+        self.retention_pin = match self.oldest_pending_record_offset() {
             Some(from) => TimerRetentionPin { from, max_offset_when_idle: None },
             None => TimerRetentionPin {
                 from: self.newest_indexed.0,
@@ -558,7 +558,7 @@ impl Wheel {
             return;
         }
         self.changes_since_snapshot = 0;
-        let snapshot = Snapshot {
+        let snapshot = SnapshotHeader {
             units: self.oldest_pending..self.loaded_until,
             newest_message: self.newest_indexed,
             waiting_counts: self.metrics.waiting_by_topic_hash(),
@@ -575,10 +575,10 @@ impl Wheel {
         let mut position = self.timer_log.start();
         while !offsets.is_empty() && position < self.timer_log.end() {
             let unit = self.timer_log.read_forward(position)?;
-            if unit.offset >= offsets.end {
+            if unit.queue_offset >= offsets.end {
                 break;
             }
-            if unit.offset >= offsets.start {
+            if unit.queue_offset >= offsets.start {
                 self.timer_log.mark_done(position)?;
             }
             position = self.timer_log.next_position(position);
@@ -602,14 +602,14 @@ impl Wheel {
             let mut next = Some(slot.last).filter(|last| is_partly_delivered && *last >= self.timer_log.start());
             while let Some(position) = next {
                 let unit = self.timer_log.read_backward(position)?;
-                if self.done.covers(unit.tick, unit.offset) {
+                if self.done.is_done(unit.tick, unit.queue_offset) {
                     self.timer_log.mark_done(position)?;
                 }
                 next = unit.previous;
             }
         }
         slots::save(&self.slots, disk, &self.view.shared.options.store.root, self.options.precision_millis)?;
-        let rolled_slots = self.slots.iter().filter(|(time, _)| self.checkpoint.exceptions.rolled.contains(time));
+        let rolled_slots = self.slots.iter().filter(|(time, _)| self.checkpoint.inexact_ranges.rolled.contains(time));
         let rolled_slots: Vec<_> = rolled_slots.map(|(time, slot)| (*time, *slot)).collect();
         let mut unit_count = 0;
         for (time, slot) in rolled_slots {

@@ -45,7 +45,7 @@ impl LogFiles {
             if let [(previous_base, path, _), (base, _, _)] = pair
                 && previous_base.checked_add(file_bytes) != Some(*base)
             {
-                let name = layout::offset_name(previous_base.saturating_add(file_bytes));
+                let name = layout::file_name_for_offset(previous_base.saturating_add(file_bytes));
                 return Err(Error::MissingFile { path: path.with_file_name(name) });
             }
         }

@@ -134,12 +134,12 @@ impl Target {
             match receiver.recv_timeout(if bar.is_enabled() { PROGRESS_BAR_INTERVAL } else { PROGRESS_LINE_INTERVAL }) {
                 Ok(store) => return Ok(store?),
                 Err(crossbeam_channel::RecvTimeoutError::Timeout) if bar.is_enabled() => {
-                    let (done, total) = progress.bytes();
+                    let (done, total) = progress.scanned_and_total_bytes();
                     bar.set_total(total);
                     bar.set(done);
                 }
                 Err(crossbeam_channel::RecvTimeoutError::Timeout) => {
-                    let (done, total) = progress.bytes();
+                    let (done, total) = progress.scanned_and_total_bytes();
                     log(&format!("consume queues and index: {done} of {total} bytes, {} messages", progress.records()));
                 }
                 Err(crossbeam_channel::RecvTimeoutError::Disconnected) => {
@@ -164,7 +164,7 @@ impl Target {
 fn shut_down(store: &mut Store, disk: &dyn Disk, now: Now) -> Result<(), ImportError> {
     let mut events = Vec::new();
     // Stop accepting writes and begin the last fsync.
-    store.drain();
+    store.begin_drain();
     while !store.is_drained() {
         // Dispatch the remaining records to the consume queues and the index.
         store.reput(&mut Vec::new());
@@ -199,7 +199,7 @@ impl CommitLogWriter {
     }
 
     fn path(&self) -> PathBuf {
-        self.dir.join(layout::offset_name(self.buffer_start.0 - self.position_in_file()))
+        self.dir.join(layout::file_name_for_offset(self.buffer_start.0 - self.position_in_file()))
     }
 
     fn position_in_file(&self) -> i64 {

@@ -18,7 +18,7 @@ use crate::protocol::record::{BodyCrc, blank};
 use crate::store::Options;
 use crate::store::Progress;
 use crate::store::Store;
-use crate::store::layout::offset_name;
+use crate::store::layout::file_name_for_offset;
 use crate::store::record::{self, RecordParseResult};
 
 const FILE_BYTES: usize = 4096;
@@ -152,7 +152,7 @@ fn write_log_files(dir: &Path, start: usize, data: &[u8]) {
     for (number, chunk) in data.chunks(FILE_BYTES).enumerate() {
         let mut chunk = chunk.to_vec();
         chunk.resize(FILE_BYTES, 0);
-        fs::write(dir.join(offset_name((start + number * FILE_BYTES) as i64)), chunk).unwrap();
+        fs::write(dir.join(file_name_for_offset((start + number * FILE_BYTES) as i64)), chunk).unwrap();
     }
 }
 
@@ -235,7 +235,7 @@ fn imports_data_files_from_other_directories() {
     let member = MemberDir::new(directory.path(), "a").messages(&[3000, 3000, 3000]).write_files();
     let data = member.root.join("dledger-n0/data");
     for (number, disk) in [0, 1, 0].into_iter().enumerate() {
-        let name = offset_name((number * FILE_BYTES) as i64);
+        let name = file_name_for_offset((number * FILE_BYTES) as i64);
         fs::create_dir_all(&disks[disk]).unwrap();
         fs::copy(data.join(&name), disks[disk].join(&name)).unwrap();
     }

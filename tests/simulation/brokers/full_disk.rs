@@ -92,7 +92,7 @@ impl World {
             self.broker.advance(1_000);
             if std::env::var_os("SIM_STORY").is_some() {
                 let (view, at) = (self.broker.view(), self.broker.now.steady.0 / 1_000);
-                let (log, expiring, used) = (view.log_range(), view.expiring_before(), self.used_percent());
+                let (log, expiring, used) = (view.log_range(), view.pending_deletion_end(), self.used_percent());
                 println!(
                     "{at} s: {used} % used, log {log:?}, expiring {expiring:?}, {} missing, {} failed writes",
                     self.undelivered().len(),

@@ -291,7 +291,7 @@ impl RunningBroker {
             }
             // Write to the store directly, bypassing the function that validates replicated data.
             Some(Bug::SkipQueueEndsQuery) if starts_log_above_zero => {
-                if self.machine.store.append_raw(at, bytes, now.wall).is_ok() {
+                if self.machine.store.append_replicated(at, bytes, now.wall).is_ok() {
                     self.push_input(Input::Event(Event::Replication(received)));
                 }
             }

@@ -199,7 +199,7 @@ impl Member {
         if let Some(bytes) =
             leader.store.view().read_log_bytes(own_end, REPLICATION_BYTES_MAX, ReadMode::Blocking).unwrap()
         {
-            self.store.append_raw(own_end, bytes, self.now.wall).unwrap();
+            self.store.append_replicated(own_end, bytes, self.now.wall).unwrap();
         }
         let end = self.store.written();
         self.handle_event(Event::Matched { member: self.id, term, end });
@@ -216,8 +216,8 @@ impl Member {
         let view = self.store.view();
         for offset in from..self.committed_count() {
             let queue_entry =
-                view.queue_unit(TOPIC, QueueId(0), QueueOffset(offset), ReadMode::Blocking).unwrap().unwrap();
-            let record = view.record_at(queue_entry.physical, ReadMode::Blocking).unwrap().unwrap();
+                view.queue_entry(TOPIC, QueueId(0), QueueOffset(offset), ReadMode::Blocking).unwrap().unwrap();
+            let record = view.record_at(queue_entry.physical_offset, ReadMode::Blocking).unwrap().unwrap();
             let entry = RecordView::parse(&record, BodyCrc::Check).unwrap();
             self.sum += std::str::from_utf8(entry.body).unwrap().parse::<i64>().unwrap();
         }

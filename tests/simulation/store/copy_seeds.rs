@@ -150,7 +150,7 @@ impl Pair {
         if let Some(bytes) = bytes_at(&self.leader, at, usize::try_from(max).unwrap()) {
             let end = at + bytes.len() as i64;
             let now = Millis(self.follower.now);
-            assert_eq!(self.follower.store().append_raw(at, bytes, now), Ok(end));
+            assert_eq!(self.follower.store().append_replicated(at, bytes, now), Ok(end));
             self.stream_offset = Some(end);
         }
     }

@@ -145,7 +145,7 @@ fn reported_end_offsets_are_deleted_with_their_topic() {
     catch_up(&master, &mut replica, 1_000);
     replica.run_until_idle();
     replica.store().delete_topic("quiet");
-    replica.store().persist_deletions()(&replica.disk.clone()).unwrap();
+    replica.store().deletion_persister()(&replica.disk.clone()).unwrap();
     replica.crash(Crash::Process);
     replica.open();
     assert_eq!(replica.view().queue_range("quiet", QueueId(1)).max.0, 0);

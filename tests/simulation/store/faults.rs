@@ -15,7 +15,7 @@ use crate::store::world::{LOG_FILE_BYTES, World, path};
 const HOUR_MILLIS: i64 = 3_600_000;
 
 fn is_poisoned(result: &Result<mqcontainer::store::Appended, AppendError>) -> bool {
-    matches!(result, Err(AppendError::Poisoned(_)))
+    matches!(result, Err(AppendError::StoreFailed(_)))
 }
 
 #[test]
@@ -60,8 +60,8 @@ fn late_create_job_does_not_hide_a_failed_fsync() {
     world.run_until_idle();
     world.append_one("t", 0, 3_000).unwrap();
     world.collect_jobs();
-    // Hold back all jobs except the log's fsync. `Job::device` returns `None` for every other kind of job.
-    let late_jobs: Vec<_> = world.pending_jobs.extract_if(.., |job| job.device().is_none()).collect();
+    // Hold back all jobs except the log's fsync. `Job::log_sync_device` returns `None` for every other kind of job.
+    let late_jobs: Vec<_> = world.pending_jobs.extract_if(.., |job| job.log_sync_device().is_none()).collect();
     assert!(!late_jobs.is_empty(), "a job must be pending to create the next file");
     world.run_job(0);
     let in_next_file = world.append_one("t", 0, 3_000).unwrap();
@@ -241,7 +241,7 @@ fn failed_fsync_of_many_queues_poisons_the_store() {
         world.run_job(0);
     }
     assert!(world.store().write_failure().is_some());
-    assert!(matches!(world.append_one("t", 0, 100), Err(AppendError::Poisoned(_))));
+    assert!(matches!(world.append_one("t", 0, 100), Err(AppendError::StoreFailed(_))));
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn range(world: &World, name: &str) -> (i64, i64) {
 
 fn delete(world: &mut World, name: &str) {
     world.store().delete_topic(name);
-    world.store().persist_deletions()(&world.disk.clone()).unwrap();
+    world.store().deletion_persister()(&world.disk.clone()).unwrap();
 }
 
 /// Checks the range of `QUEUE` now, after a crash, and after all queues are rebuilt from the log.

@@ -102,7 +102,7 @@ fn corrupt_queue_offset_in_uncommitted_record_keeps_the_queue_intact() {
     for (byte, index) in (20..28).flat_map(|byte| [(byte, 0), (byte, 1), (byte, 2)]) {
         let mut world = stopped_member(62);
         world.open();
-        let positions = [(); 3].map(|()| world.append_one("t", 0, 100).unwrap().physical[0].0.unsigned_abs());
+        let positions = [(); 3].map(|()| world.append_one("t", 0, 100).unwrap().physical_offsets[0].0.unsigned_abs());
         world.run_until_idle();
         world.crash(Crash::Process);
         let file = path(&format!("commitlog/{:020}", positions[index] / LOG_FILE_BYTES * LOG_FILE_BYTES));
@@ -125,7 +125,7 @@ fn commit_offset_may_fall_inside_a_recovered_record() {
     world.crash(Crash::Process);
     world.open();
     for (commit_offset, visible_messages) in
-        [(second.physical[0] + 3, 16), (second.physical[0] + 50, 16), (second.end, 17)]
+        [(second.physical_offsets[0] + 3, 16), (second.physical_offsets[0] + 50, 16), (second.end, 17)]
     {
         world.store().commit(commit_offset);
         world.run_until_idle();
@@ -140,7 +140,7 @@ fn commit_offset_may_fall_inside_a_recovered_record() {
 fn replica_of_a_repaired_log_keeps_offsets_after_the_gap() {
     let mut world = stopped_member(64);
     world.open();
-    let positions = [(); 5].map(|()| world.append_one("t", 0, 100).unwrap().physical[0].0.unsigned_abs());
+    let positions = [(); 5].map(|()| world.append_one("t", 0, 100).unwrap().physical_offsets[0].0.unsigned_abs());
     world.run_until_idle();
     let store = world.store();
     store.commit(store.written());

@@ -184,7 +184,7 @@ fn delayed_messages_carry_their_due_time() {
         world.append(vec![vec![message("SCHEDULE_TOPIC_XXXX", 0, b"x", &format!("DELAY\u{1}{level}\u{2}"))]]);
         world.dispatch();
         let last = QueueOffset(world.view().queue_range("SCHEDULE_TOPIC_XXXX", QueueId(0)).max.0 - 1);
-        let entry = world.view().queue_unit("SCHEDULE_TOPIC_XXXX", QueueId(0), last, ReadMode::CacheOnly).unwrap();
+        let entry = world.view().queue_entry("SCHEDULE_TOPIC_XXXX", QueueId(0), last, ReadMode::CacheOnly).unwrap();
         assert_eq!(entry.unwrap().tags_code, now + delay, "level {level}");
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of a store that replicates the commit log of another store.
 //!
 //! A `World` is one store on a simulated disk, with a model that lists the messages that the store must contain.
-//! `append_one` takes a topic, a queue id and a body length, while `append_raw` appends replicated bytes. A job is a
+//! `append_one` takes a topic, a queue id and a body length, while `append_replicated` appends replicated bytes. A job is a
 //! blocking disk operation of the store.
 
 use bytes::Bytes;
@@ -35,7 +35,7 @@ pub fn catch_up(leader: &World, follower: &mut World, frame_bytes: usize) {
     }
     while let Some(bytes) = bytes_at(leader, at, frame_bytes) {
         let now = Millis(follower.now);
-        at = follower.store().append_raw(at, bytes, now).unwrap();
+        at = follower.store().append_replicated(at, bytes, now).unwrap();
     }
 }
 
@@ -103,7 +103,7 @@ fn empty_replica_starts_at_the_newest_file_of_its_master() {
         assert!(follower.disk.content(&path("commitlog/00000000000000000000")).is_some());
         follower.store().follow_master();
         let now = Millis(follower.now);
-        let refused = follower.store().append_raw(start + 8, Bytes::from_static(b"x"), now);
+        let refused = follower.store().append_replicated(start + 8, Bytes::from_static(b"x"), now);
         assert_eq!(refused, Err(AppendError::NotFileStart { at: start + 8, segment_bytes: SEGMENT_BYTES }));
         catch_up(&leader, &mut follower, 100);
         assert_eq!(follower.view().log_range().0, start);
@@ -131,7 +131,7 @@ fn partial_record_is_not_written_and_is_replicated_again() {
     let partial_end = first_record_end + (end - first_record_end - 1);
     let bytes = bytes_at(&leader, PhysicalOffset(0), usize::try_from(partial_end.0).unwrap()).unwrap();
     let now = Millis(follower.now);
-    assert_eq!(follower.store().append_raw(PhysicalOffset(0), bytes, now), Ok(partial_end));
+    assert_eq!(follower.store().append_replicated(PhysicalOffset(0), bytes, now), Ok(partial_end));
     assert_eq!((follower.store().written(), follower.store().received()), (first_record_end, partial_end));
     let log = follower.disk.content(&path("commitlog/00000000000000000000")).unwrap();
     assert!(log[usize::try_from(first_record_end.0).unwrap()..].iter().all(|byte| *byte == 0));
@@ -150,15 +150,15 @@ fn follower_rejects_messages_and_leader_rejects_raw_bytes() {
     let bytes = bytes_at(&leader, PhysicalOffset(0), 1 << 20).unwrap();
     let mut world = World::new(34, FlushDiskType::Async);
     let now = Millis(world.now);
-    assert_eq!(world.store().append_raw(PhysicalOffset(0), bytes.clone(), now), Err(AppendError::NotFollowing));
+    assert_eq!(world.store().append_replicated(PhysicalOffset(0), bytes.clone(), now), Err(AppendError::NotFollowing));
     world.store().follow_master();
     assert_eq!(world.append_one("t", 0, 10), Err(AppendError::NotLeading));
-    let end = world.store().append_raw(PhysicalOffset(0), bytes.clone(), now).unwrap();
+    let end = world.store().append_replicated(PhysicalOffset(0), bytes.clone(), now).unwrap();
     for at in [PhysicalOffset(SEGMENT_BYTES), end + 1, end + -1, PhysicalOffset(0)] {
-        let refused = world.store().append_raw(at, bytes.clone(), now);
+        let refused = world.store().append_replicated(at, bytes.clone(), now);
         assert_eq!(refused, Err(AppendError::NotAtEnd { at, end }));
     }
-    let refused = world.store().append_raw(end, bytes, now);
+    let refused = world.store().append_replicated(end, bytes, now);
     assert!(matches!(refused, Err(AppendError::Corrupt { position, .. }) if position == end), "{refused:?}");
     assert_eq!(world.store().write_failure(), None);
     world.run_until_idle();
@@ -173,7 +173,7 @@ fn raw_append_fails_cleanly_on_a_full_or_failing_disk() {
     let mut follower = follower(35, FlushDiskType::Async);
     let now = Millis(follower.now);
     follower.disk.limit_space(Some(1024));
-    let refused = follower.store().append_raw(PhysicalOffset(0), bytes.clone(), now);
+    let refused = follower.store().append_replicated(PhysicalOffset(0), bytes.clone(), now);
     assert!(matches!(refused, Err(AppendError::DiskFull(_))), "{refused:?}");
     let at = follower.store().written();
     assert_eq!((at, follower.store().received()), (PhysicalOffset(0), PhysicalOffset(0)));
@@ -182,14 +182,14 @@ fn raw_append_fails_cleanly_on_a_full_or_failing_disk() {
     log.read_exact_at(0, &mut header).unwrap();
     assert_eq!(header, [0; 8], "the bytes of the failed write must be erased");
     follower.disk.limit_space(None);
-    assert_eq!(follower.store().append_raw(at, bytes.clone(), now), Ok(end));
+    assert_eq!(follower.store().append_replicated(at, bytes.clone(), now), Ok(end));
     follower.run_until_idle();
     check_replica(&leader, &mut follower);
     let mut failing = World::new(36, FlushDiskType::Async);
     failing.store().follow_master();
     failing.disk.fail_writes(1);
-    let refused = failing.store().append_raw(PhysicalOffset(0), bytes, now);
-    assert!(matches!(refused, Err(AppendError::Poisoned(_))), "{refused:?}");
+    let refused = failing.store().append_replicated(PhysicalOffset(0), bytes, now);
+    assert!(matches!(refused, Err(AppendError::StoreFailed(_))), "{refused:?}");
     failing.crash(Crash::Process);
     failing.open();
     check_replica(&leader, &mut failing);
@@ -245,7 +245,7 @@ fn promoted_replica_continues_offsets_of_undispatched_records() {
     follower.collect_jobs();
     let count_job = follower.pending_jobs.iter().position(|job| job.name() == "count queues").unwrap();
     follower.run_job(count_job);
-    assert!(follower.events.iter().any(|event| matches!(event, Event::Leading)));
+    assert!(follower.events.iter().any(|event| matches!(event, Event::Promoted)));
     assert_eq!(follower.flushed, 0);
     // `append_one` checks the queue offsets against the model, which has one message each in t and u.
     follower.append_one("t", 0, 20).unwrap();
@@ -286,7 +286,7 @@ fn truncation_is_rejected_outside_the_log_and_on_a_master() {
     assert_eq!(world.store().truncate(end + -1), Ok(()));
     assert_eq!(world.store().truncate(PhysicalOffset(0)), Err(AppendError::Busy));
     let now = Millis(world.now);
-    assert_eq!(world.store().append_raw(end, Bytes::from_static(b"x"), now), Err(AppendError::Busy));
+    assert_eq!(world.store().append_replicated(end, Bytes::from_static(b"x"), now), Err(AppendError::Busy));
     world.run_until_idle();
     let start = PhysicalOffset(leader.model[2].physical_offset);
     assert!(matches!(world.events.last(), Some(Event::Truncated(end)) if *end == start), "{:?}", world.events.last());

@@ -17,7 +17,7 @@ const REPLAYED_MAX: u64 = 12;
 /// Deletes topic `a` and persists the deletion, as a broker does before it responds.
 fn delete(world: &mut World) {
     world.store().delete_topic("a");
-    world.store().persist_deletions()(&world.disk.clone()).unwrap();
+    world.store().deletion_persister()(&world.disk.clone()).unwrap();
     world.model.retain(|message| message.topic != "a");
 }
 

@@ -81,7 +81,7 @@ pub fn message(topic: &str, queue: i32, body: &[u8], properties: &str) -> NewMes
         queue: QueueId(queue),
         flag: 7,
         sys_flag: 0,
-        born: Millis(1_600_000_000_000),
+        born_timestamp: Millis(1_600_000_000_000),
         born_host: host,
         store_host: host,
         reconsume_times: 0,
@@ -194,8 +194,8 @@ impl World {
         assert_eq!(results.len(), batches.len(), "each batch must have one result");
         for (batch, result) in batches.iter().zip(&results) {
             let Ok(appended) = result else { continue };
-            assert_eq!(appended.physical.len(), batch.len());
-            for (message, physical) in batch.iter().zip(&appended.physical) {
+            assert_eq!(appended.physical_offsets.len(), batch.len());
+            for (message, physical) in batch.iter().zip(&appended.physical_offsets) {
                 let queue = (message.topic.to_string(), message.queue.0);
                 let is_same_queue = |m: &&StoredMessage| m.queue == queue.1 && m.topic == queue.0;
                 let offset = self.model.iter().rev().find(is_same_queue).map_or(0, |newest| newest.queue_offset + 1);
@@ -318,7 +318,7 @@ impl World {
 
     /// Shuts the store down gracefully.
     pub fn stop(&mut self) {
-        self.store().drain();
+        self.store().begin_drain();
         for _ in 0..200 {
             self.dispatch();
             self.collect_jobs();

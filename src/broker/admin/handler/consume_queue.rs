@@ -73,11 +73,11 @@ impl ConsumeQueueQuery {
     pub(crate) fn run(&self, view: &View, read_mode: ReadMode) -> Result<Command, ReadError> {
         let mut body = self.body.clone();
         for index in 0..self.count {
-            let Some(entry) = view.queue_unit(&self.topic, self.queue, self.first_offset + index, read_mode)? else {
+            let Some(entry) = view.queue_entry(&self.topic, self.queue, self.first_offset + index, read_mode)? else {
                 break;
             };
             body.queue_data.push(ConsumeQueueData {
-                physic_offset: entry.physical.0,
+                physic_offset: entry.physical_offset.0,
                 physic_size: entry.size,
                 tags_code: entry.tags_code,
             });

@@ -80,7 +80,7 @@ fn message(broker: &TestBroker, topic: &str, properties: String) -> NewMessage {
         queue: QueueId(0),
         flag: 0,
         sys_flag: 0,
-        born: START,
+        born_timestamp: START,
         born_host: client(1).remote,
         store_host: broker.machine.core.turn.store_host(),
         reconsume_times: 0,

@@ -163,7 +163,7 @@ pub(in crate::broker) fn on_arrival(core: &mut Core, arrival: &Arrival) {
     // Normally no group can have consumed the message yet, so every offset beyond it is stale. But if an earlier master
     // wrote it, groups may have consumed it there, and only offsets beyond the end of the queue are stale.
     let epoch = core.ha.log.epoch_log.epochs().newest();
-    let is_from_earlier_master = epoch.is_some_and(|epoch| arrival.physical < epoch.start);
+    let is_from_earlier_master = epoch.is_some_and(|epoch| arrival.physical_offset < epoch.start);
     let max_valid_offset = if is_from_earlier_master {
         core.turn.view.next_queue_offset(&arrival.topic, LMQ_QUEUE_ID)
     } else {

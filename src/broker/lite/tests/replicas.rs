@@ -19,7 +19,7 @@ fn new_slave() -> LiteFixture {
 fn replicate_log(master: &TestBroker, slave: &mut TestBroker) {
     let (from, now) = (slave.machine.store.written(), slave.now.wall);
     let bytes = master.machine.store.view().read_log_bytes(from, 1 << 20, ReadMode::Blocking).unwrap().unwrap();
-    slave.machine.store.append_raw(from, bytes, now).unwrap();
+    slave.machine.store.append_replicated(from, bytes, now).unwrap();
     slave.advance_millis(0);
 }
 

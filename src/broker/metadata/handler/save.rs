@@ -34,7 +34,7 @@ impl Core {
         // saved delay offsets, and from a search of the log that finds only the most recent copies
         // (`scheduled/delay/copies.rs`). The offsets must therefore stay current, so the flush interval is ignored
         // while copying is in progress.
-        let is_copying_messages = self.turn.view.expiring_before().is_some();
+        let is_copying_messages = self.turn.view.pending_deletion_end().is_some();
         let interval_millis = if is_copying_messages { 0 } else { millis(self.turn.config.delay_offset_flush_interval) };
         let needs_write = self.schedule.delays.is_dirty()
             && is_due(now, self.responses.metadata_writes.delays_write_started_at, interval_millis);

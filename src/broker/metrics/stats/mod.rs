@@ -251,7 +251,7 @@ impl Stats {
 
     /// Counts an append as one put, however many messages it stored.
     pub fn record_append(&mut self, now: Moment, topic: &Arc<str>, kind: Option<MessageKind>, appended: &Appended) {
-        self.record_put(now, topic, kind, appended.physical.len() as u64, appended.bytes());
+        self.record_put(now, topic, kind, appended.physical_offsets.len() as u64, appended.bytes());
     }
 
     /// Counts messages that were delivered to a consumer.

@@ -176,7 +176,7 @@ impl RecordBuilder<'_> {
             queue,
             flag: 0,
             sys_flag: 0,
-            born: self.now,
+            born_timestamp: self.now,
             born_host: self.host,
             store_host: self.host,
             reconsume_times: 0,

@@ -61,8 +61,8 @@ pub(super) fn pull(broker: &mut TestBroker, group: &str, topic: &str) -> String 
 pub(super) fn send_back(broker: &mut TestBroker, group: &str, (topic, queue): (&str, i32), body: &str) {
     let offset = broker.produce(topic, queue, body, "").ext.get("queueOffset").unwrap().parse().unwrap();
     pull(broker, group, topic);
-    let unit = broker.machine.store.view().queue_unit(topic, QueueId(queue), QueueOffset(offset), ReadMode::Blocking);
-    let PhysicalOffset(physical_offset) = unit.unwrap().unwrap().physical;
+    let unit = broker.machine.store.view().queue_entry(topic, QueueId(queue), QueueOffset(offset), ReadMode::Blocking);
+    let PhysicalOffset(physical_offset) = unit.unwrap().unwrap().physical_offset;
     let fields = [("offset", &*physical_offset.to_string()), ("group", group), ("delayLevel", "1"), ("maxReconsumeTimes", "16")];
     call_ok(broker, request::CONSUMER_SEND_MSG_BACK, &fields);
 }

@@ -49,7 +49,7 @@ fn a_message_is_revived_once_wherever_the_log_is_truncated() {
         new_master.machine.store.follow_master();
         for _ in 0..record_count {
             let record = master.machine.store.view().record_at(log_end, ReadMode::Blocking).unwrap().unwrap();
-            log_end = new_master.machine.store.append_raw(log_end, record, new_master.now.wall).unwrap();
+            log_end = new_master.machine.store.append_replicated(log_end, record, new_master.now.wall).unwrap();
         }
         new_master.advance_millis(1);
         assert!(new_master.machine.store.try_promote());

@@ -135,7 +135,7 @@ impl ActorHost {
     /// shared fsync has already made this job's data durable.
     pub(super) fn wrap_store_job(&self, job: crate::store::Job) -> Job {
         let (disk, inbound_sender) = (Arc::clone(&self.resources.env.disk), self.resources.inbound_sender.clone());
-        if job.device().is_none() {
+        if job.log_sync_device().is_none() {
             return Box::new(move || {
                 let mut guard = CompletionGuard::new(inbound_sender);
                 guard.send(Inbound::Job(job.run(&*disk)));

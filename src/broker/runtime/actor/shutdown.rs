@@ -27,7 +27,7 @@ impl Actor {
         self.inputs.push(Input::Event(Event::Stopping));
         self.run_turn();
         // The store stops accepting writes and begins its last fsync.
-        self.machine.store.drain();
+        self.machine.store.begin_drain();
         loop {
             self.run_turn();
             if self.host.jobs_in_flight == 0 && self.host.unsubmitted_jobs.is_empty() && self.machine.store.is_drained()

@@ -32,16 +32,16 @@ pub fn find_copied_originals(
     let (range, flushed) = (view.queue_range(WHEEL_TIMER, QueueId(0)), view.flushed());
     let (mut originals, mut bytes_read) = (BTreeSet::new(), 0);
     for offset in (range.min.0..range.max.0).rev().take(SEARCHED_TIMERS_MAX) {
-        let Some(entry) = view.queue_unit(WHEEL_TIMER, QueueId(0), QueueOffset(offset), read_mode)? else { continue };
-        if entry.physical < search_start || bytes_read > SEARCHED_BYTES_MAX {
+        let Some(entry) = view.queue_entry(WHEEL_TIMER, QueueId(0), QueueOffset(offset), read_mode)? else { continue };
+        if entry.physical_offset < search_start || bytes_read > SEARCHED_BYTES_MAX {
             break;
         }
-        let Some(bytes) = view.record_at(entry.physical, read_mode)? else { continue };
+        let Some(bytes) = view.record_at(entry.physical_offset, read_mode)? else { continue };
         bytes_read += bytes.len();
         let Ok(timer) = RecordView::parse(&bytes, BodyCrc::Trust) else { continue };
-        // A copy stores the commit log offset of its original in `prepared_transaction_offset`, and `timer_backlink`
+        // A copy stores the commit log offset of its original in `prepared_transaction_offset`, and `decode_backlink`
         // decodes it. For a timer that is not a copy, the result is negative.
-        let original = timers::timer_backlink(timer.prepared_transaction_offset);
+        let original = timers::decode_backlink(timer.prepared_transaction_offset);
         let timer_level = timer.property(key::DELAY_TIME_LEVEL).and_then(|text| text.parse::<usize>().ok());
         if original.0 < 0 || timer_level != Some(level) {
             continue;
@@ -52,7 +52,7 @@ pub fn find_copied_originals(
         if original < search_start && !is_timer(view, original, read_mode)? {
             break;
         }
-        if entry.physical + i64::from(entry.size) <= flushed {
+        if entry.physical_offset + i64::from(entry.size) <= flushed {
             originals.insert(original);
         }
     }

@@ -160,7 +160,7 @@ fn to_replacement_timer(
 ) -> Option<Result<NewMessage, UndeliveredReason>> {
     // Retention wants to delete the commit log below the offset `expiring_before`.
     let (now, expiring_before) =
-        (turn.time, turn.view.expiring_before().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
+        (turn.time, turn.view.pending_deletion_end().filter(|_| turn.config.timers.enabled && !turn.is_slave())?);
     let time = match due {
         // A due message is simply delivered, unless the disk has no space left for deliveries.
         Due::Now if turn.view.bytes_available_for_pending_work() > 0 => return None,
@@ -174,7 +174,7 @@ fn to_replacement_timer(
         schedule_as_timer(turn, message, time);
         // A timer does not otherwise use this field. Store the original's commit log offset in it, so that `copies.rs`
         // can tell which messages have already been copied.
-        message.prepared_transaction_offset = timers::timer_backlink(original.physical_offset);
+        message.prepared_transaction_offset = timers::encode_backlink(original.physical_offset);
         if message.properties.len() > properties::LENGTH_MAX {
             return None;
         }
@@ -266,7 +266,7 @@ pub(crate) fn count_delivery(
     // Use the interned topic name, so that the stats do not keep a separate string alive for every message.
     let topic = catalogue.topics.get(topic).map_or(topic, |(name, _)| name).clone();
     stats.record_append(turn.time.steady, &topic, Some(MessageKind::Delay), appended);
-    let (messages, bytes) = (appended.physical.len() as u64, appended.bytes());
+    let (messages, bytes) = (appended.physical_offsets.len() as u64, appended.bytes());
     stats.record_delivery(turn.time.steady, &schedule.topic, &schedule.group, messages, bytes);
 }
 
@@ -301,7 +301,7 @@ pub(crate) fn due_message(catalogue: &Catalogue, turn: &Turn, record: &Bytes) ->
         queue,
         flag: message.flag,
         sys_flag: message.sys_flag,
-        born: message.born_timestamp,
+        born_timestamp: message.born_timestamp,
         born_host: message.born_host,
         store_host: turn.store_host(),
         reconsume_times: message.reconsume_times,
@@ -332,9 +332,9 @@ mod tests {
         for body in ["one", "two"] {
             assert_eq!(broker.produce("t", 0, body, "DELAY\u{1}1\u{2}").code, 0);
         }
-        let first = broker.machine.store.view().queue_unit(SCHEDULE, QueueId(0), QueueOffset(0), ReadMode::Blocking);
+        let first = broker.machine.store.view().queue_entry(SCHEDULE, QueueId(0), QueueOffset(0), ReadMode::Blocking);
         // A record's body starts at byte 88.
-        let body = first.unwrap().unwrap().physical + 88;
+        let body = first.unwrap().unwrap().physical_offset + 88;
         let file = broker.machine.core.turn.config.store.commit_log.join("00000000000000000000");
         File::options().write(true).open(file).unwrap().write_all_at(b"0", body.0.unsigned_abs()).unwrap();
         if is_dledger_leader {

@@ -70,9 +70,9 @@ pub(crate) fn record_stats(
     stored_topics: &[Arc<str>],
     appended: &Appended,
 ) {
-    // `physical` holds the commit log offset at which each record starts. A record ends where the next one starts.
-    let record_ends = appended.physical.iter().skip(1).chain([&appended.end]);
-    for (topic, (start, end)) in stored_topics.iter().zip(appended.physical.iter().zip(record_ends)) {
+    // A record ends where the next one starts.
+    let record_ends = appended.physical_offsets.iter().skip(1).chain([&appended.end]);
+    for (topic, (start, end)) in stored_topics.iter().zip(appended.physical_offsets.iter().zip(record_ends)) {
         let kind = if **topic == *sent_to { MessageKind::Normal } else { MessageKind::Delay };
         stats.record_put(turn.time.steady, topic, Some(kind), 1, (*end - *start).unsigned_abs());
     }

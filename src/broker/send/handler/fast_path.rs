@@ -39,7 +39,7 @@ use crate::protocol::short_text::ShortText;
 use crate::protocol::sys_flag::perm;
 use crate::protocol::topic_name;
 use crate::remoting::LazyResponse;
-use crate::store::{AppendError, Appended, Entry, PreparedMessages};
+use crate::store::{AppendError, Appended, AppendItem, PreparedMessages};
 
 /// The state of a fast-path send, passed from the connection task to the broker actor and back in a single allocation.
 #[derive(Debug)]
@@ -164,7 +164,7 @@ impl LazyResponse for FastPathSend {
 
 impl AcceptedSend {
     /// Returns this send's messages in the form in which the store appends them.
-    pub(in crate::broker) fn entry(&self, store_host: SocketAddr) -> Entry<'_> {
+    pub(in crate::broker) fn entry(&self, store_host: SocketAddr) -> AppendItem<'_> {
         let send = &*self.send;
         // The fields that all messages of the send share. The store fills in each message's flag, body and properties.
         let template = NewRecord {
@@ -180,7 +180,7 @@ impl AcceptedSend {
             body: &[],
             properties: &[],
         };
-        Entry::Prepared { topic: &self.topic, template, messages: &send.messages }
+        AppendItem::Prepared { topic: &self.topic, template, messages: &send.messages }
     }
 }
 

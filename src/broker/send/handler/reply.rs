@@ -79,7 +79,7 @@ impl Core {
             queue,
             flag: header.flag,
             sys_flag: stored_sys_flag(header.sys_flag, &config),
-            born: header.born_timestamp,
+            born_timestamp: header.born_timestamp,
             born_host: client.remote,
             store_host: self.turn.store_host(),
             reconsume_times: header.reconsume_times.unwrap_or(0),
@@ -251,7 +251,7 @@ fn response_to_replier(
     stored: Option<&Appended>,
 ) -> Command {
     let mut response = push_result.map_or_else(|error| error.to_response(), |()| ok());
-    let physical_offset = stored.and_then(|appended| appended.physical.first());
+    let physical_offset = stored.and_then(|appended| appended.physical_offsets.first());
     let id = physical_offset.map(|offset| message_id::encode(turn.store_host(), *offset));
     SendResponse {
         // Clients cannot decode a response without a message id, so use "0" as Java does.

@@ -12,7 +12,7 @@ use crate::protocol::command::Command;
 use crate::protocol::ids::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use crate::protocol::properties::key;
 use crate::protocol::record::{self, BodyCrc};
-use crate::store::{KeyQuery, ReadMode, Unit};
+use crate::store::{KeyQuery, ReadMode, ConsumeQueueEntry};
 
 /// Here and in `RARE_PROPERTIES`, `=` and `;` stand for RocketMQ's separators `\u{1}` and `\u{2}`. The item `open` is
 /// deliberately malformed: it has neither separator.
@@ -64,14 +64,14 @@ fn send_request() -> impl Strategy<Value = Command> {
     })
 }
 
-/// Returns the commit log, the consume queue entries (`Unit`), and the results of index lookups for each record's keys.
-fn store_contents(broker: &TestBroker) -> (Bytes, Vec<Option<Unit>>, Vec<Vec<Bytes>>) {
+/// Returns the commit log, the consume queue entries, and the results of index lookups for each record's keys.
+fn store_contents(broker: &TestBroker) -> (Bytes, Vec<Option<ConsumeQueueEntry>>, Vec<Vec<Bytes>>) {
     let view = broker.machine.store.view();
     let log = view.read_log_bytes(PhysicalOffset(0), 1 << 20, ReadMode::Blocking).unwrap().unwrap_or_default();
     let (mut units, mut lookup_results) = (Vec::new(), Vec::new());
     for (topic, queues) in view.topics_with_queues() {
         for queue in queues {
-            let unit = |offset| view.queue_unit(&topic, queue, QueueOffset(offset), ReadMode::Blocking).unwrap();
+            let unit = |offset| view.queue_entry(&topic, queue, QueueOffset(offset), ReadMode::Blocking).unwrap();
             units.extend((0..view.queue_range(&topic, queue).max.0).map(unit));
         }
     }

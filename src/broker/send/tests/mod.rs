@@ -39,8 +39,8 @@ fn max_offset(broker: &TestBroker, topic: &str, queue: i32) -> i64 {
 fn last_message_property(broker: &TestBroker, topic: &str, queue: i32, name: &str) -> Option<String> {
     let last = QueueOffset(max_offset(broker, topic, queue) - 1);
     let unit =
-        broker.machine.core.turn.view.queue_unit(topic, QueueId(queue), last, ReadMode::Blocking).unwrap().unwrap();
-    let record = broker.machine.core.turn.view.record_at(unit.physical, ReadMode::Blocking).unwrap().unwrap();
+        broker.machine.core.turn.view.queue_entry(topic, QueueId(queue), last, ReadMode::Blocking).unwrap().unwrap();
+    let record = broker.machine.core.turn.view.record_at(unit.physical_offset, ReadMode::Blocking).unwrap().unwrap();
     let message = RecordView::parse(&record, BodyCrc::Check).unwrap();
     message.property(name).map(str::to_owned)
 }

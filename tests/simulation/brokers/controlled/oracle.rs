@@ -271,10 +271,10 @@ impl World {
                 assert!(whole_log(view) == whole_log(&views[0]), "the logs of group {group} differ");
                 assert_eq!(view.queue_ends().ends, views[0].queue_ends().ends);
                 for message in self.surviving_messages(group) {
-                    let entry = view.queue_unit(TOPIC, QueueId(0), message.queue_offset, ReadMode::Blocking).unwrap();
+                    let entry = view.queue_entry(TOPIC, QueueId(0), message.queue_offset, ReadMode::Blocking).unwrap();
                     assert!(
                         message.is_stored_in(view)
-                            && entry.is_some_and(|entry| entry.physical == message.physical_offset),
+                            && entry.is_some_and(|entry| entry.physical_offset == message.physical_offset),
                         "the message at {} is lost",
                         message.physical_offset
                     );

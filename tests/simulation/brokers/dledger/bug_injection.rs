@@ -52,7 +52,7 @@ impl RunningBroker {
                     && at.0 > 0
                     && store.written().0 == 0
                 {
-                    let _result = store.append_raw(*at, bytes.clone(), now.wall);
+                    let _result = store.append_replicated(*at, bytes.clone(), now.wall);
                     return Some(Input::Event(Event::Replication(link_event)));
                 }
                 Some(Input::Replication(link_event))

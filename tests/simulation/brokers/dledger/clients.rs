@@ -418,16 +418,16 @@ impl World {
             .view()
             .read_batch(&request, ReadMode::Blocking)
             .map_err(|error| format!("{error:?}"))?;
-        if batch.read.status != GetStatus::Found {
-            let read = batch.read;
+        if batch.result.status != GetStatus::Found {
+            let read = batch.result;
             if pull.hold_until.is_some() {
                 self.coverage.record("long polls suspended");
             }
             self.push_input(member, Input::Event(Event::PullEmpty { pull, read }));
             return Ok(());
         }
-        let (next, messages, bytes) = (batch.read.next, batch.lengths.len(), batch.read.bytes);
-        let response = mqcontainer::broker::pull::handler::pull_response(&pull, &batch.read, batch.records);
+        let (next, messages, bytes) = (batch.result.next, batch.lengths.len(), batch.result.bytes);
+        let response = mqcontainer::broker::pull::handler::pull_response(&pull, &batch.result, batch.records);
         let (incarnation, id) = (running.incarnation, pull.request_id);
         let pulled = PullCompleted { topic: pull.topic, group: pull.group, queue: pull.queue, next, messages, bytes };
         self.push_input(member, Input::Event(Event::PullCompleted(pulled)));

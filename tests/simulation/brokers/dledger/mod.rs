@@ -71,7 +71,7 @@ use mqcontainer::protocol::command::Command;
 use mqcontainer::protocol::ids::{Millis, Moment, Now, PhysicalOffset, QueueOffset};
 use mqcontainer::protocol::raft::{MemberId, Message};
 use mqcontainer::raft::{self, HardState};
-use mqcontainer::store::{Job, Range};
+use mqcontainer::store::{Job, QueueRange};
 
 use crate::brokers::invariants::durable_hard_state;
 use crate::brokers::invariants::log_agreement::CommittedLog;
@@ -232,7 +232,7 @@ struct Node {
     committed: PhysicalOffset,
     visible_ends: VisibleEnds,
     /// Offset ranges of the queues at the previous check.
-    ranges: [Range; QUEUES],
+    ranges: [QueueRange; QUEUES],
     /// End of the log that counts as durable in this flush mode. For a crashed member, this is the value at the crash.
     durable_end: PhysicalOffset,
     /// Raft hard state (term, vote and membership) on disk. `is_saving` is set while a newer state is being written.
@@ -371,7 +371,7 @@ impl Node {
             suspended_until: 0,
             committed: PhysicalOffset(0),
             visible_ends: VisibleEnds::default(),
-            ranges: [Range::default(); QUEUES],
+            ranges: [QueueRange::default(); QUEUES],
             durable_end: PhysicalOffset(0),
             saved_state: HardState::default(),
             is_saving: false,
@@ -645,7 +645,7 @@ impl World {
             }
         };
         (node.committed, node.visible_ends, node.is_saving) = (PhysicalOffset(0), VisibleEnds::default(), false);
-        node.ranges = [Range::default(); QUEUES];
+        node.ranges = [QueueRange::default(); QUEUES];
         let saved_state = node.read_hard_state()?.ok_or(format!("n{member} started without a Raft state file"))?;
         durable_hard_state::check_monotone(&node.saved_state, &saved_state)?;
         node.saved_state = saved_state;

@@ -148,7 +148,7 @@ impl World {
             if range.max.0 == 0 || std::mem::replace(previous_range, range) == range {
                 continue;
             }
-            let last = view.queue_unit(TOPIC, QueueId(queue), QueueOffset(range.max.0 - 1), ReadMode::Blocking);
+            let last = view.queue_entry(TOPIC, QueueId(queue), QueueOffset(range.max.0 - 1), ReadMode::Blocking);
             let last = last.map_err(|error| format!("{error:?}"))?;
             if last.is_none() && range.min < range.max && !self.corruption.has_occurred() {
                 return Err(format!(
@@ -158,7 +158,7 @@ impl World {
             }
             // If the last entry is missing, it has expired. Use the physical offset 0 for it, which always counts as
             // committed.
-            let last = last.map_or(0, |unit| unit.physical.0);
+            let last = last.map_or(0, |unit| unit.physical_offset.0);
             node.visible_ends
                 .observe(queue, range.max.0, last, node.committed.0.max(1))
                 .map_err(|error| format!("n{member}: {error}"))?;

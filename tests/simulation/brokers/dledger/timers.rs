@@ -207,7 +207,7 @@ fn delivery_append(timer: &DueTimer) -> Append {
         queue: QueueId(0),
         flag: 0,
         sys_flag: 0,
-        born: record.born_timestamp,
+        born_timestamp: record.born_timestamp,
         born_host: record.born_host,
         store_host: record.store_host,
         reconsume_times: 0,

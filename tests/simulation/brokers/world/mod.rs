@@ -431,7 +431,7 @@ impl World {
                 }
                 // Half of the time, simulate one device-wide sync shared by several brokers instead of the job's own
                 // fsync.
-                let is_shared_sync = job.device().is_some() && self.now % 2 == 0;
+                let is_shared_sync = job.log_sync_device().is_some() && self.now % 2 == 0;
                 let is_durable = is_shared_sync && disk.volume(Path::new("")).and_then(|volume| volume.sync()).is_ok();
                 let job_result = if is_durable { job.complete_as_synced() } else { job.run(&disk) };
                 self.deliver_input(member, incarnation, Input::Job(job_result))

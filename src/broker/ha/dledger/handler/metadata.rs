@@ -93,7 +93,7 @@ impl Core {
         match result {
             Ok(appended) => {
                 if let Some(pending) = self.metadata.uncommitted.pending.get_mut(index) {
-                    pending.record_offset = appended.physical.first().copied();
+                    pending.record_offset = appended.physical_offsets.first().copied();
                     if let Some(topic) = &pending.deleted_topic {
                         self.metadata.uncommitted.being_deleted.insert(Arc::clone(topic), appended.end);
                     }
@@ -444,16 +444,16 @@ pub(in crate::broker) fn replay_metadata(
 
 /// Returns the commit log offsets of the records of an internal topic that start at or after `position`.
 fn record_offsets_from(turn: &Turn, topic: &str, position: PhysicalOffset) -> Result<Vec<PhysicalOffset>, ReadError> {
-    let entry_at = |queue_offset| turn.view.queue_unit(topic, QueueId(0), QueueOffset(queue_offset), ReadMode::Blocking);
+    let entry_at = |queue_offset| turn.view.queue_entry(topic, QueueId(0), QueueOffset(queue_offset), ReadMode::Blocking);
     let range = turn.view.queue_range(topic, QueueId(0));
     let (mut low, mut high) = (range.min.0, range.max.0);
     while low < high {
         let middle = low + (high - low) / 2;
-        match entry_at(middle)?.is_none_or(|entry| entry.physical < position) {
+        match entry_at(middle)?.is_none_or(|entry| entry.physical_offset < position) {
             true => low = middle + 1,
             false => high = middle,
         }
     }
     let entries = (low..range.max.0).filter_map(|queue_offset| entry_at(queue_offset).transpose());
-    entries.map(|entry| Ok(entry?.physical)).collect()
+    entries.map(|entry| Ok(entry?.physical_offset)).collect()
 }

@@ -253,7 +253,7 @@ pub fn apply_replication(
                 core.ha.mark_diverged(&core.turn, core.ha.describe_divergence(&core.turn, at, &local));
                 return Err(ReplicationError::Retryable);
             };
-            if let Err(error) = store.append_raw(at, bytes, now.wall) {
+            if let Err(error) = store.append_replicated(at, bytes, now.wall) {
                 tracing::warn!(broker = %core.turn.identity, %at, %error, "cannot append data from the leader; replication will be retried");
                 return Err(ReplicationError::Retryable);
             }

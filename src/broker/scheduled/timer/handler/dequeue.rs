@@ -33,7 +33,7 @@ impl Core {
     /// Delivers a batch of due timers, or pauses delivery if that is not possible now.
     pub(crate) fn on_timers_due(&mut self, now: Now, due: DueBatch, actions: &mut Vec<Action>) {
         let now = self.set_time(now);
-        if update_delivery_mode(&mut self.schedule, &self.ha, &self.turn) != Some(due.delivery) {
+        if update_delivery_mode(&mut self.schedule, &self.ha, &self.turn) != Some(due.delivery_mode) {
             return;
         }
         // If timers are corrupt in a DLedger leader's log, the leader pauses for a limited time, so that a member with
@@ -56,16 +56,16 @@ impl Core {
         // log file, because requeuing allows that deletion. The size of the last timer is left out, because the store
         // accepts any append that starts within the available space.
         let frees_file =
-            self.turn.view.expiring_before().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
+            self.turn.view.pending_deletion_end().is_some() && due.timers.iter().all(|timer| timer.should_requeue);
         let bytes_before_last: usize = due.timers.iter().rev().skip(1).map(|timer| timer.record.len()).sum();
         let fits = (bytes_before_last as u64) < self.turn.view.bytes_available_for_pending_work();
-        let has_space = due.delivery == DeliveryMode::Escape || fits || frees_file;
+        let has_space = due.delivery_mode == DeliveryMode::Escape || fits || frees_file;
         if !has_space || messages.iter().any(|message| matches!(message, Err(UndeliveredReason::TopicDeletionPending)))
         {
             return self.schedule.timers.pause(self.turn.time.steady);
         }
         let messages: Vec<_> = messages.into_iter().flatten().collect();
-        if due.delivery == DeliveryMode::Escape {
+        if due.delivery_mode == DeliveryMode::Escape {
             return self.schedule.timers.begin_escape(messages, due.progress_after);
         }
         // After a failed write, the store rejects all later writes, so the closing progress record is never stored
@@ -176,7 +176,7 @@ fn timer_message(catalogue: &Catalogue, turn: &Turn, timer: &DueTimer) -> Result
         }
     };
     // This otherwise unused field links the new message to the timer that it came from.
-    message.prepared_transaction_offset = timers::timer_backlink(record.physical_offset);
+    message.prepared_transaction_offset = timers::encode_backlink(record.physical_offset);
     if timer.should_requeue {
         (message.topic, message.queue) = (topic_name::WHEEL_TIMER.into(), QueueId(0));
     } else {

@@ -205,7 +205,7 @@ impl Recall {
             queue: QueueId(0),
             flag: 0,
             sys_flag: 0,
-            born: turn.time.wall,
+            born_timestamp: turn.time.wall,
             born_host: self.client,
             store_host: turn.store_host(),
             reconsume_times: 0,

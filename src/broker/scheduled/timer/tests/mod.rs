@@ -108,7 +108,7 @@ fn java_ignores_checkpoint_of_a_replica_that_may_lack_pending_timers() {
     let (mut slave, mut at) = (TestBroker::with_config(SLAVE_CONFIG), second_file);
     slave.machine.store.follow_master();
     while let Some(record) = master.machine.store.view().record_at(at, ReadMode::Blocking).unwrap() {
-        at = slave.machine.store.append_raw(at, record, START).unwrap();
+        at = slave.machine.store.append_replicated(at, record, START).unwrap();
     }
     assert_eq!(act_as_master(&mut slave), 1);
     // The missing timer could be due at any time up to the maximum delay of three days. The slave's checkpoint is safe
