@@ -1,8 +1,8 @@
-//! Registry of the masters in this process, and the choice of the master that a slave replicates from (its `Upstream`).
+//! Registry of the masters in this process, and the choice of the master that a slave replicates from.
 //!
 //! ```text
 //! an online master with the same cluster and name in this process ------------\
-//! a new master address in a NameServer's response to REGISTER_BROKER (103) ----+--> Upstream of the slave
+//! a new master address in a NameServer's response to REGISTER_BROKER (103) ----+--> MasterAddresses of the slave
 //! the last known master, from a NameServer or from the master itself (906) ---/
 //! ```
 //!
@@ -18,7 +18,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use tokio::sync::watch;
 
-use crate::broker::Upstream;
+use crate::broker::MasterAddresses;
 use crate::config;
 use crate::protocol::ids::{BrokerId, BrokerIdentity};
 use crate::replication::link::local::LocalLink;
@@ -36,7 +36,7 @@ pub(crate) type LocalMasterTable = BTreeMap<(String, String), LocalMaster>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LocalMaster {
     /// The addresses and the local link through which this process reaches the master.
-    upstream: Upstream,
+    upstream: MasterAddresses,
     /// The master's advertised addresses: first for requests, then for replication.
     advertised: [String; 2],
     /// Whether it has finished the pre-online phase.
@@ -102,7 +102,7 @@ impl LocalMasters {
 
 impl LocalMaster {
     /// Whether the reported addresses refer to this master.
-    fn has_address(&self, reported: &Upstream) -> bool {
+    fn has_address(&self, reported: &MasterAddresses) -> bool {
         let local = &self.upstream;
         let matches = |reported: &Option<String>, local: &Option<String>, advertised: &String| {
             reported.is_some() && (reported == local || reported.as_ref() == Some(advertised))
@@ -118,9 +118,9 @@ impl LocalMaster {
 pub(crate) fn upstream_for_broker(
     broker: &config::Broker,
     local_master: Option<&LocalMaster>,
-    reported: Option<Upstream>,
-    current: Upstream,
-) -> Upstream {
+    reported: Option<MasterAddresses>,
+    current: MasterAddresses,
+) -> MasterAddresses {
     if is_configured_master(broker) || broker.uses_elections() {
         return current;
     }
@@ -139,10 +139,10 @@ pub(crate) fn upstream_for_broker(
 /// again.
 fn choose_upstream(
     local_master: Option<&LocalMaster>,
-    reported: Option<Upstream>,
-    current: Upstream,
+    reported: Option<MasterAddresses>,
+    current: MasterAddresses,
     is_acting_master_enabled: bool,
-) -> Upstream {
+) -> MasterAddresses {
     if let Some(master) = local_master.filter(|master| master.is_online) {
         return master.upstream.clone();
     }
@@ -150,8 +150,8 @@ fn choose_upstream(
         local_master.is_none_or(|master| master.upstream.local_link.as_ref() != Some(local_link))
     };
     let current = match &current.local_link {
-        Some(local_link) if is_acting_master_enabled && is_stale(local_link) => Upstream::default(),
-        _ => Upstream { local_link: None, ..current },
+        Some(local_link) if is_acting_master_enabled && is_stale(local_link) => MasterAddresses::default(),
+        _ => MasterAddresses { local_link: None, ..current },
     };
     let upstream = reported.unwrap_or(current);
     match local_master.filter(|master| master.has_address(&upstream)) {
@@ -172,12 +172,12 @@ fn group_key(identity: &BrokerIdentity) -> (String, String) {
 
 /// Returns the addresses at which this process reaches one of its own brokers. They use `bind_ip` unless it is the
 /// wildcard address, because the advertised `brokerIP1` may be reachable only from outside.
-fn local_upstream(broker: &config::Broker, bind_ip: IpAddr, local_link: &LocalLink) -> Upstream {
+fn local_upstream(broker: &config::Broker, bind_ip: IpAddr, local_link: &LocalLink) -> MasterAddresses {
     let endpoint = |advertised: IpAddr, port| {
         let ip = if bind_ip.is_unspecified() { advertised } else { bind_ip };
         Some(SocketAddr::new(ip, port).to_string())
     };
-    Upstream {
+    MasterAddresses {
         address: endpoint(broker.addresses.client, broker.ports.main),
         ha_address: endpoint(broker.addresses.ha, broker.ports.ha),
         local_link: Some(local_link.clone()),
@@ -188,12 +188,12 @@ fn local_upstream(broker: &config::Broker, bind_ip: IpAddr, local_link: &LocalLi
 mod tests {
     use super::*;
 
-    fn upstream(name: &str) -> Upstream {
-        Upstream { address: Some(name.to_owned()), ha_address: Some(format!("{name}-ha")), local_link: None }
+    fn upstream(name: &str) -> MasterAddresses {
+        MasterAddresses { address: Some(name.to_owned()), ha_address: Some(format!("{name}-ha")), local_link: None }
     }
 
     fn master(name: &str, local_link: &LocalLink, is_online: bool) -> LocalMaster {
-        let upstream = Upstream { local_link: Some(local_link.clone()), ..upstream(name) };
+        let upstream = MasterAddresses { local_link: Some(local_link.clone()), ..upstream(name) };
         let advertised = [format!("{name}-outside"), format!("{name}-ha-outside")];
         LocalMaster { upstream, advertised, is_online }
     }
@@ -201,10 +201,10 @@ mod tests {
     #[test]
     fn online_local_master_is_preferred_over_name_server_and_last_known_master() {
         let local_link = LocalLink::new().0;
-        let check = |local_master: Option<LocalMaster>, reported: Option<&str>, known: Upstream, expected: Upstream| {
+        let check = |local_master: Option<LocalMaster>, reported: Option<&str>, known: MasterAddresses, expected: MasterAddresses| {
             assert_eq!(choose_upstream(local_master.as_ref(), reported.map(upstream), known, true), expected);
         };
-        let with_local_link = |name| Upstream { local_link: Some(local_link.clone()), ..upstream(name) };
+        let with_local_link = |name| MasterAddresses { local_link: Some(local_link.clone()), ..upstream(name) };
         // The masters' names: `local` runs in this process (and advertises `local-outside`), `reported` comes from a
         // NameServer, and `known` is the slave's current one.
         let online = || Some(master("local", &local_link, true));
@@ -212,9 +212,9 @@ mod tests {
         check(online(), Some("reported"), upstream("known"), with_local_link("local"));
         check(None, Some("reported"), upstream("known"), upstream("reported"));
         check(None, None, upstream("known"), upstream("known"));
-        check(None, None, Upstream::default(), Upstream::default());
+        check(None, None, MasterAddresses::default(), MasterAddresses::default());
         // A pre-online master is found only by slaves that already have its address.
-        check(pre_online(), None, Upstream::default(), Upstream::default());
+        check(pre_online(), None, MasterAddresses::default(), MasterAddresses::default());
         check(pre_online(), None, upstream("known"), upstream("known"));
         check(pre_online(), Some("reported"), upstream("local"), upstream("reported"));
         check(pre_online(), None, upstream("local"), with_local_link("local"));
@@ -224,13 +224,13 @@ mod tests {
 
     #[test]
     fn stopped_local_master_is_forgotten_in_acting_master_mode() {
-        let check = |local_master: Option<LocalMaster>, is_acting_master_enabled: bool, expected: Upstream| {
-            let known = Upstream { local_link: Some(LocalLink::new().0), ..upstream("local") };
+        let check = |local_master: Option<LocalMaster>, is_acting_master_enabled: bool, expected: MasterAddresses| {
+            let known = MasterAddresses { local_link: Some(LocalLink::new().0), ..upstream("local") };
             assert_eq!(choose_upstream(local_master.as_ref(), None, known, is_acting_master_enabled), expected);
         };
         check(None, false, upstream("local"));
-        check(None, true, Upstream::default());
+        check(None, true, MasterAddresses::default());
         // The master has already restarted and is pre-online.
-        check(Some(master("local", &LocalLink::new().0, false)), true, Upstream::default());
+        check(Some(master("local", &LocalLink::new().0, false)), true, MasterAddresses::default());
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::Fetched;
+use mqcontainer::broker::FetchedTable;
 use mqcontainer::broker::engine::action::{Action, ConfigFile, RequestId};
 use mqcontainer::broker::engine::core::{Client, Core};
 use mqcontainer::broker::engine::event::Event;
@@ -180,8 +180,8 @@ fn measure_slave(root: &Path, size: usize) -> Vec<(&'static str, u64)> {
             offsets.commit(Millis(0), topic, "g", QueueId(0), QueueOffset(1));
         }
         costs = vec![
-            ("adopt topics", broker.turn([Event::MetadataCompared(Fetched::Topics(topics), differences)])),
-            ("adopt offsets", broker.turn([Event::MetadataFetched(Fetched::ConsumerOffsets(Box::new(offsets)))])),
+            ("adopt topics", broker.turn([Event::MetadataCompared(FetchedTable::Topics(topics), differences)])),
+            ("adopt offsets", broker.turn([Event::MetadataFetched(FetchedTable::ConsumerOffsets(Box::new(offsets)))])),
         ];
         broker.finish_writes();
         let adopted = broker.machine.core.registration_info().topics.snapshot;

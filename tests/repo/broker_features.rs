@@ -240,7 +240,7 @@ fn the_check_sees_every_way_to_name_an_item() {
     check("pop/ack.rs", "use crate::broker as b; fn f(_: b::Lite) {}", &["", lite]);
     check("pop/ack.rs", "use super::handler::respond; use super::*;", &["pop::*", "pop::handler::respond"]);
     check("pop/ack.rs", r#"const A: (char, &str) = ('"', "\\"); type L = crate::broker::Lite;"#, &[lite]);
-    check("ha/dledger/log.rs", "use crate::broker::ha::{HaState, upstream::Upstream};", &["ha::HaState"]);
+    check("ha/dledger/log.rs", "use crate::broker::ha::{HaState, upstream::MasterAddresses};", &["ha::HaState"]);
     check("ha/dledger/mod.rs", "use super::replication::Replicas;", &["ha::replication::Replicas"]);
     check("offsets/mod.rs", "use super::Lite;", &[lite]);
     check("engine/context.rs", "use super::action::Action;", &[action]);

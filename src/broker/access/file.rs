@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::java_master::JavaUsers;
+use super::java_master::JavaUserDigests;
 use super::ledger::{Ledger, to_json};
 use crate::env::Disk;
 
@@ -47,9 +47,11 @@ pub enum LoadError {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Content {
-    pub(super) users: Ledger,
+    #[serde(rename = "users")]
+    pub(super) ledger: Ledger,
     /// The users as a Java master last listed them, so that a slave can detect what has changed there.
-    pub(super) java_master: JavaUsers,
+    #[serde(rename = "javaMaster")]
+    pub(super) java_master_users: JavaUserDigests,
 }
 
 /// The top-level JSON object of the file.
@@ -123,7 +125,7 @@ mod tests {
     #[test]
     fn every_truncation_and_flipped_bit_is_detected_without_quoting_the_password() {
         let mut content = Content::default();
-        content.users.put(content.users.next_stamp(Millis(1)), &user("u", "hunter2", &["a"]));
+        content.ledger.put(content.ledger.next_stamp(Millis(1)), &user("u", "hunter2", &["a"]));
         let bytes = encode(&content);
         assert!(decode(&bytes).unwrap() == content);
         for index in 0..bytes.len() {

@@ -19,9 +19,9 @@ use crate::protocol::ids::Millis;
 
 /// The digest of each user and its policies, as a Java master last listed them.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct JavaUsers(BTreeMap<String, String>);
+pub(super) struct JavaUserDigests(BTreeMap<String, String>);
 
-impl JavaUsers {
+impl JavaUserDigests {
     /// Applies the differences between the last listing and this one to the ledger.
     pub(super) fn adopt(&mut self, ledger: &mut Ledger, now: Millis, users: &[UserInfo], acls: &[AclInfo]) {
         let stamp = ledger.next_stamp(now);
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn only_changes_on_the_java_master_are_adopted() {
-        let (mut java_users, mut ledger) = (JavaUsers::default(), Ledger::default());
+        let (mut java_users, mut ledger) = (JavaUserDigests::default(), Ledger::default());
         let mut poll = |ledger: &mut Ledger, users: &[User]| {
             let infos: Vec<_> = users.iter().map(|user| user.to_info(true)).collect();
             java_users.adopt(ledger, Millis(1), &infos, &users.iter().filter_map(User::to_acl_info).collect::<Vec<_>>());

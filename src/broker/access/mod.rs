@@ -37,7 +37,7 @@ mod testing;
 
 pub use file::LoadError;
 pub use ledger::merge_user_ledgers;
-pub(crate) use replicas::GroupView;
+pub(crate) use replicas::ReplicaGroupView;
 pub(crate) use storage::Storage;
 
 use crate::auth::{Credentials, SharedTable};

@@ -27,31 +27,31 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The other brokers of a group, as the broker's actor knows them.
 #[derive(Clone, Debug)]
-pub(crate) struct GroupView {
-    pub(super) mode: Mode,
+pub(crate) struct ReplicaGroupView {
+    pub(super) mode: HaMode,
     /// One entry for each commit log replication link: the replica's id, if it has sent one, and the age of the link.
     pub(super) links: Vec<(Option<BrokerId>, Duration)>,
 }
 
 /// The HA mode of the group. All lists of broker ids leave out this broker.
 #[derive(Clone, Debug)]
-pub(super) enum Mode {
+pub(super) enum HaMode {
     /// Master-slave mode with configured roles. `required_slaves` is the number of slaves that must save a change.
     /// `known_slaves` lists the slaves that have connected in the past, and `expects_slave` is whether the master's
     /// configuration implies that it has a slave.
-    Static { required_slaves: usize, known_slaves: Vec<BrokerId>, expects_slave: bool },
+    MasterSlave { required_slaves: usize, known_slaves: Vec<BrokerId>, expects_slave: bool },
     /// Controller mode. `is_fenced` means that this master must not write, because the Controller may have replaced it.
     Controller { sync_state_set: Vec<BrokerId>, is_fenced: bool },
     /// DLedger mode. Half of `voters`, rounded up, form a majority together with this broker.
     Dledger { voters: Vec<BrokerId> },
 }
 
-impl GroupView {
+impl ReplicaGroupView {
     /// Returns whether a new master may serve clients after its wait for the replicas' ledgers has timed out. A DLedger
     /// leader may do so only if a majority has had the chance to send them: enough followers must have replicated its
     /// commit log for `FIRST_REQUEST_TIMEOUT`.
     pub(super) fn may_give_up_on_reports(&self) -> bool {
-        let Mode::Dledger { voters } = &self.mode else { return true };
+        let HaMode::Dledger { voters } = &self.mode else { return true };
         let has_had_time_to_report = |voter: &&BrokerId| {
             self.links.iter().any(|(id, age)| *id == Some(**voter) && *age >= FIRST_REQUEST_TIMEOUT)
         };
@@ -99,37 +99,37 @@ impl Replicas {
 
     /// Returns the ids of the replicas that replicate the commit log but do not fetch users. An id is `None` if the
     /// replica has not sent it.
-    pub(super) fn not_fetching_users<'a>(&'a self, view: &'a GroupView) -> impl Iterator<Item = Option<BrokerId>> + 'a {
+    pub(super) fn not_fetching_users<'a>(&'a self, view: &'a ReplicaGroupView) -> impl Iterator<Item = Option<BrokerId>> + 'a {
         let overdue = view.links.iter().filter(|(_, age)| *age >= FIRST_REQUEST_TIMEOUT).map(|(id, _)| *id);
         overdue.filter(|id| id.is_none_or(|id| !self.0.contains_key(&id)))
     }
 
     /// Returns whether the revision is on enough replicas to survive a failover.
-    pub(super) fn required_have_saved(&self, view: &GroupView, revision: i64) -> bool {
+    pub(super) fn required_have_saved(&self, view: &ReplicaGroupView, revision: i64) -> bool {
         match &view.mode {
-            Mode::Static { required_slaves, .. } => {
+            HaMode::MasterSlave { required_slaves, .. } => {
                 let saved = self.0.keys().filter(|id| self.has_saved(**id, revision)).count();
                 saved + self.not_fetching_users(view).count() >= *required_slaves
             }
-            Mode::Controller { sync_state_set, is_fenced } => {
+            HaMode::Controller { sync_state_set, is_fenced } => {
                 let is_unsupported = |id| self.not_fetching_users(view).any(|unsupported| unsupported == Some(id));
                 !is_fenced && sync_state_set.iter().all(|id| self.has_saved(*id, revision) || is_unsupported(*id))
             }
-            Mode::Dledger { voters } => self.count_saved(voters, revision) >= voters.len().div_ceil(2),
+            HaMode::Dledger { voters } => self.count_saved(voters, revision) >= voters.len().div_ceil(2),
         }
     }
 
     /// Returns whether a new master has merged the ledgers of enough replicas to know every acknowledged change.
     /// `started_empty` is whether the master started without its file of users.
-    pub(super) fn enough_have_reported(&self, view: &GroupView, started_empty: bool) -> bool {
+    pub(super) fn enough_have_reported(&self, view: &ReplicaGroupView, started_empty: bool) -> bool {
         match &view.mode {
-            Mode::Static { known_slaves, expects_slave: true, .. } if known_slaves.is_empty() && started_empty => {
+            HaMode::MasterSlave { known_slaves, expects_slave: true, .. } if known_slaves.is_empty() && started_empty => {
                 self.0.keys().any(|id| self.has_saved(*id, 0))
             }
-            Mode::Static { known_slaves, .. } => self.count_saved(known_slaves, 0) == known_slaves.len(),
+            HaMode::MasterSlave { known_slaves, .. } => self.count_saved(known_slaves, 0) == known_slaves.len(),
             // Only a member of the SyncStateSet is elected, and each member has every acknowledged change.
-            Mode::Controller { .. } => true,
-            Mode::Dledger { voters } => self.count_saved(voters, 0) >= voters.len().div_ceil(2),
+            HaMode::Controller { .. } => true,
+            HaMode::Dledger { voters } => self.count_saved(voters, 0) >= voters.len().div_ceil(2),
         }
     }
 }
@@ -153,10 +153,10 @@ mod tests {
     fn dledger_needs_a_majority_of_voters_to_acknowledge_and_to_start_leading() {
         for (others, needed) in [(0, 0), (1, 1), (2, 1), (3, 2), (4, 2)] {
             let voters = (1..=others).map(BrokerId).collect();
-            let view = GroupView { mode: Mode::Dledger { voters }, links: vec![(Some(BrokerId(4)), Duration::MAX)] };
+            let view = ReplicaGroupView { mode: HaMode::Dledger { voters }, links: vec![(Some(BrokerId(4)), Duration::MAX)] };
             assert_eq!(view.may_give_up_on_reports(), others == 0);
             let links = (1..=needed).map(|id| (Some(BrokerId(id)), FIRST_REQUEST_TIMEOUT)).collect();
-            assert!(GroupView { links, ..view.clone() }.may_give_up_on_reports());
+            assert!(ReplicaGroupView { links, ..view.clone() }.may_give_up_on_reports());
             for count in 0..=others {
                 let learner = (9, Some(5));
                 let replicas = replicas(&(1..=count).map(|id| (id, Some(5))).chain([learner]).collect::<Vec<_>>());
@@ -169,9 +169,9 @@ mod tests {
 
     #[test]
     fn required_slave_must_save_a_change_unless_it_never_requested_users_within_the_timeout() {
-        let sync_master = Mode::Static { required_slaves: 1, known_slaves: ids(&[1]), expects_slave: true };
-        for mode in [sync_master, Mode::Controller { sync_state_set: ids(&[1]), is_fenced: false }] {
-            let view = |age: Option<Duration>| GroupView {
+        let sync_master = HaMode::MasterSlave { required_slaves: 1, known_slaves: ids(&[1]), expects_slave: true };
+        for mode in [sync_master, HaMode::Controller { sync_state_set: ids(&[1]), is_fenced: false }] {
+            let view = |age: Option<Duration>| ReplicaGroupView {
                 mode: mode.clone(),
                 links: age.map(|age| (Some(BrokerId(1)), age)).into_iter().collect(),
             };
@@ -181,14 +181,14 @@ mod tests {
             assert!(!replicas(&[(1, Some(4))]).required_have_saved(&view(Some(FIRST_REQUEST_TIMEOUT)), 5));
             assert!(replicas(&[(1, Some(5))]).required_have_saved(&view(None), 5));
         }
-        let fenced = GroupView { mode: Mode::Controller { sync_state_set: ids(&[]), is_fenced: true }, links: vec![] };
+        let fenced = ReplicaGroupView { mode: HaMode::Controller { sync_state_set: ids(&[]), is_fenced: true }, links: vec![] };
         assert!(!replicas(&[]).required_have_saved(&fenced, 5));
     }
 
     #[test]
     fn restarted_master_waits_for_all_known_slaves_or_for_any_slave_if_it_lost_its_data() {
-        let view = |known_slaves: &[i64], expects_slave| GroupView {
-            mode: Mode::Static { required_slaves: 0, known_slaves: ids(known_slaves), expects_slave },
+        let view = |known_slaves: &[i64], expects_slave| ReplicaGroupView {
+            mode: HaMode::MasterSlave { required_slaves: 0, known_slaves: ids(known_slaves), expects_slave },
             links: Vec::new(),
         };
         assert!(!replicas(&[(1, Some(1)), (2, None)]).enough_have_reported(&view(&[1, 2], false), false));

@@ -38,7 +38,7 @@ pub(super) fn digest(bytes: &[u8]) -> String {
 }
 
 struct State {
-    /// The content of `users.json`. Its field `users` is the ledger.
+    /// The content of `users.json`.
     content: Content,
     is_saved: bool,
     /// Set when the broker stops. No write may follow, because a restarted broker may already be using the file.
@@ -53,12 +53,12 @@ impl State {
     /// Puts the ledger into effect by publishing a new access table and snapshot, unless the ledger is unchanged since
     /// the last snapshot.
     fn publish(&self) {
-        let json = Bytes::from(to_json(&self.content.users));
+        let json = Bytes::from(to_json(&self.content.ledger));
         let previous = Arc::clone(&self.snapshots.borrow());
         if json == previous.json {
             return;
         }
-        let (table, omitted) = self.content.users.to_table();
+        let (table, omitted) = self.content.ledger.to_table();
         if let Some((user, error)) = omitted.first() {
             tracing::error!(dir = %self.dir.display(), count = omitted.len(), ?user, %error, "some stored users are not in effect and have no access");
         }
@@ -106,7 +106,7 @@ impl Storage {
         // The file is stored in two copies. It is intact if both are valid and equal.
         let (stored, is_intact) = loaded.unwrap_or((Content::default(), true));
         let mut content = stored.clone();
-        add_configured_users(&mut content.users, config, &*disk, now)?;
+        add_configured_users(&mut content.ledger, config, &*disk, now)?;
         let (sender, snapshots) = watch::channel(Arc::default());
         let is_saved = is_intact && content == stored;
         let mut state = State { content, is_saved, is_closed: false, disk, dir, table, snapshots: sender };
@@ -136,7 +136,7 @@ impl Storage {
         self.run(move |state| {
             let (before, table) = (state.content.clone(), state.table.get());
             let result = change(&mut state.content, &table);
-            state.content.users.forget_oldest_deletions();
+            state.content.ledger.forget_oldest_deletions();
             if state.content != before {
                 state.is_saved = false;
                 state.publish();
@@ -151,7 +151,7 @@ impl Storage {
     /// Merges a peer's ledger, given as JSON.
     pub(super) async fn merge(&self, json: Bytes) -> Result<Arc<Snapshot>, Error> {
         let merge = move |content: &mut Content, _: &AccessTable| {
-            serde_json::from_slice(&json).map(|ledger| content.users.merge(ledger)).is_ok()
+            serde_json::from_slice(&json).map(|ledger| content.ledger.merge(ledger)).is_ok()
         };
         match self.update(merge).await? {
             (true, snapshot) => Ok(snapshot),

@@ -26,8 +26,8 @@ use crate::broker::error::Error;
 use crate::broker::ha::acting_master::pre_online::PreOnlineQuery;
 use crate::broker::ha::controller_mode;
 use crate::broker::ha::controller_mode::ReplicaFile;
-use crate::broker::ha::member_group::Presence;
-use crate::broker::ha::upstream::Upstream;
+use crate::broker::ha::member_group::OnlineStatus;
+use crate::broker::ha::upstream::MasterAddresses;
 use crate::broker::metadata::snapshot::RegisteredTopics;
 use crate::broker::offsets::OffsetTable;
 use crate::broker::pull::long_poll::Pull;
@@ -213,7 +213,7 @@ pub enum Action {
         /// The master epoch.
         term: Term,
         /// The master's addresses.
-        master: Upstream,
+        master: MasterAddresses,
     },
     /// Writes or removes a state file of Controller mode. The result is `Event::ReplicaFileSaved`.
     SaveReplicaFile {
@@ -248,9 +248,9 @@ pub enum Action {
     /// Registers the changed topics with the NameServers.
     RegisterTopics,
     /// Publishes whether the broker is online or still waiting in the pre-online phase.
-    SetPresence(Presence),
+    SetPresence(OnlineStatus),
     /// Sets the upstream: the address of the broker that this one replicates from.
-    SetUpstream(Upstream),
+    SetUpstream(MasterAddresses),
     /// Sends a request to another broker of the group. The result is `Event::CallCompleted`.
     CallMember {
         /// `ip:port`.

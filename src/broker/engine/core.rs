@@ -40,7 +40,7 @@ use crate::broker::ha::acting_master::known_slaves::SlavesFile;
 use crate::broker::ha::dledger::deferred_queries::DeferredQueries;
 use crate::broker::ha::dledger::handler::deferred_offset_queries::deferred_queries_deadline;
 use crate::broker::ha::dledger::handler::metadata::{
-    append_metadata_changes, is_recreating_topics, recreate_topic, reopen_deleted_topics,
+    append_metadata_changes, is_recreating_topics, recreate_topic, finish_dispatched_deletions,
 };
 use crate::broker::ha::dledger::handler::offsets::retry_offsets_append;
 use crate::broker::ha::replication::catch_up::CatchUp;
@@ -175,19 +175,19 @@ impl Core {
             .load(time, loaded.delay_offsets.as_deref(), queue_offset_range)
             .map_err(error_in_file(ConfigFile::DelayOffsets))?;
         let unique_ids = UniqueIds::new(config.addresses.client, seed);
-        let initial_end = view.log_range().1;
+        let log_end_at_startup = view.log_range().1;
         let group_state = GroupState::new(&config, (&loaded.slaves, loaded.awaited_slaves.as_ref()));
         let ha = HaState {
-            divergence: new_divergence_detector(&config, &group_state, initial_end),
+            divergence: new_divergence_detector(&config, &group_state, log_end_at_startup),
             group: group_state,
             log: ReplicatedLog::new(EpochLog::new(loaded.epochs.clone(), EpochSeed::new(now, seed))),
             controller_replica: None,
             links: ReplicationLinks::default(),
             catch_up: CatchUp::default(),
-            queue_ends: QueueEndsFetcher::default(),
+            queue_ends_fetcher: QueueEndsFetcher::default(),
             next_offsets_record_at: time.steady,
             pending_shutdown: None,
-            initial_end,
+            log_end_at_startup,
         };
         let responses = PendingResponses {
             waiters: DurabilityWaiters::default(),
@@ -387,7 +387,7 @@ impl Core {
         transactions::handler::maintain(self, actions);
         pop::handler::run_maintenance(self, actions);
         lite::handler::tick(self, actions);
-        self.ha.queue_ends.query_if_due(&self.turn, actions);
+        self.ha.queue_ends_fetcher.query_if_due(&self.turn, actions);
         maintain_timers(&self.metadata, &mut self.schedule, &self.ha, &self.turn, actions);
         if self.ha.may_start_deliveries(&self.turn) {
             self.schedule.delays.wake_for_retention(self.turn.time, self.turn.view.pending_deletion_end());
@@ -411,7 +411,7 @@ impl Core {
         if let Some(content) = self.ha.log.epoch_log.take_unsaved(steady) {
             actions.push(Action::SaveEpochs { content });
         }
-        if let Some(content) = self.ha.group.slaves.take_unsaved(steady) {
+        if let Some(content) = self.ha.group.slaves.begin_write(steady) {
             actions.push(Action::SaveSlaves { content });
         }
         if self.metadata.topics.take_needs_registration() {
@@ -443,7 +443,7 @@ impl Core {
             self.lite.next_deadline(),
             self.ha.controller_replica().and_then(|replica| replica.next_deadline(self.turn.view.log_range().1)),
             deferred_queries_deadline(&self.ha, &self.deferred_queries, &self.turn),
-            self.ha.queue_ends.next_deadline(),
+            self.ha.queue_ends_fetcher.next_deadline(),
             self.ha.links.shutdown_deadline,
         ];
         deadlines.into_iter().flatten().min().unwrap_or(self.last_housekeeping)
@@ -525,7 +525,7 @@ impl Core {
             AfterCall::Lock { to } => {
                 lock::on_vote_response(&mut self.clients, &self.ha, &self.turn, to, response, actions)
             }
-            AfterCall::QueueEnds => self.ha.queue_ends.on_response(&self.turn, response, actions),
+            AfterCall::QueueEnds => self.ha.queue_ends_fetcher.on_response(&self.turn, response, actions),
             AfterCall::ControllerMode(request) => self.on_controller_mode_response((request, response), actions),
             AfterCall::TimerProgress => {
                 response.iter().for_each(|response| on_checkpoint_response(&mut self.schedule, response))
@@ -573,7 +573,7 @@ impl Core {
                 read_again(woken_pulls, actions);
             }
         }
-        reopen_deleted_topics(&mut self.metadata, &self.turn);
+        finish_dispatched_deletions(&mut self.metadata, &self.turn);
     }
 
     fn on_epochs_saved(&mut self, result: Result<(), String>) {

@@ -20,7 +20,7 @@ use crate::broker::engine::request::{Client, RequestId};
 use crate::broker::ha::controller_mode::ReplicaFile;
 use crate::broker::ha::member_group::Members;
 use crate::broker::ha::replication::catch_up::UpstreamStatus;
-use crate::broker::ha::slave_sync::Fetched;
+use crate::broker::ha::slave_sync::FetchedTable;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::offsets::reset_plan::ResetLookup;
 use crate::broker::pull::long_poll::Pull;
@@ -143,9 +143,9 @@ pub enum Event {
         reason: String,
     },
     /// This slave fetched a metadata table from its master.
-    MetadataFetched(Fetched),
+    MetadataFetched(FetchedTable),
     /// Like `MetadataFetched`, for a large topic or group table that has already been compared with the local one.
-    MetadataCompared(Fetched, Differences),
+    MetadataCompared(FetchedTable, Differences),
     /// This slave learned its master's progress, or that the master is unreachable.
     MasterStatus(UpstreamStatus),
     /// The NameServers reported the members of the broker group.

@@ -225,7 +225,7 @@ impl Machine {
     /// Returns the next time at which a turn is needed even if no input arrives.
     #[must_use]
     pub fn next_deadline(&self) -> Moment {
-        let deadlines = [self.store.next_deadline(), self.core.member_deadline()];
+        let deadlines = [self.store.next_deadline(), self.core.dledger_deadline()];
         deadlines.into_iter().flatten().fold(self.core.next_deadline(), Moment::min)
     }
 

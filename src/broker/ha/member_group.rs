@@ -12,7 +12,7 @@ pub struct Members(pub BTreeMap<BrokerId, String>);
 
 /// The online status of a broker in its group (Java: `isIsolated`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Presence {
+pub enum OnlineStatus {
     /// The broker is not registered and serves no clients, because it must first catch up with the other members.
     PreOnline {
         /// A description of what the broker waits for, shown by `/readyz` and in log lines.

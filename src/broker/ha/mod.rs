@@ -51,13 +51,13 @@ pub struct HaState {
     /// Detects whether this master may lack messages that another broker of the group has.
     pub(super) divergence: DivergenceDetector,
     /// Fetches the max offsets ("ends") of queues whose messages expired before this replica could receive them.
-    pub(super) queue_ends: QueueEndsFetcher,
+    pub(super) queue_ends_fetcher: QueueEndsFetcher,
     /// When the leader of a DLedger group may append the next consumer offset record.
     pub(super) next_offsets_record_at: Moment,
     /// Set while a DLedger member is shutting down.
     pub(super) pending_shutdown: Option<PendingShutdown>,
     /// The end of the commit log at startup.
-    pub(super) initial_end: PhysicalOffset,
+    pub(super) log_end_at_startup: PhysicalOffset,
 }
 
 impl HaState {

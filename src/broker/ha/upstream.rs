@@ -6,7 +6,7 @@ use crate::replication::link::local::LocalLink;
 /// The last known addresses of a slave's master, the "upstream" broker that it replicates from. Both addresses are kept
 /// when the master goes down.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Upstream {
+pub struct MasterAddresses {
     /// The address for remoting requests, as `ip:port`.
     pub address: Option<String>,
     /// The HA address for commit log replication, as `ip:port`.
@@ -15,7 +15,7 @@ pub struct Upstream {
     pub local_link: Option<LocalLink>,
 }
 
-impl Upstream {
+impl MasterAddresses {
     /// Returns the endpoint from which the commit log is replicated.
     #[must_use]
     pub fn replication_endpoint(&self) -> LeaderEndpoint {

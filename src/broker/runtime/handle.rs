@@ -17,14 +17,14 @@ use crate::remoting::{Connection, Request, Service};
 use crate::replication::link::local::LocalLink;
 
 use super::actor::is_send;
-use crate::broker::access::GroupView;
+use crate::broker::access::ReplicaGroupView;
 use crate::broker::access::handler::UserService;
 use crate::broker::engine::action::RegistrationInfo;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::controller_mode::ReplicaStatus;
 use crate::broker::ha::dledger::RaftStatus;
-use crate::broker::ha::member_group::Presence;
+use crate::broker::ha::member_group::OnlineStatus;
 use crate::broker::ha::replication::catch_up::CatchUpStatus;
 use crate::broker::metrics::collector::{MetricsCollector, SnapshotStart};
 use crate::broker::metrics::snapshot::{SnapshotChunk, SnapshotCursor};
@@ -73,7 +73,7 @@ pub struct StartedBroker {
     pub must_check_for_replicas: bool,
     /// Whether the broker is online or pre-online (still catching up with its group). It is registered with NameServers
     /// only when online.
-    pub presence: tokio::sync::watch::Receiver<Presence>,
+    pub presence: tokio::sync::watch::Receiver<OnlineStatus>,
     /// The current status of a DLedger member; `None` for any other broker.
     pub raft_status: tokio::sync::watch::Receiver<Option<RaftStatus>>,
     /// Whether the broker is currently replicating from another broker.
@@ -106,7 +106,7 @@ pub(crate) enum Control {
     /// Requests the next chunk of per-topic and per-group metrics.
     NextMetricsChunk(SnapshotCursor, oneshot::Sender<(SnapshotChunk, Option<SnapshotCursor>)>),
     /// Requests a description of the other replicas, for the task that replicates access control users.
-    GroupView(oneshot::Sender<GroupView>),
+    GroupView(oneshot::Sender<ReplicaGroupView>),
     /// Runs a short, read-only function on the broker's state.
     Inspect(Box<dyn FnOnce(&Core) + Send>),
     ConnectionClosed(Connection),

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::actor::Inbound;
 use crate::broker::ha::replication::catch_up::MasterOffsetPoller;
 use crate::broker::ha::slave_sync::SlaveSyncTask;
-use crate::broker::ha::upstream::Upstream;
+use crate::broker::ha::upstream::MasterAddresses;
 use crate::config::{Broker, Role};
 use crate::env::mailbox::Sender;
 use crate::env::{Env, PoolShare, TaskKind};
@@ -47,7 +47,7 @@ impl ReplicationTasks<'_> {
     pub(super) fn spawn_slave_sync(
         &self,
         client: Client,
-        upstream: watch::Receiver<Upstream>,
+        upstream: watch::Receiver<MasterAddresses>,
         (is_acting_master, users_synced_with): (watch::Receiver<bool>, Option<watch::Receiver<Option<String>>>),
         inbound_sender: Sender<Inbound>,
     ) {
@@ -70,7 +70,7 @@ impl ReplicationTasks<'_> {
     pub(super) fn spawn_master_poller(
         &self,
         client: Client,
-        upstream: watch::Receiver<Upstream>,
+        upstream: watch::Receiver<MasterAddresses>,
         inbound_sender: Sender<Inbound>,
     ) {
         if self.role_and_id.0 == Role::Slave && self.config.dledger.is_none() {
@@ -85,14 +85,14 @@ impl ReplicationTasks<'_> {
     pub(crate) fn spawn_log_follower(
         &self,
         leader: watch::Receiver<LeaderEndpoint>,
-        upstream: watch::Receiver<Upstream>,
+        upstream: watch::Receiver<MasterAddresses>,
         is_pre_online: bool,
     ) {
         if self.config.uses_elections() {
             let follower_task = self.new_follower(leader, LeaderEndpoint::clone);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.broker_label, follower_task.run()));
         } else if self.role_and_id.0 == Role::Slave || is_pre_online {
-            let follower_task = self.new_follower(upstream, Upstream::replication_endpoint);
+            let follower_task = self.new_follower(upstream, MasterAddresses::replication_endpoint);
             drop(self.env.tasks.spawn(TaskKind::Replication, self.broker_label, follower_task.run()));
         }
     }

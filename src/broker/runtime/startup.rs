@@ -41,15 +41,15 @@ use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::machine::Machine;
 use crate::broker::ha::acting_master::escape::EscapeRequest;
 use crate::broker::ha::acting_master::handler::clamp_offsets_after_power_loss;
-use crate::broker::ha::acting_master::has_pre_online_phase;
+use crate::broker::ha::acting_master::always_starts_pre_online;
 use crate::broker::ha::acting_master::known_slaves::SlavesFile;
 use crate::broker::ha::controller_mode;
 use crate::broker::ha::controller_mode::Replica;
 use crate::broker::ha::dledger::handler::metadata::replay_metadata;
-use crate::broker::ha::dledger::{BootMarker, Member, discard_log_if_pending, is_log_discard_pending, open_state};
-use crate::broker::ha::member_group::{Members, Presence};
+use crate::broker::ha::dledger::{BootMarker, Member, discard_log_if_pending, is_log_discard_pending, open_raft_state};
+use crate::broker::ha::member_group::{Members, OnlineStatus};
 use crate::broker::ha::state_error::StateFileError;
-use crate::broker::ha::upstream::Upstream;
+use crate::broker::ha::upstream::MasterAddresses;
 use crate::broker::metadata::handler::load;
 use crate::broker::metadata::handler::load::{restore_lost_tables, unreadable_error};
 use crate::broker::metadata::persistence::ConfigFile;
@@ -130,7 +130,7 @@ pub struct PeerChannels {
     pub namesrv_and_controller_client: Client,
     /// The address of a slave's master. It is set by the container, or by a returning master through
     /// EXCHANGE_BROKER_HA_INFO (906).
-    pub upstream: Arc<watch::Sender<Upstream>>,
+    pub upstream: Arc<watch::Sender<MasterAddresses>>,
     /// The members of the broker group according to the NameServers; `None` until one has responded.
     pub members: watch::Receiver<Option<Members>>,
     /// The queue of messages to forward to other masters.
@@ -186,7 +186,7 @@ pub async fn start(
         log_state: watch::Sender::new(core.ha.log_state(&core.turn, &store, 0)),
         is_following: watch::Sender::new(false),
         is_acting_master: watch::Sender::new(false),
-        presence: watch::Sender::new(core.ha.presence()),
+        presence: watch::Sender::new(core.ha.online_status()),
         members: peers.members,
         upstream: peers.upstream,
         client: peers.client,
@@ -289,14 +289,14 @@ fn spawn_replication(
     tasks.spawn_slave_sync(
         resources.client.clone(),
         upstream(),
-        (resources.is_acting_master.subscribe(), users.synced_master()),
+        (resources.is_acting_master.subscribe(), users.users_synced_with()),
         resources.inbound_sender.clone(),
     );
     tasks.spawn_master_poller(resources.client.clone(), upstream(), resources.inbound_sender.clone());
     tasks.spawn_log_follower(
         resources.leader.subscribe(),
         upstream(),
-        *resources.presence.borrow() != Presence::Online,
+        *resources.presence.borrow() != OnlineStatus::Online,
     );
     tasks.spawn_log_server((store.view(), resources.io_share.clone()), listener)
 }
@@ -366,7 +366,7 @@ pub fn open(
     };
     let (slaves, awaited_slaves) = load_slaves(config, &**disk)?;
     let mut store = Store::open(options, Arc::clone(disk), now, progress)?;
-    let starts_as_master = !is_slave && !has_pre_online_phase(config) && awaited_slaves.is_none();
+    let starts_as_master = !is_slave && !always_starts_pre_online(config) && awaited_slaves.is_none();
     if !starts_as_master {
         store.follow_master();
     }
@@ -393,17 +393,17 @@ pub fn open(
     // If a slave's log starts after offset 0, some queues may have no message in that log. The slave must fetch their
     // max offsets (the "queue ends") from its master.
     if is_slave && store.needs_queue_ends(&**disk) {
-        core.ha.queue_ends.mark_missing();
+        core.ha.queue_ends_fetcher.mark_missing();
     }
     if let Some(dledger) = &config.dledger {
         let suspected_loss = match store.has_lost_committed_data() {
             true => Some(SuspectedLogLoss::Unknown),
             false => boot_marker.may_have_lost_power.then_some(SuspectedLogLoss::Tail),
         };
-        let hard_state = open_state(&**disk, &raft_state_file(config), dledger, &loaded.epochs, suspected_loss)?;
+        let hard_state = open_raft_state(&**disk, &raft_state_file(config), dledger, &loaded.epochs, suspected_loss)?;
         boot_marker.save(&**disk)?;
         let member = new_dledger_member(dledger, hard_state, store.committed(), now.steady, seed);
-        core.ha.join_group(member.with_missing_messages(store.has_lost_messages()));
+        core.ha.set_raft_member(member.with_missing_messages(store.has_lost_messages()));
         replay_metadata(&mut core.metadata, &mut core.consumption, &core.ha, &core.turn, now.wall)
             .map_err(StartError::MetadataChanges)?;
     } else if let Some(mode) = &config.controller_mode {
@@ -492,13 +492,13 @@ fn load_slaves(config: &Broker, disk: &dyn Disk) -> Result<(SlavesFile, Option<S
     let mut slaves = SlavesFile::from_file(&content);
     // The marker file requests a new resync. Record the request in the `slaves` file, and forget the slave that an
     // earlier resync copied from.
-    if disk.exists(&store.resync_marker()) && !(slaves.needs_resync && slaves.source.is_none()) {
-        (slaves.needs_resync, slaves.source) = (true, None);
+    if disk.exists(&store.resync_marker()) && !(slaves.needs_resync && slaves.resync_source.is_none()) {
+        (slaves.needs_resync, slaves.resync_source) = (true, None);
         // Save this before the store is emptied, or a crash could leave a master that leads with an empty log.
         disk.replace(&path, slaves.to_file().as_bytes(), None).map_err(to_error)?;
     }
     let must_wait =
-        slaves.needs_resync || !slaves.ids.is_empty() && (has_pre_online_phase(config) || disk.exists(&store.abort()));
+        slaves.needs_resync || !slaves.ids.is_empty() && (always_starts_pre_online(config) || disk.exists(&store.abort()));
     let awaited = must_wait.then(|| slaves.clone());
     Ok((slaves, awaited))
 }

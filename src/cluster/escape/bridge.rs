@@ -118,7 +118,7 @@ impl Bridge {
         }
     }
 
-    async fn handle_message(&self, EscapeRequest { message, write_queues, done: result_sender }: EscapeRequest) {
+    async fn handle_message(&self, EscapeRequest { message, write_queues, result_sender }: EscapeRequest) {
         if result_sender.is_closed() {
             return;
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::plan::{CallKind, Outcome};
 use super::{ActingMasterOptions, DuplicateMaster, Registration};
 use crate::broker::metadata::snapshot::RegisteredTopics;
-use crate::broker::{Members, Upstream};
+use crate::broker::{Members, MasterAddresses};
 use crate::protocol::body::data_version::DataVersion;
 use crate::protocol::body::oversized::BODY_BYTES_MAX;
 use crate::protocol::body::register::INFLATED_MAX;
@@ -215,11 +215,11 @@ pub(super) fn parse_response(kind: CallKind, registration: &Registration, respon
 }
 
 /// Extracts the master's addresses from a registration response.
-fn master_from_response(response: &Command) -> Option<Upstream> {
+fn master_from_response(response: &Command) -> Option<MasterAddresses> {
     let header = RegisterBrokerResponse::decode(&response.ext).ok()?;
     let non_empty = |address: Option<&str>| address.filter(|text| !text.is_empty()).map(str::to_owned);
     let address = non_empty(header.master_address)?;
-    Some(Upstream { address: Some(address), ha_address: non_empty(header.ha_server_address), local_link: None })
+    Some(MasterAddresses { address: Some(address), ha_address: non_empty(header.ha_server_address), local_link: None })
 }
 
 /// Parses the members from the response to GET_BROKER_MEMBER_GROUP or GET_ROUTEINFO_BY_TOPIC, ignoring a group of the

@@ -12,7 +12,7 @@ use super::calls::{self, EncodedBody};
 use super::dns_lookup::NameServerNames;
 use super::plan::{Call, CallKind, LogEvent, Outcome, RegistrationPayload, RegistrationPlan, Timestamps};
 use super::{DuplicateMaster, NameServerStatus, RegistrationUpdate};
-use crate::broker::{Members, Upstream};
+use crate::broker::{Members, MasterAddresses};
 use crate::config;
 use crate::env::mailbox::{self, Receiver, Sender, oneshot};
 use crate::env::sleep_or_pending;
@@ -41,7 +41,7 @@ type SizeLimitErrors = BTreeMap<(BrokerIdentity, String), String>;
 pub struct Registrar {
     events: Sender<Event>,
     status: watch::Receiver<Vec<NameServerStatus>>,
-    masters: watch::Receiver<BTreeMap<BrokerIdentity, Upstream>>,
+    masters: watch::Receiver<BTreeMap<BrokerIdentity, MasterAddresses>>,
     members: watch::Receiver<BTreeMap<BrokerIdentity, Members>>,
     duplicate_masters: watch::Receiver<BTreeMap<BrokerIdentity, DuplicateMaster>>,
     size_limit_errors: watch::Receiver<SizeLimitErrors>,
@@ -221,10 +221,10 @@ impl Registrar {
         let _wait_result = status.wait_for(condition).await;
     }
 
-    /// For each slave in this container, watches the addresses of its master (`Upstream`) as a NameServer last reported
+    /// For each slave in this container, watches the addresses of its master as a NameServer last reported
     /// them. An entry stays when the master goes away.
     #[must_use]
-    pub fn masters(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, Upstream>> {
+    pub fn masters(&self) -> watch::Receiver<BTreeMap<BrokerIdentity, MasterAddresses>> {
         self.masters.clone()
     }
 
@@ -307,7 +307,7 @@ struct RegistrarActor {
     /// Callers that wait until these brokers are unregistered.
     removal_waiters: Vec<(Vec<BrokerIdentity>, oneshot::Sender<()>)>,
     status_sender: watch::Sender<Vec<NameServerStatus>>,
-    masters_sender: watch::Sender<BTreeMap<BrokerIdentity, Upstream>>,
+    masters_sender: watch::Sender<BTreeMap<BrokerIdentity, MasterAddresses>>,
     members_sender: watch::Sender<BTreeMap<BrokerIdentity, Members>>,
     duplicates_sender: watch::Sender<BTreeMap<BrokerIdentity, DuplicateMaster>>,
     size_limit_errors: watch::Sender<SizeLimitErrors>,

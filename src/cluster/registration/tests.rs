@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::plan::{Call, CallKind, Outcome, RegistrationPlan, Timestamps};
 use super::{ActingMasterOptions, Registration};
-use crate::broker::{Members, Upstream};
+use crate::broker::{Members, MasterAddresses};
 use crate::protocol::body::register::RegisterBrokerBody;
 use crate::protocol::ids::{BrokerId, BrokerIdentity, Millis};
 
@@ -477,7 +477,7 @@ fn an_update_is_complete_when_every_name_server_has_it_or_is_known_to_fail() {
 
 /// Registers a slave and applies the given responses. Each is a tuple of the responding NameServer, the master that it
 /// names (if any), and the seconds to wait afterwards. Returns the calls sent and the final master.
-fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<String>, Option<Upstream>) {
+fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<String>, Option<MasterAddresses>) {
     let mut plan = RegistrationPlan::default();
     let (mut seconds, mut sent) = (100, Vec::new());
     let id = BrokerId(1);
@@ -487,7 +487,7 @@ fn run_slave_scenario(responses: &[(&'static str, Option<&str>, u64)]) -> (Vec<S
     plan.update(Registration { identity: slave.clone(), id, force_register: false, ..registration("a") }, now(seconds));
     for (server, master, wait) in responses {
         sent.extend(plan.take_due_calls(now(seconds)).iter().map(describe_call));
-        let upstream_named = |name: &str| Upstream {
+        let upstream_named = |name: &str| MasterAddresses {
             address: Some(name.to_owned()),
             ha_address: Some(format!("{name}-ha")),
             local_link: None,
@@ -532,7 +532,7 @@ fn slave_polls_for_a_lost_master_until_it_is_found() {
     plan.set_name_servers(&["n".into()], now(0));
     plan.update(Registration { identity: slave.clone(), id, force_register: false, ..registration("a") }, now(0));
     let master_outcome =
-        Outcome::Master(Upstream { address: Some("old".to_owned()), ha_address: None, local_link: None });
+        Outcome::Master(MasterAddresses { address: Some("old".to_owned()), ha_address: None, local_link: None });
     let sent_calls = |plan: &mut RegistrationPlan, from: u64, to: u64| {
         let mut sent = Vec::new();
         for seconds in from..to {

@@ -31,7 +31,7 @@ use tokio::sync::watch;
 use tokio::task::JoinError;
 
 use crate::auth::SharedTable;
-use crate::broker::{Exit, Members, PeerChannels, Presence, RaftStatus, StartedBroker, Upstream};
+use crate::broker::{Exit, Members, PeerChannels, OnlineStatus, RaftStatus, StartedBroker, MasterAddresses};
 use crate::config;
 use crate::dispatch;
 use crate::env::sleep_or_pending;
@@ -76,7 +76,7 @@ type RaftStatusReceiver = watch::Receiver<Option<RaftStatus>>;
 pub(crate) struct LifecycleHandle {
     state: watch::Receiver<State>,
     restarts: watch::Receiver<u64>,
-    upstream: watch::Receiver<Upstream>,
+    upstream: watch::Receiver<MasterAddresses>,
     raft_status: watch::Receiver<Option<RaftStatusReceiver>>,
     tasks: Tasks,
 }
@@ -92,7 +92,7 @@ impl LifecycleHandle {
     ) -> LifecycleHandle {
         let (state, state_receiver) = watch::channel(State::Starting { progress: Arc::default() });
         let (restarts, restarts_receiver) = watch::channel(0);
-        let (upstream, upstream_receiver) = watch::channel(Upstream::default());
+        let (upstream, upstream_receiver) = watch::channel(MasterAddresses::default());
         let (raft_status, raft_status_receiver) = watch::channel(None);
         let tasks = shared.lifecycle_tasks.child();
         let task = LifecycleTask {
@@ -130,7 +130,7 @@ impl LifecycleHandle {
     }
 
     /// Returns the known addresses of the broker's master. They are empty for a master.
-    pub(crate) fn upstream(&self) -> Upstream {
+    pub(crate) fn upstream(&self) -> MasterAddresses {
         self.upstream.borrow().clone()
     }
 
@@ -201,10 +201,10 @@ struct LifecycleTask {
     tasks: Tasks,
     state: watch::Sender<State>,
     restarts: watch::Sender<u64>,
-    upstream: Arc<watch::Sender<Upstream>>,
+    upstream: Arc<watch::Sender<MasterAddresses>>,
     raft_status: watch::Sender<Option<RaftStatusReceiver>>,
     /// The master addresses that the NameServers last reported.
-    reported_master: Option<Upstream>,
+    reported_master: Option<MasterAddresses>,
     /// Number of consecutive starts that failed because another master had the same broker name.
     duplicate_master_refusals: u32,
 }
@@ -560,8 +560,8 @@ impl LifecycleTask {
     /// `apart` holds the description of the divergence.
     fn publish_divergence(&self, started: &StartedBroker) {
         let divergence = match &*started.presence.borrow() {
-            Presence::Diverged { reason } => Some(Arc::from(reason.as_str())),
-            Presence::PreOnline { .. } | Presence::Online => None,
+            OnlineStatus::Diverged { reason } => Some(Arc::from(reason.as_str())),
+            OnlineStatus::PreOnline { .. } | OnlineStatus::Online => None,
         };
         self.state.send_if_modified(|state| match state {
             State::Serving(serving) if serving.apart != divergence => {
@@ -654,8 +654,8 @@ fn publish_members(members: &watch::Sender<Option<Members>>, current: Option<Mem
 /// Returns what a broker is waiting for before it can go online, or `None` if it is not waiting.
 fn pre_online_reason(started: &StartedBroker) -> Option<Arc<str>> {
     match &*started.presence.borrow() {
-        Presence::PreOnline { waits_for } => Some(waits_for.as_str().into()),
-        Presence::Online | Presence::Diverged { .. } => {
+        OnlineStatus::PreOnline { waits_for } => Some(waits_for.as_str().into()),
+        OnlineStatus::Online | OnlineStatus::Diverged { .. } => {
             group_member::no_leader_reason(started.raft_status.borrow().as_ref())
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::broker::{
-    self, CatchUpStatus, RaftStatus, ReplicaRole, ReplicaStatus, Upstream, UpstreamStatus, follower_id,
+    self, CatchUpStatus, RaftStatus, ReplicaRole, ReplicaStatus, MasterAddresses, UpstreamStatus, follower_id,
 };
 use crate::config::Role;
 use crate::dispatch::Admission;
@@ -43,7 +43,7 @@ pub struct BrokerStatus {
     /// Number of restarts after a failure.
     pub restarts: u64,
     /// The addresses of a slave's master.
-    pub upstream: Upstream,
+    pub upstream: MasterAddresses,
     /// `dLegerGroup` of a member of a DLedger group.
     pub group: Option<Arc<str>>,
     /// The broker's member id in its DLedger group.

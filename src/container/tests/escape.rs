@@ -89,9 +89,9 @@ impl Fixture {
         let tasks = self.shared.lifecycle_tasks.child();
         let escapes =
             escape::start(|| self.shared.escape_context(&self.brokers[0]), &self.brokers[0], &tasks, &"a".into());
-        let (done, outcome) = oneshot::channel();
+        let (result_sender, outcome) = oneshot::channel();
         escapes
-            .send(EscapeRequest { message, write_queues: 8, done })
+            .send(EscapeRequest { message, write_queues: 8, result_sender })
             .await
             .unwrap_or_else(|_| panic!("the escape bridge closed its mailbox"));
         let outcome = outcome.await.unwrap();

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mqcontainer::broker::{self, LocalLinks, PeerChannels, RaftStatus, StartedBroker, Upstream};
+use mqcontainer::broker::{self, LocalLinks, PeerChannels, RaftStatus, StartedBroker, MasterAddresses};
 use mqcontainer::config::{Broker, Config, Role};
 use mqcontainer::container;
 use mqcontainer::dispatch::{Dispatch, OpenPort};
@@ -286,7 +286,7 @@ pub async fn start(
         link_security: LinkSecurity::unsecured(env),
         namesrv_and_controller_client: client.clone(),
         client,
-        upstream: Arc::new(watch::channel(Upstream::default()).0),
+        upstream: Arc::new(watch::channel(MasterAddresses::default()).0),
         members: watch::channel(None).1,
         escapes: mailbox::bounded(1).0,
         name_servers: Box::new(Vec::new),

@@ -11,7 +11,7 @@ use mqcontainer::broker::engine::action::RequestId;
 use mqcontainer::broker::engine::core::Client;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::{Input, Inputs, Machine};
-use mqcontainer::broker::{CatchUpStatus, Members, Upstream};
+use mqcontainer::broker::{CatchUpStatus, Members, MasterAddresses};
 use mqcontainer::config::{Broker, Config, HostEnv};
 use mqcontainer::env::Disk;
 use mqcontainer::protocol::command::Command;
@@ -243,8 +243,8 @@ impl RunningBroker {
     }
 
     /// Handles the `Machine`'s request to follow `upstream`. A default `upstream` means to follow no broker.
-    pub fn on_follow_action(&mut self, upstream: &Upstream, config: &Broker) {
-        if config.identity.id == BrokerId::MASTER && *upstream == Upstream::default() {
+    pub fn on_follow_action(&mut self, upstream: &MasterAddresses, config: &Broker) {
+        if config.identity.id == BrokerId::MASTER && *upstream == MasterAddresses::default() {
             self.members_at_promotion = self.listed_members.clone();
         }
         self.follow(upstream.ha_address.as_deref().and_then(member_at));

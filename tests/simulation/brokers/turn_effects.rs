@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqcontainer::broker::Upstream;
+use mqcontainer::broker::MasterAddresses;
 use mqcontainer::broker::engine::action::{Action, AfterCall, AfterEscape, ConfigFile, RequestId, ResetLookup};
 use mqcontainer::broker::engine::core::Core;
 use mqcontainer::broker::engine::event::Event;
@@ -80,7 +80,7 @@ pub struct TurnEffects {
     /// Bodies of messages that an acting master forwards (escapes) to another master, each with its follow-up action.
     pub escapes: Vec<(Vec<u8>, AfterEscape)>,
     /// The broker to replicate from, if the turn changed it.
-    pub new_upstream: Option<Upstream>,
+    pub new_upstream: Option<MasterAddresses>,
     /// The commit log ranges in which this broker appended messages itself, as opposed to replicating them.
     pub appended: Vec<(PhysicalOffset, PhysicalOffset)>,
 }

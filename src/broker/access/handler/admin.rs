@@ -5,7 +5,7 @@
 //! master is down in a group without elections. In both cases no change reaches the slave from its master, so there is
 //! no other way to revoke a right on the slave.
 //!
-//! A `Session` lasts while the broker keeps one role as master or slave. A slave's `UserSyncState` is the state of the
+//! A `RoleSession` lasts while the broker keeps one role as master or slave. A slave's `UserSyncState` is the state of the
 //! replication of users from its master.
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::master::CONFIRM_TIMEOUT;
-use super::role::{Session, SyncRole, stopping_error};
+use super::role::{RoleSession, SyncRole, stopping_error};
 use super::slave::UserSyncState;
 use super::{SUPPORTS_SYNC_FIELD, UserService};
 use crate::auth::{EditError, User};
@@ -43,7 +43,7 @@ enum Destination {
 impl UserService {
     pub(super) async fn respond_to_admin(&self, command: Command) -> Result<Command, Error> {
         // A new master must first merge the users of enough replicas.
-        self.wait_until_current().await;
+        self.wait_until_users_collected().await;
         let snapshot = self.storage.snapshot();
         let (table, container_credentials) = (&snapshot.table, &self.context.container_credentials);
         match command.code {
@@ -95,7 +95,7 @@ impl UserService {
                 let (container_credentials, now) =
                     (self.context.container_credentials.clone(), self.env.clock.now_millis());
                 let pending_update = self.storage.update(move |content, table| {
-                    edit::apply(&command, (&mut content.users, table), &container_credentials, Millis(now))
+                    edit::apply(&command, (&mut content.ledger, table), &container_credentials, Millis(now))
                 });
                 let (result, saved) = pending_update.await?;
                 result?;
@@ -108,11 +108,11 @@ impl UserService {
     }
 
     /// Returns the broker that applies a change, or `None` if the change must wait.
-    fn destination(&self, session: &Session) -> Option<Destination> {
-        match (&session.role, session.link) {
+    fn destination(&self, session: &RoleSession) -> Option<Destination> {
+        match (&session.role, session.sync_state) {
             (SyncRole::Stopped, _) => Some(Destination::Stopped),
             (SyncRole::Master { .. }, _) => session.has_collected_users.then_some(Destination::Local(session.id)),
-            (SyncRole::Slave { source, .. }, UserSyncState::Synced) => source.clone().map(Destination::Master),
+            (SyncRole::Slave { master_address, .. }, UserSyncState::Synced) => master_address.clone().map(Destination::Master),
             (SyncRole::Slave { .. }, UserSyncState::Unsupported) => Some(Destination::Local(session.id)),
             (SyncRole::Slave { .. }, UserSyncState::Down) if !self.config.uses_elections() => {
                 Some(Destination::Local(session.id))

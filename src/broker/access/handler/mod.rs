@@ -29,7 +29,7 @@ use crate::protocol::codes::{own, request};
 use crate::protocol::command::Command;
 use crate::protocol::ids::Millis;
 use crate::remoting::{Client, Request};
-use role::Session;
+use role::RoleSession;
 pub(crate) use role::{RoleSources, group_view};
 
 /// Maximum number of queued or running I/O pool jobs. Only one job runs at a time, but the limit must be higher because
@@ -53,15 +53,15 @@ pub(crate) struct UserService {
     storage: Storage,
     actor: Sender<Control>,
     /// The channels from which the broker's current role is derived.
-    sources: RoleSources,
+    role_sources: RoleSources,
     /// The state of user replication, which is reset whenever the broker's role changes.
-    session: watch::Sender<Session>,
+    session: watch::Sender<RoleSession>,
     /// The newest term in which this broker, as master, is known to have every acknowledged change of users and
     /// policies, or -1 if there is none.
     users_complete_in_term: AtomicI64,
     /// The address of this slave's master, once the slave has fetched the master's users or found that replication is
     /// unsupported, for example because the master runs Java.
-    synced_master: watch::Sender<Option<String>>,
+    users_synced_with: watch::Sender<Option<String>>,
 }
 
 /// Reads the broker's users on the I/O pool and publishes them to access control through `context.table`. The caller
@@ -86,7 +86,7 @@ impl UserService {
         (env, broker_label): (Env, Arc<str>),
         storage: Storage,
         (client, actor): (&Client, Sender<Control>),
-        sources: RoleSources,
+        role_sources: RoleSources,
     ) -> Arc<UserService> {
         let service = Arc::new(UserService {
             config,
@@ -96,10 +96,10 @@ impl UserService {
             client: client.with_credentials(None),
             storage,
             actor,
-            sources,
-            session: watch::Sender::new(Session::default()),
+            role_sources,
+            session: watch::Sender::new(RoleSession::default()),
             users_complete_in_term: AtomicI64::new(-1),
-            synced_master: watch::Sender::new(None),
+            users_synced_with: watch::Sender::new(None),
         });
         service.spawn(Arc::clone(&service).run());
         service
@@ -142,9 +142,9 @@ impl UserService {
 
     /// In Controller mode, returns a channel with the address of the master whose users this slave has fetched. A slave
     /// must have those users before it joins the SyncStateSet.
-    pub(crate) fn synced_master(&self) -> Option<watch::Receiver<Option<String>>> {
+    pub(crate) fn users_synced_with(&self) -> Option<watch::Receiver<Option<String>>> {
         (self.config.controller_mode.is_some() && self.context.credentials.is_some())
-            .then(|| self.synced_master.subscribe())
+            .then(|| self.users_synced_with.subscribe())
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

@@ -15,11 +15,11 @@ use tokio::sync::watch;
 use super::UserService;
 use super::slave::UserSyncState;
 use crate::auth::ACCESS_KEY_FIELD;
-use crate::broker::access::replicas::{GroupView, Mode, Replicas};
+use crate::broker::access::replicas::{ReplicaGroupView, HaMode, Replicas};
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::runtime::handle::Control;
-use crate::broker::{Members, RaftStatus, ReplicaRole, ReplicaStatus, Upstream, follower_id};
+use crate::broker::{Members, RaftStatus, ReplicaRole, ReplicaStatus, MasterAddresses, follower_id};
 use crate::config::Role;
 use crate::env::mailbox::oneshot;
 use crate::protocol::codes::own;
@@ -44,7 +44,7 @@ pub(crate) struct RoleSources {
     /// Set only in Controller mode.
     pub(crate) controller_mode_status: watch::Receiver<Option<ReplicaStatus>>,
     /// The address of the broker that this one replicates from.
-    pub(crate) upstream: watch::Receiver<Upstream>,
+    pub(crate) upstream: watch::Receiver<MasterAddresses>,
     /// The live brokers of the group, as the NameServers report them.
     pub(crate) members: watch::Receiver<Option<Members>>,
     /// Whether the broker replicates a master's commit log.
@@ -72,17 +72,17 @@ pub(super) enum SyncRole {
     Master {
         term: i64,
     },
-    /// `source` is the address of the master or acting master.
+    /// `master_address` is the address of the master or acting master.
     Slave {
         id: BrokerId,
-        source: Option<String>,
+        master_address: Option<String>,
     },
     Stopped,
 }
 
 /// The state that lasts as long as one [`SyncRole`].
 #[derive(Default)]
-pub(super) struct Session {
+pub(super) struct RoleSession {
     /// The session's random id. Two revisions (values of the user table's change counter) are comparable only if they
     /// come from the same session.
     pub(super) id: i64,
@@ -91,7 +91,7 @@ pub(super) struct Session {
     /// On a master, whether it has finished collecting.
     pub(super) has_collected_users: bool,
     /// On a slave, the state of its replication of users.
-    pub(super) link: UserSyncState,
+    pub(super) sync_state: UserSyncState,
     /// On a master, which revision of the user table each replica has saved.
     pub(super) replicas: Replicas,
 }
@@ -104,7 +104,7 @@ impl UserService {
             () = self.retry_failed_writes() => {}
             () = self.env.tasks.cancelled() => {}
         }
-        self.session.send_replace(Session { role: SyncRole::Stopped, ..Session::default() });
+        self.session.send_replace(RoleSession { role: SyncRole::Stopped, ..RoleSession::default() });
         self.storage.close().await;
     }
 
@@ -122,15 +122,15 @@ impl UserService {
 
     /// Starts a new session whenever the broker's role changes, and does the work of that role.
     async fn run_sessions(&self) {
-        let mut sources = self.sources.clone();
+        let mut sources = self.role_sources.clone();
         loop {
             let role = self.current_role();
             let id = self.env.entropy.next_u64().cast_signed();
-            self.session.send_replace(Session { id, role: role.clone(), ..Session::default() });
+            self.session.send_replace(RoleSession { id, role: role.clone(), ..RoleSession::default() });
             let work = async {
                 match &role {
                     SyncRole::Master { term } => self.collect_users(*term).await,
-                    SyncRole::Slave { id, source } => self.replicate(*id, source.as_deref()).await,
+                    SyncRole::Slave { id, master_address } => self.replicate(*id, master_address.as_deref()).await,
                     SyncRole::Starting | SyncRole::Stopped => {}
                 }
                 std::future::pending::<()>().await;
@@ -149,31 +149,31 @@ impl UserService {
         if let Some(term) = self.leading_term() {
             return SyncRole::Master { term };
         }
-        let mut source = self.sources.upstream.borrow().address.clone();
+        let mut master_address = self.role_sources.upstream.borrow().address.clone();
         let mut id = self.config.identity.id.max(BrokerId::MASTER);
         if let Some(dledger) = &self.config.dledger {
             let own_member_id = MemberId(dledger.me);
             id = follower_id(own_member_id);
-        } else if let Some(status) = &*self.sources.controller_mode_status.borrow() {
+        } else if let Some(status) = &*self.role_sources.controller_mode_status.borrow() {
             id = status.id.unwrap_or(id);
-        } else if let Some(Members(members)) = &*self.sources.members.borrow()
+        } else if let Some(Members(members)) = &*self.role_sources.members.borrow()
             && let Some((smallest_id, acting_master)) = members.first_key_value()
             && (BrokerId(1)..id).contains(smallest_id)
         {
             // The master (id 0) is down, so the live slave with the smallest id is the acting master.
-            source = Some(acting_master.clone());
+            master_address = Some(acting_master.clone());
         }
-        SyncRole::Slave { id, source: source.filter(|address| *address != self.config.client_endpoint()) }
+        SyncRole::Slave { id, master_address: master_address.filter(|address| *address != self.config.client_endpoint()) }
     }
 
     /// Returns the term in which this broker is the master. A Raft leader's status is published before it can accept a
     /// message, so no send is served before collecting begins.
     fn leading_term(&self) -> Option<i64> {
         if self.config.dledger.is_some() {
-            let status = (*self.sources.raft_status.borrow())?;
+            let status = (*self.role_sources.raft_status.borrow())?;
             (status.role == raft::Role::Leader).then_some(status.term.0.into())
         } else if self.config.controller_mode.is_some() {
-            let status = self.sources.controller_mode_status.borrow();
+            let status = self.role_sources.controller_mode_status.borrow();
             let status = status.as_ref()?;
             matches!(status.role, ReplicaRole::Master | ReplicaRole::Fenced).then_some(status.epoch.0.into())
         } else {
@@ -203,7 +203,7 @@ impl UserService {
         self.session.send_modify(|session| session.has_collected_users = true);
     }
 
-    pub(super) async fn group_view(&self) -> Result<GroupView, Error> {
+    pub(super) async fn group_view(&self) -> Result<ReplicaGroupView, Error> {
         let (sender, view) = oneshot::channel();
         self.actor.send(Control::GroupView(sender)).await.map_err(|_| stopping_error())?;
         view.await.map_err(|_| stopping_error())
@@ -233,7 +233,7 @@ impl UserService {
     pub(crate) fn delay(self: &Arc<UserService>, request: Request, proceed: impl FnOnce(Request) + Send + 'static) {
         let (service, revision) = (Arc::clone(self), self.storage.snapshot().revision);
         self.spawn(async move {
-            service.wait_until_current().await;
+            service.wait_until_users_collected().await;
             if service.storage.snapshot().revision == revision {
                 return proceed(request);
             }
@@ -242,8 +242,8 @@ impl UserService {
         });
     }
 
-    pub(super) async fn wait_until_current(&self) {
-        let is_wait_over = |session: &Session| session.role == SyncRole::Stopped || !self.is_collecting();
+    pub(super) async fn wait_until_users_collected(&self) {
+        let is_wait_over = |session: &RoleSession| session.role == SyncRole::Stopped || !self.is_collecting();
         drop(self.session.subscribe().wait_for(is_wait_over).await);
     }
 }
@@ -255,22 +255,22 @@ pub(super) fn stopping_error() -> Error {
 
 /// Describes the other brokers of the group and how its master is chosen, from the broker's state (`core`). The actor
 /// calls it for `Control::GroupView`.
-pub(crate) fn group_view(core: &Core) -> GroupView {
+pub(crate) fn group_view(core: &Core) -> ReplicaGroupView {
     let Core { ha, turn, .. } = core;
     let options = &turn.config.replication;
     let mode = if let Some(member) = ha.dledger_member() {
         let others = member.raft().membership().voters.iter().filter(|voter| **voter != member.me());
-        Mode::Dledger { voters: others.copied().map(follower_id).collect() }
+        HaMode::Dledger { voters: others.copied().map(follower_id).collect() }
     } else if let Some(replica) = ha.controller_replica() {
         let ReplicaStatus { id, sync_state_set, .. } = replica.status();
         let sync_state_set = sync_state_set.into_iter().filter(|member| Some(*member) != id).collect();
-        Mode::Controller { sync_state_set, is_fenced: ha.is_fenced(turn) }
+        HaMode::Controller { sync_state_set, is_fenced: ha.is_fenced(turn) }
     } else {
         let may_wait_for_fewer = turn.config.group.acting_master && options.auto_in_sync;
         let replicas = if may_wait_for_fewer { options.min_in_sync } else { options.in_sync } as usize;
         let total_replicas = options.total;
         let is_sync = turn.role == Role::SyncMaster;
-        Mode::Static {
+        HaMode::MasterSlave {
             required_slaves: if is_sync { replicas.saturating_sub(1) } else { 0 },
             known_slaves: ha.group.slaves.ids().collect(),
             expects_slave: total_replicas > 1 || is_sync && replicas > 1 || ha.group.is_pre_online(),
@@ -285,5 +285,5 @@ pub(crate) fn group_view(core: &Core) -> GroupView {
         Replica::Broker(id) | Replica::Learner(id) => Some(id),
         Replica::Host(_) => None,
     };
-    GroupView { mode, links: links.into_iter().map(|(replica, age)| (id(replica), age)).collect() }
+    ReplicaGroupView { mode, links: links.into_iter().map(|(replica, age)| (id(replica), age)).collect() }
 }

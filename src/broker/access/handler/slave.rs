@@ -97,8 +97,8 @@ impl UserService {
 
     /// Publishes the state of the replication, and the master's address unless the state is `Down`.
     fn publish_sync_state(&self, state: UserSyncState, master: Option<&str>) {
-        self.session.send_if_modified(|session| std::mem::replace(&mut session.link, state) != state);
-        self.synced_master.send_replace(master.filter(|_| state != UserSyncState::Down).map(str::to_owned));
+        self.session.send_if_modified(|session| std::mem::replace(&mut session.sync_state, state) != state);
+        self.users_synced_with.send_replace(master.filter(|_| state != UserSyncState::Down).map(str::to_owned));
     }
 
     /// Sends one `own::SYNC_USERS` request and returns the master's new state. If this slave's ledger changes during
@@ -211,14 +211,14 @@ impl UserService {
         let acls = list(request::AUTH_LIST_ACL).await?;
         // Adopt the users only while this slave is replicating the master's commit log. That is the only evidence that
         // the responses come from its master, because nothing in them identifies the broker.
-        if !*self.sources.is_following.borrow() {
+        if !*self.role_sources.is_following.borrow() {
             return Ok(true);
         }
         let now = Millis(self.env.clock.now_millis());
         let adopted = self.storage.update(move |content, _| {
             let (users, acls) = (decode_list::<UserInfo>(&users)?, decode_list::<AclInfo>(&acls)?);
             let has_passwords = users.iter().all(|user| user.password.is_some());
-            has_passwords.then(|| content.java_master.adopt(&mut content.users, now, &users, &acls))
+            has_passwords.then(|| content.java_master_users.adopt(&mut content.ledger, now, &users, &acls))
         });
         match adopted.await {
             Ok((Some(()), _)) => Ok(true),

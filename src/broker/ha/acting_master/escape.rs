@@ -13,5 +13,5 @@ pub struct EscapeRequest {
     pub write_queues: i32,
     /// Receives `Ok` once a master has stored the message, or the reason why none did. A dropped sender counts as an
     /// error.
-    pub done: oneshot::Sender<Result<(), String>>,
+    pub result_sender: oneshot::Sender<Result<(), String>>,
 }

@@ -23,7 +23,7 @@ pub struct SlavesFile {
     /// Whether the master must replicate the whole log of one slave before it may write to its own log.
     pub needs_resync: bool,
     /// The slave that the master resyncs from, once part of that slave's log has arrived.
-    pub source: Option<BrokerId>,
+    pub resync_source: Option<BrokerId>,
 }
 
 impl SlavesFile {
@@ -34,14 +34,14 @@ impl SlavesFile {
         let ids = text.lines().filter_map(|line| line.trim().parse().ok().map(BrokerId)).collect();
         let needs_resync = text.lines().any(|line| line == RESYNC_MARKER);
         let source = text.lines().find_map(|line| line.strip_prefix(RESYNC_MARKER)?.parse().ok().map(BrokerId));
-        SlavesFile { ids, needs_resync, source: source.filter(|_| needs_resync) }
+        SlavesFile { ids, needs_resync, resync_source: source.filter(|_| needs_resync) }
     }
 
     /// Returns the text of the file.
     #[must_use]
     pub fn to_file(&self) -> String {
         let mut text = if self.needs_resync { format!("{RESYNC_MARKER}\n") } else { String::new() };
-        if let Some(source) = self.source {
+        if let Some(source) = self.resync_source {
             text += &format!("{RESYNC_MARKER}{source}\n");
         }
         for id in &self.ids {
@@ -84,12 +84,12 @@ impl KnownSlaves {
     /// Records that a resyncing master has received part of this slave's log. The master then needs the rest from the
     /// same slave, even if it is restarted first.
     pub(crate) fn set_resync_source(&mut self, source: BrokerId) {
-        self.current.source = Some(source);
+        self.current.resync_source = Some(source);
     }
 
     /// If the content has changed since it was last saved, marks a write as running and returns the text that the
     /// caller must write. At most one write runs at a time.
-    pub(in crate::broker) fn take_unsaved(&mut self, now: Moment) -> Option<String> {
+    pub(in crate::broker) fn begin_write(&mut self, now: Moment) -> Option<String> {
         self.save_tracker.begin_write(now, &self.current).then(|| self.current.to_file())
     }
 
@@ -114,8 +114,8 @@ mod tests {
             assert_eq!(slaves.to_file(), file);
             assert_eq!(SlavesFile::from_file(file.as_bytes()), slaves);
         };
-        check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, source: None }, "*\n1\n12\n");
-        check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, source: Some(BrokerId(12)) }, "*\n*12\n1\n12\n");
+        check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: None }, "*\n1\n12\n");
+        check(SlavesFile { ids: ids(&[1, 12]), needs_resync: true, resync_source: Some(BrokerId(12)) }, "*\n*12\n1\n12\n");
         assert_eq!(SlavesFile::from_file(b"x\n 2 \n\n"), SlavesFile { ids: ids(&[2]), ..SlavesFile::default() });
     }
 
@@ -123,14 +123,14 @@ mod tests {
     fn only_changes_are_written_and_failed_writes_are_retried() {
         let mut known = KnownSlaves::new(SlavesFile::from_file(b"1\n"));
         known.add(BrokerId(1));
-        assert_eq!(known.take_unsaved(Moment(0)), None);
+        assert_eq!(known.begin_write(Moment(0)), None);
         known.add(BrokerId(2));
-        assert_eq!(known.take_unsaved(Moment(0)).as_deref(), Some("1\n2\n"));
+        assert_eq!(known.begin_write(Moment(0)).as_deref(), Some("1\n2\n"));
         known.on_written(Moment(0), false);
-        assert_eq!((known.take_unsaved(Moment(999)), known.next_deadline()), (None, Some(Moment(1_000))));
-        assert_eq!(known.take_unsaved(Moment(1_000)).as_deref(), Some("1\n2\n"));
+        assert_eq!((known.begin_write(Moment(999)), known.next_deadline()), (None, Some(Moment(1_000))));
+        assert_eq!(known.begin_write(Moment(1_000)).as_deref(), Some("1\n2\n"));
         known.on_written(Moment(1_000), true);
         known.reset_to(&BTreeSet::from([BrokerId(2)]));
-        assert_eq!(known.take_unsaved(Moment(1_000)).as_deref(), Some("2\n"));
+        assert_eq!(known.begin_write(Moment(1_000)).as_deref(), Some("2\n"));
     }
 }

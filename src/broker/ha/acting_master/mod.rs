@@ -30,14 +30,14 @@ mod tests;
 
 use crate::protocol::ids::{BrokerId, Moment};
 
-use super::member_group::{Members, Presence};
+use super::member_group::{Members, OnlineStatus};
 use known_slaves::{KnownSlaves, SlavesFile};
 use pre_online::{AwaitedSlaves, PreOnline};
 
 /// Returns whether the configuration makes the broker go through the pre-online phase at every start (Java:
 /// `BrokerController` starts it as isolated). A master that must wait for its previous slaves does so regardless.
 #[must_use]
-pub fn has_pre_online_phase(config: &crate::config::Broker) -> bool {
+pub fn always_starts_pre_online(config: &crate::config::Broker) -> bool {
     // `acting_master` is the setting `enableSlaveActingMaster`, and `total` is `totalReplicas`.
     config.dledger.is_none()
         && config.group.acting_master
@@ -62,7 +62,7 @@ pub struct GroupState {
     /// Set while this slave has stepped down so that its master can take over.
     stepped_down: Option<SteppedDown>,
     /// The status that was last reported to the container: pre-online, online or diverged.
-    pub(super) presence: Option<Presence>,
+    pub(super) reported_status: Option<OnlineStatus>,
     /// The slaves of this broker, if it is a master.
     pub(crate) slaves: KnownSlaves,
 }
@@ -76,9 +76,9 @@ impl GroupState {
     ) -> GroupState {
         let awaited = AwaitedSlaves {
             slaves: awaited.cloned().unwrap_or_default(),
-            lacks_namesrv_member_list: !has_pre_online_phase(config),
+            lacks_namesrv_member_list: !always_starts_pre_online(config),
         };
-        let starts_pre_online = has_pre_online_phase(config) || awaited.slaves != SlavesFile::default();
+        let starts_pre_online = always_starts_pre_online(config) || awaited.slaves != SlavesFile::default();
         let pre_online = starts_pre_online.then(|| PreOnline::new(config.identity.id, awaited));
         GroupState { pre_online, slaves: KnownSlaves::new(known.clone()), ..GroupState::default() }
     }
@@ -88,11 +88,11 @@ impl GroupState {
         self.pre_online.is_some()
     }
 
-    /// Records the presence: whether the broker is pre-online, online or diverged. Returns it if it has changed, so
+    /// Records whether the broker is pre-online, online or diverged. Returns the status if it has changed, so
     /// that the container can be notified.
     #[must_use]
-    pub(crate) fn update_presence(&mut self, presence: Presence) -> Option<Presence> {
-        (self.presence.as_ref() != Some(&presence)).then(|| self.presence.insert(presence).clone())
+    pub(crate) fn update_online_status(&mut self, status: OnlineStatus) -> Option<OnlineStatus> {
+        (self.reported_status.as_ref() != Some(&status)).then(|| self.reported_status.insert(status).clone())
     }
 
     /// Returns whether this slave is the acting master.

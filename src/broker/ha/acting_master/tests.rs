@@ -12,7 +12,7 @@ use crate::broker::UpstreamStatus;
 use crate::broker::engine::action::{Action, AfterCall, AfterEscape};
 use crate::broker::engine::event::Event;
 use crate::broker::ha::acting_master::handler::may_truncate;
-use crate::broker::ha::member_group::{Members, Presence};
+use crate::broker::ha::member_group::{Members, OnlineStatus};
 use crate::broker::testing::{START, TestBroker, client, command, response_parts};
 use crate::protocol::codes::request::*;
 use crate::protocol::codes::{own, response};
@@ -51,8 +51,8 @@ fn report_members(broker: &mut TestBroker, ids: &[i64]) {
 ///   queue, the message was reconsumed 0 times, and its properties follow.
 fn take_actions(broker: &mut TestBroker) -> Vec<String> {
     let describe = |action: Action| match action {
-        Action::SetPresence(Presence::Online) => Some("online".to_owned()),
-        Action::SetPresence(Presence::PreOnline { .. }) | Action::SaveEpochs { .. } | Action::RegisterTopics => None,
+        Action::SetPresence(OnlineStatus::Online) => Some("online".to_owned()),
+        Action::SetPresence(OnlineStatus::PreOnline { .. }) | Action::SaveEpochs { .. } | Action::RegisterTopics => None,
         Action::CallMember { address, command, .. } => Some(format!("{} to {address}", command.code)),
         Action::SetUpstream(upstream) => Some(format!("follow {:?} {:?}", upstream.address, upstream.ha_address)),
         Action::Escape { message, write_queue_count, .. } => {
@@ -234,7 +234,7 @@ fn a_returning_master_takes_over_metadata_and_offsets_from_its_slave() {
         });
     };
     // A Java slave reports nothing about its log.
-    respond(&mut broker, PreOnlineQuery::Log, "");
+    respond(&mut broker, PreOnlineQuery::LogEpochs, "");
     assert_eq!(take_actions(&mut broker), ["follow None None", "906 to 10.0.0.1:10911"]);
     respond(&mut broker, PreOnlineQuery::ExchangeHaInfo, "");
     assert_eq!(take_actions(&mut broker), [""; 0]);
@@ -286,7 +286,7 @@ fn complete_query(broker: &mut TestBroker, request: PreOnlineQuery, body: &'stat
 fn master_awaiting_topics() -> TestBroker {
     let mut broker = TestBroker::with_config(&format!("brokerRole = \"ASYNC_MASTER\"\n{GROUP_CONFIG}"));
     report_members(&mut broker, &[0, 1]);
-    complete_query(&mut broker, PreOnlineQuery::Log, "");
+    complete_query(&mut broker, PreOnlineQuery::LogEpochs, "");
     complete_query(&mut broker, PreOnlineQuery::ExchangeHaInfo, "");
     connect_slave(&mut broker, 1);
     broker
@@ -311,7 +311,7 @@ fn a_returning_master_waits_longer_for_tables_than_for_other_responses() {
 fn a_table_that_arrives_after_the_master_is_online_is_ignored() {
     let mut broker = master_awaiting_topics();
     report_members(&mut broker, &[0]);
-    assert_eq!(broker.machine.core.ha.presence(), Presence::Online);
+    assert_eq!(broker.machine.core.ha.online_status(), OnlineStatus::Online);
     let newer_topics = r#"{"dataVersion":{"counter":99},"topicConfigTable":{"late":{"perm":6}}}"#;
     complete_query(&mut broker, PreOnlineQuery::Topics, newer_topics);
     assert!(broker.machine.core.metadata.topics.get("late").is_none());
@@ -357,7 +357,7 @@ fn a_master_catches_up_with_a_longer_slave_log() {
         let mut response = Command { body: body.into_bytes().into(), ..Command::default() };
         response.ext.set("haServerAddr", "10.0.0.1:10912");
         broker.handle_event(Event::CallCompleted {
-            then: AfterCall::PreOnline { request: PreOnlineQuery::Log },
+            then: AfterCall::PreOnline { request: PreOnlineQuery::LogEpochs },
             response: Ok(response),
         });
         assert_eq!(take_actions(&mut broker), expected);
@@ -487,7 +487,7 @@ fn a_master_is_not_ready_while_another_replica_may_have_a_longer_log() {
                 }
             }
             assert_eq!(
-                matches!(broker.machine.core.ha.presence(), Presence::Diverged { .. }),
+                matches!(broker.machine.core.ha.online_status(), OnlineStatus::Diverged { .. }),
                 *has_diverged,
                 "step {number}"
             );

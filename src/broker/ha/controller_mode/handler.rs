@@ -32,7 +32,7 @@ const CALL_TIMEOUT_MILLIS: u64 = 1_000;
 impl Core {
     /// Begins a graceful shutdown in Controller mode. A master first hands over its role, and keeps serving requests
     /// meanwhile so that its slaves can fetch its metadata.
-    pub fn hand_over(&mut self, now: Now) {
+    pub fn begin_controller_mode_shutdown(&mut self, now: Now) {
         self.set_time(now);
         if let Some(replica) = &mut self.ha.controller_replica {
             replica.begin_shutdown();
@@ -68,7 +68,7 @@ impl Core {
             // the new version has fetched every metadata table since the handover began.
             Effect::FinalMetadataSync => self.metadata.topics.bump_version(now),
             Effect::FlushLog => actions.push(Action::FlushLog),
-            Effect::Follow => {
+            Effect::RefreshUpstream => {
                 let (term, master) = (replica.term(), replica.master_addresses());
                 if master.address.is_none() {
                     self.ha.links.leader_address = None;
@@ -136,8 +136,8 @@ impl Core {
             // is flushed and confirmed.
             self.on_committed(confirm_offset.min(log_ends.flushed), actions);
         }
-        let presence = self.ha.presence();
-        actions.extend(self.ha.group.update_presence(presence).map(Action::SetPresence));
+        let online_status = self.ha.online_status();
+        actions.extend(self.ha.group.update_online_status(online_status).map(Action::SetPresence));
     }
 
     /// Returns this term's replication links to slaves that can be elected, oldest first.

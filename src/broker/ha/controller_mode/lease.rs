@@ -53,7 +53,7 @@ impl MasterLease {
 
     /// Returns whether every promise that the master has requested has expired, including any whose response has not
     /// arrived yet.
-    pub fn has_no_promises(&self, now: Moment) -> bool {
+    pub fn all_promises_expired(&self, now: Moment) -> bool {
         self.last_request_at.is_none_or(|requested_at| now >= safe_expiry(requested_at, PROMISE_MILLIS))
     }
 
@@ -98,14 +98,14 @@ mod tests {
     #[test]
     fn requested_promise_counts_as_outstanding_until_it_would_expire() {
         let mut lease = MasterLease::default();
-        assert!(lease.start_round_if_due(Moment(5_000)) && !lease.has_no_promises(Moment(5_899)));
+        assert!(lease.start_round_if_due(Moment(5_000)) && !lease.all_promises_expired(Moment(5_899)));
         lease.record_promise(BrokerId(2), Moment(5_000));
-        assert!(lease.has_no_promises(Moment(5_900)) && !lease.is_valid(Moment(5_900), [BrokerId(2)].into_iter()));
+        assert!(lease.all_promises_expired(Moment(5_900)) && !lease.is_valid(Moment(5_900), [BrokerId(2)].into_iter()));
     }
 
     #[test]
     fn new_lease_has_no_promises_right_after_process_start() {
-        assert!(MasterLease::default().has_no_promises(Moment(1)));
+        assert!(MasterLease::default().all_promises_expired(Moment(1)));
     }
 
     #[test]

@@ -77,11 +77,11 @@ impl Master {
 
     /// Applies an assignment in which the Controller still names this replica as master.
     pub fn apply_assignment(&mut self, now: Moment, assignment: Assignment) {
-        // `elects_unclean` is the Controller's `enableElectUncleanMaster`. With it, a replica outside the SyncStateSet
+        // `allows_unclean_election` is the Controller's `enableElectUncleanMaster`. With it, a replica outside the SyncStateSet
         // can be elected, so the slaves' promises cannot replace the lease.
-        self.lease.record_grant(assignment.lease, assignment.elects_unclean);
+        self.lease.record_grant(assignment.lease, assignment.allows_unclean_election);
         self.sync_state.apply_controller_set(&assignment.sync_state_set);
-        self.sync_state.set_alive(assignment.alive_replicas);
+        self.sync_state.set_alive_replicas(assignment.alive_replicas);
         if assignment.requests_handover {
             self.begin_handover(now);
         }
@@ -117,7 +117,7 @@ impl Master {
     /// Returns whether slaves may drop their earlier promises not to become master. That is safe if this master may
     /// write, which means that previous masters no longer do, and if it relies on no promise itself.
     pub fn may_release_promises(&self, now: Moment) -> bool {
-        self.may_write(now) && self.lease.has_no_promises(now)
+        self.may_write(now) && self.lease.all_promises_expired(now)
     }
 
     pub fn record_slave_address(&mut self, slave: BrokerId, address: &str) {

@@ -102,7 +102,7 @@ enum Effect {
     /// Flush the commit log now.
     FlushLog,
     /// Replicate from [`Replica::master_addresses`] from now on, or stop replicating if there is no master.
-    Follow,
+    RefreshUpstream,
     /// Make the slaves fetch the metadata once more, because the master is handing over.
     FinalMetadataSync,
     /// Append the first record of the epoch.

@@ -51,7 +51,7 @@ pub(super) struct Assignment {
     /// Whether the Controller asks the master to hand its role over to another replica.
     pub requests_handover: bool,
     /// Whether the Controller may elect a replica outside the SyncStateSet (`enableElectUncleanMaster`).
-    pub elects_unclean: bool,
+    pub allows_unclean_election: bool,
     /// The replicas whose heartbeats reach the Controller. The Java Controller does not report them.
     pub alive_replicas: Option<ReplicaIds>,
 }
@@ -122,7 +122,7 @@ pub(super) struct ControllerSession {
     /// Whether a Java Controller must be queried for the current master.
     needs_master_query: bool,
     /// The Java Controller's `enableElectUncleanMaster`, once it has been fetched from the leader.
-    elects_unclean: Option<bool>,
+    allows_unclean_election: Option<bool>,
     next_heartbeat_at: Moment,
     /// The report in the last heartbeat. A changed report is sent at once.
     last_report: ReplicaReport,
@@ -161,7 +161,7 @@ impl ControllerSession {
             next_request_at: Some(now),
             election_candidate: None,
             needs_master_query: false,
-            elects_unclean: None,
+            allows_unclean_election: None,
             next_heartbeat_at: now,
             last_report: ReplicaReport::default(),
             last_error: None,
@@ -272,7 +272,7 @@ impl ControllerSession {
             RegistrationStep::GetNextId => Some(code::CONTROLLER_GET_NEXT_BROKER_ID),
             RegistrationStep::ApplyForId(_) => Some(code::CONTROLLER_APPLY_BROKER_ID),
             RegistrationStep::Register => Some(code::CONTROLLER_REGISTER_BROKER),
-            RegistrationStep::Done if self.needs_master_query && self.elects_unclean.is_none() => {
+            RegistrationStep::Done if self.needs_master_query && self.allows_unclean_election.is_none() => {
                 Some(code::GET_CONTROLLER_CONFIG)
             }
             RegistrationStep::Done if self.needs_master_query && self.election_candidate.is_some() => {
@@ -361,7 +361,7 @@ impl ControllerSession {
             sync_state_set: json::from_java(&response.body.to_bytes()).ok()?,
             lease: (sent_at, header.lease_millis.clamp(0, self.heartbeat_timeout_millis)),
             requests_handover: header.hand_over,
-            elects_unclean: header.elects_unclean,
+            allows_unclean_election: header.elects_unclean,
             alive_replicas: header
                 .alive_ids
                 .map(|ids| ids.split(';').filter_map(|id| id.parse().ok()).map(BrokerId).collect()),
@@ -430,7 +430,7 @@ impl ControllerSession {
             (code::GET_CONTROLLER_CONFIG, ..) => {
                 let keys =
                     properties_text::parse(&String::from_utf8_lossy(&response.body.to_bytes())).unwrap_or_default();
-                self.elects_unclean =
+                self.allows_unclean_election =
                     Some(keys.iter().any(|(key, value)| key == "enableElectUncleanMaster" && value == "true"));
             }
             // The result of the election is fetched by the CONTROLLER_GET_REPLICA_INFO request that follows.
@@ -443,7 +443,7 @@ impl ControllerSession {
                     master: header.master_id.zip(header.master_address.map(Arc::from)),
                     sync_state_set: json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?,
                     lease: (sent_at, self.heartbeat_timeout_millis),
-                    elects_unclean: self.elects_unclean == Some(true),
+                    allows_unclean_election: self.allows_unclean_election == Some(true),
                     ..Assignment::default()
                 })));
             }
@@ -470,7 +470,7 @@ impl ControllerSession {
             self.controllers.push(address.into());
         }
         self.leader = self.leader.or(leader_index).or(Some(self.configured_controller_count));
-        self.elects_unclean = None;
+        self.allows_unclean_election = None;
         self.next_heartbeat_at = self.next_heartbeat_at.min(now.plus(RETRY_MILLIS));
         Ok(())
     }

@@ -105,7 +105,7 @@ impl SyncStateTracker {
         }
     }
 
-    pub fn set_alive(&mut self, alive: Option<ReplicaIds>) {
+    pub fn set_alive_replicas(&mut self, alive: Option<ReplicaIds>) {
         self.alive_replicas = alive;
     }
 

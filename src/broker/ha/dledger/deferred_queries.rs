@@ -107,7 +107,7 @@ impl DeferredQueries {
     }
 
     /// Removes the oldest query if it has timed out.
-    pub(super) fn pop_expired(&mut self, now: Moment) -> Option<DeferredQuery> {
+    pub(super) fn pop_expired_query(&mut self, now: Moment) -> Option<DeferredQuery> {
         self.queries.pop_front_if(|query| now.since(query.received_at) >= WAIT_MILLIS)
     }
 }

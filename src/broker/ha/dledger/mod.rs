@@ -40,7 +40,7 @@ use crate::protocol::raft::MemberId;
 use crate::protocol::topic_name;
 
 pub use crate::quorum::{Member, RaftStatus};
-pub use state_file::{BootMarker, discard_log_if_pending, is_log_discard_pending, open_state};
+pub use state_file::{BootMarker, discard_log_if_pending, is_log_discard_pending, open_raft_state};
 
 /// The topic of epoch markers. A marker is the first record of each epoch, so that no epoch is empty. The topic is not
 /// in the topic table, and its records do not keep a Java broker from opening the store.
@@ -48,7 +48,7 @@ pub const MARKER_TOPIC: &str = topic_name::DLEDGER_EPOCH;
 
 /// The maximum number of messages that may wait to be committed. Beyond it, sends are rejected as busy (Java:
 /// `LEADER_PENDING_FULL`).
-pub(crate) const PENDING_MAX: usize = 10_000;
+pub(crate) const UNCOMMITTED_MESSAGES_MAX: usize = 10_000;
 
 /// The state of a member whose broker is shutting down.
 #[derive(Clone, Copy, Debug)]

@@ -77,7 +77,7 @@ pub fn is_log_discard_pending(disk: &dyn Disk, path: &Path) -> bool {
 
 /// Discards the log of a member that cannot catch up, because its group has deleted the records that it needs next. The
 /// consume queues and the index are removed when the store is opened. The Raft state keeps the discard marked as
-/// pending until `open_state` runs, so a discard that a crash interrupts is repeated.
+/// pending until `open_raft_state` runs, so a discard that a crash interrupts is repeated.
 ///
 /// # Errors
 /// Returns [`StateFileError::Io`] if the files cannot be removed.
@@ -107,7 +107,7 @@ pub fn discard_log_if_pending(disk: &dyn Disk, path: &Path, config: &Broker) -> 
 ///
 /// # Errors
 /// Returns a [`StateFileError`] if the file is corrupt or cannot be read or written.
-pub fn open_state(
+pub fn open_raft_state(
     disk: &dyn Disk,
     path: &Path,
     config: &Dledger,

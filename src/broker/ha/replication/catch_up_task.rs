@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::catch_up::UpstreamStatus;
-use crate::broker::Upstream;
+use crate::broker::MasterAddresses;
 use crate::broker::engine::event::Event;
 use crate::broker::runtime::actor::Inbound;
 use crate::config::Broker;
@@ -29,7 +29,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct MasterOffsetPoller {
     client: Client,
     /// The addresses of the current master.
-    upstream: watch::Receiver<Upstream>,
+    upstream: watch::Receiver<MasterAddresses>,
     actor_mailbox: Sender<Inbound>,
     /// The slave's own address, which is never polled. Just after a master has become a slave, a NameServer may still
     /// report its address as the master's.
@@ -39,7 +39,7 @@ pub(crate) struct MasterOffsetPoller {
 impl MasterOffsetPoller {
     pub(in crate::broker) fn new(
         config: &Broker,
-        (client, upstream): (Client, watch::Receiver<Upstream>),
+        (client, upstream): (Client, watch::Receiver<MasterAddresses>),
         actor_mailbox: Sender<Inbound>,
     ) -> MasterOffsetPoller {
         let own_address = config.client_endpoint();

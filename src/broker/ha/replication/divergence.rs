@@ -43,7 +43,7 @@ struct Handshakes {
 
 /// Returns whether `replica`, the peer of a replication link, is the group member with this id and address. A Java
 /// slave sends no id, so it is matched by host.
-pub(crate) fn is_link_of(replica: Replica, member: BrokerId, address: &str) -> bool {
+pub(crate) fn replica_matches_member(replica: Replica, member: BrokerId, address: &str) -> bool {
     match replica {
         Replica::Broker(id) | Replica::Learner(id) => id == member,
         Replica::Host(host) => address.rsplit_once(':').is_some_and(|(member_host, _)| member_host == host.to_string()),
@@ -65,11 +65,11 @@ impl DivergenceDetector {
     }
 
     /// Records that a slave is replicating, which proves that it has nothing that this master lacks.
-    pub(super) fn on_following(&mut self, replica: Replica) {
+    pub(super) fn on_slave_replicating(&mut self, replica: Replica) {
         if let Replica::Broker(slave) = replica {
             self.handshakes.remove(&slave);
         }
-        self.stop_awaiting(|slave, address| is_link_of(replica, slave, address));
+        self.stop_awaiting(|slave, address| replica_matches_member(replica, slave, address));
     }
 
     fn stop_awaiting(&mut self, is_match: impl Fn(BrokerId, &str) -> bool) {
@@ -113,7 +113,7 @@ impl DivergenceDetector {
     pub(super) fn on_members(&mut self, own_id: BrokerId, Members(members): &Members, progress: &Progress) {
         let has_connected = |id: BrokerId, address: &str| {
             self.handshakes.get(&id).is_some_and(|handshakes| handshakes.may_stop_waiting)
-                || progress.sessions().any(|(_, session)| is_link_of(session.replica, id, address))
+                || progress.sessions().any(|(_, session)| replica_matches_member(session.replica, id, address))
         };
         let others = members.iter().filter(|(id, address)| **id != own_id && !has_connected(**id, address));
         let awaited_members: BTreeMap<_, _> = others.map(|(id, address)| (*id, address.clone())).collect();

@@ -170,7 +170,7 @@ impl QueueEndsFetcher {
 
     /// Records that the empty log is about to start at the nonzero offset `log_start`, and schedules a fetch if the
     /// known queue ends are missing or too old.
-    pub(super) fn require_ends(
+    pub(super) fn schedule_fetch_if_needed(
         &mut self,
         turn: &Turn,
         now: Moment,
@@ -299,7 +299,7 @@ mod tests {
         let mut broker = slave();
         assert_eq!(take_request(&mut broker), None, "no query until a log starts at a nonzero offset");
         let now = broker.now.steady;
-        broker.machine.core.ha.queue_ends.require_ends(&broker.machine.core.turn, now, LOG_START, None, false);
+        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.turn, now, LOG_START, None, false);
         assert_eq!(take_request(&mut broker).map(|command| command.code), Some(own::QUEUE_ENDS));
         assert_eq!(take_request(&mut broker), None, "only one query is in flight");
         complete_query(&mut broker, Err("refused"));
@@ -307,7 +307,7 @@ mod tests {
         broker.advance_millis(RETRY_MILLIS);
         assert!(
             take_request(&mut broker).is_some()
-                && !broker.machine.core.ha.queue_ends.may_start_log_at(
+                && !broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(
                     &broker.machine.core.turn,
                     LOG_START,
                     None,
@@ -315,18 +315,18 @@ mod tests {
                 )
         );
         broker.advance_millis(WAIT_TIMEOUT_MILLIS);
-        assert!(broker.machine.core.ha.queue_ends.may_start_log_at(&broker.machine.core.turn, LOG_START, None, false));
+        assert!(broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(&broker.machine.core.turn, LOG_START, None, false));
 
         // After a restart, the slave has the log and keeps querying.
         let mut restarted = slave();
-        restarted.machine.core.ha.queue_ends.mark_missing();
+        restarted.machine.core.ha.queue_ends_fetcher.mark_missing();
         assert_eq!(take_request(&mut restarted).map(|command| command.code), Some(own::QUEUE_ENDS));
 
         // Queue ends that were reported before the master's log reached `LOG_START` are too old.
         let ends_position = |offset: i64| Some(PhysicalOffset(offset));
-        broker.machine.core.ha.queue_ends.require_ends(&broker.machine.core.turn, now, LOG_START, ends_position(500), false);
+        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.turn, now, LOG_START, ends_position(500), false);
         assert_eq!(
-            [499, 500].map(|end| broker.machine.core.ha.queue_ends.may_start_log_at(
+            [499, 500].map(|end| broker.machine.core.ha.queue_ends_fetcher.may_start_log_at(
                 &broker.machine.core.turn,
                 LOG_START,
                 ends_position(end),
@@ -348,7 +348,7 @@ mod tests {
         assert_eq!(expected.ends.len(), topics.len());
         for (page_bytes, expected_pages) in [(0, 5), (200, 3), (PAGE_BYTES_MAX, 1)] {
             let mut broker = slave();
-            broker.machine.core.ha.queue_ends.mark_missing();
+            broker.machine.core.ha.queue_ends_fetcher.mark_missing();
             let mut results = Vec::new();
             while let Some(mut request) = take_request(&mut broker) {
                 assert!(request.ext.get(PAGE_BYTES_FIELD).is_some());
@@ -364,7 +364,7 @@ mod tests {
     fn a_java_master_is_queried_for_each_queue() {
         let mut broker = slave();
         let now = broker.now.steady;
-        broker.machine.core.ha.queue_ends.require_ends(&broker.machine.core.turn, now, LOG_START, None, false);
+        broker.machine.core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&broker.machine.core.turn, now, LOG_START, None, false);
         take_request(&mut broker);
         complete_query(&mut broker, Ok(Command { code: response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() }));
         let exchange = |broker: &mut TestBroker, code: i32, fields: &[(&str, &str)], body: &str| {

@@ -39,5 +39,5 @@ mod task;
 mod tests;
 mod watch;
 
-pub use plan::Fetched;
+pub use plan::FetchedTable;
 pub(crate) use task::SlaveSyncTask;

@@ -59,7 +59,7 @@ impl Table {
 
 /// A complete table fetched from the master.
 #[derive(Debug)]
-pub enum Fetched {
+pub enum FetchedTable {
     /// All topics. Static topic mappings are not synced.
     Topics(TopicConfigTable),
     /// All consumer groups.
@@ -79,7 +79,7 @@ pub(super) enum Outcome {
     /// There is no new table for the slave to apply. The next request follows when it is due.
     Continue,
     /// A complete table has arrived and may differ from the one that was fetched before.
-    Fetched(Fetched),
+    Fetched(FetchedTable),
     /// The fetch failed.
     Failed {
         /// The reason for the failure.
@@ -241,7 +241,7 @@ enum PageResult {
     /// There are more pages.
     More,
     /// The table is complete. `None` means that it has not changed since the last fetch.
-    Complete(Option<Fetched>),
+    Complete(Option<FetchedTable>),
 }
 
 impl TableProgress {
@@ -271,9 +271,9 @@ impl TableProgress {
             }
             Table::ConsumerOffsets => {
                 let offsets = ConsumerOffsets::from_json(&body).map_err(|error| error.to_string())?;
-                Ok(PageResult::Complete(Some(Fetched::ConsumerOffsets(Box::new(offsets)))))
+                Ok(PageResult::Complete(Some(FetchedTable::ConsumerOffsets(Box::new(offsets)))))
             }
-            Table::DelayOffsets => Ok(PageResult::Complete(Some(Fetched::DelayOffsets(body.to_vec())))),
+            Table::DelayOffsets => Ok(PageResult::Complete(Some(FetchedTable::DelayOffsets(body.to_vec())))),
         }
     }
 
@@ -309,8 +309,8 @@ impl TableProgress {
         }
         self.version = Some(version);
         Ok(PageResult::Complete(Some(match table {
-            Table::Topics => Fetched::Topics(std::mem::take(&mut self.pages.topics)),
-            _ => Fetched::Groups(std::mem::take(&mut self.pages.groups)),
+            Table::Topics => FetchedTable::Topics(std::mem::take(&mut self.pages.topics)),
+            _ => FetchedTable::Groups(std::mem::take(&mut self.pages.groups)),
         })))
     }
 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::plan::{Fetched, Outcome, SyncPlan};
+use super::plan::{FetchedTable, Outcome, SyncPlan};
 use super::watch::LONG_POLL_TIMEOUT;
-use crate::broker::Upstream;
+use crate::broker::MasterAddresses;
 use crate::broker::engine::event::Event;
 use crate::broker::runtime::actor::Inbound;
 use crate::config::Broker;
@@ -45,7 +45,7 @@ const ENTRY_BYTES: usize = 128;
 /// Fetches metadata from the master of one slave until the slave's actor ends.
 pub(crate) struct SlaveSyncTask {
     client: Client,
-    upstream: watch::Receiver<Upstream>,
+    upstream: watch::Receiver<MasterAddresses>,
     /// The state of the commit log. Metadata is fetched only while the log is being replicated too.
     log: watch::Receiver<LogState>,
     /// Whether the slave is the acting master.
@@ -67,7 +67,7 @@ pub(crate) struct SlaveSyncTask {
 impl SlaveSyncTask {
     pub(in crate::broker) fn new(
         (config, id): (&Broker, BrokerId),
-        (client, upstream, log): (Client, watch::Receiver<Upstream>, watch::Receiver<LogState>),
+        (client, upstream, log): (Client, watch::Receiver<MasterAddresses>, watch::Receiver<LogState>),
         (is_acting, actor_mailbox): (watch::Receiver<bool>, Sender<Inbound>),
         users_synced_with: Option<watch::Receiver<Option<String>>>,
         (clock, compute_pool): (Arc<dyn Clock>, ComputePool),
@@ -124,7 +124,7 @@ impl SlaveSyncTask {
                     .await
                 && self
                     .actor_mailbox
-                    .send(Inbound::Event(Event::MetadataFetched(Fetched::RequestModes(table))))
+                    .send(Inbound::Event(Event::MetadataFetched(FetchedTable::RequestModes(table))))
                     .await
                     .is_err()
             {
@@ -154,10 +154,10 @@ impl SlaveSyncTask {
 
     /// Passes a fetched table to the actor. A large topic or group table is first compared with the local one, so that
     /// the actor visits only the entries that differ. Returns `None` if the actor has ended.
-    async fn pass_to_actor(&self, fetched: Fetched) -> Option<()> {
+    async fn pass_to_actor(&self, fetched: FetchedTable) -> Option<()> {
         let items = match &fetched {
-            Fetched::Topics(table) => table.topic_config_table.len(),
-            Fetched::Groups(table) => table.subscription_group_table.len(),
+            FetchedTable::Topics(table) => table.topic_config_table.len(),
+            FetchedTable::Groups(table) => table.subscription_group_table.len(),
             _ => 0,
         };
         let event = if items > INLINE_ITEMS_MAX {
@@ -166,8 +166,8 @@ impl SlaveSyncTask {
             let (topics, groups) = snapshots.await.ok()?;
             let compare = move || {
                 let differences = match &fetched {
-                    Fetched::Topics(table) => topics.compare(&table.topic_config_table),
-                    Fetched::Groups(table) => groups.compare(&table.subscription_group_table),
+                    FetchedTable::Topics(table) => topics.compare(&table.topic_config_table),
+                    FetchedTable::Groups(table) => groups.compare(&table.subscription_group_table),
                     _ => return Event::MetadataFetched(fetched),
                 };
                 Event::MetadataCompared(fetched, differences)
@@ -231,7 +231,7 @@ impl SlaveSyncTask {
             match outcome {
                 Outcome::Continue => {}
                 Outcome::Fetched(fetched) => {
-                    has_unsaved_tables |= matches!(fetched, Fetched::Topics(_) | Fetched::Groups(_));
+                    has_unsaved_tables |= matches!(fetched, FetchedTable::Topics(_) | FetchedTable::Groups(_));
                     if self.pass_to_actor(fetched).await.is_none() {
                         return;
                     }
@@ -283,6 +283,6 @@ async fn await_response<T>(request: &mut Option<Pin<Box<impl Future<Output = T>>
 }
 
 /// Waits until the master's address differs from `current`. Returns `false` if the sender of addresses was dropped.
-async fn wait_for_master_change(mut upstream: watch::Receiver<Upstream>, current: Option<&String>) -> bool {
+async fn wait_for_master_change(mut upstream: watch::Receiver<MasterAddresses>, current: Option<&String>) -> bool {
     upstream.wait_for(|upstream| upstream.address.as_ref() != current).await.is_ok()
 }

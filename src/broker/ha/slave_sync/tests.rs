@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::plan::{Fetched, Outcome, SyncPlan, Table};
+use super::plan::{FetchedTable, Outcome, SyncPlan, Table};
 use crate::broker::engine::event::Event;
 use crate::broker::testing::{TestBroker, response_parts};
 use crate::protocol::body::topic::{TopicConfig, TopicConfigList};
@@ -45,7 +45,7 @@ fn fetch_due(
     plan: &mut SyncPlan,
     now: u64,
     mut master: impl FnMut(Command) -> Result<Command, String>,
-) -> Vec<Fetched> {
+) -> Vec<FetchedTable> {
     let now = Duration::from_secs(now);
     let mut fetched = Vec::new();
     let mut requests = 0;
@@ -60,13 +60,13 @@ fn fetch_due(
     fetched
 }
 
-fn table_sizes(fetched: &[Fetched]) -> Vec<(Table, usize)> {
-    let table = |fetched: &Fetched| match fetched {
-        Fetched::Topics(topics) => (Table::Topics, topics.topic_config_table.len()),
-        Fetched::Groups(groups) => (Table::Groups, groups.subscription_group_table.len()),
-        Fetched::ConsumerOffsets(offsets) => (Table::ConsumerOffsets, offsets.iter().count()),
-        Fetched::DelayOffsets(_) => (Table::DelayOffsets, 0),
-        Fetched::RequestModes(_) => unreachable!("the plan does not fetch request modes"),
+fn table_sizes(fetched: &[FetchedTable]) -> Vec<(Table, usize)> {
+    let table = |fetched: &FetchedTable| match fetched {
+        FetchedTable::Topics(topics) => (Table::Topics, topics.topic_config_table.len()),
+        FetchedTable::Groups(groups) => (Table::Groups, groups.subscription_group_table.len()),
+        FetchedTable::ConsumerOffsets(offsets) => (Table::ConsumerOffsets, offsets.iter().count()),
+        FetchedTable::DelayOffsets(_) => (Table::DelayOffsets, 0),
+        FetchedTable::RequestModes(_) => unreachable!("the plan does not fetch request modes"),
     };
     fetched.iter().map(table).collect()
 }
@@ -318,7 +318,7 @@ fn a_slave_that_watches_fetches_what_has_changed() {
     // A slave that stops being acting master fetches the offsets again at once.
     plan.on_stopped_acting(Duration::from_secs(5));
     let refetched = fetch_due(&mut plan, 5, |request| Ok(master.respond(request)));
-    assert!(matches!(refetched[..], [Fetched::ConsumerOffsets(_), Fetched::DelayOffsets(_)]), "{refetched:?}");
+    assert!(matches!(refetched[..], [FetchedTable::ConsumerOffsets(_), FetchedTable::DelayOffsets(_)]), "{refetched:?}");
     // A Java master does not support the watch request, so the slave falls back to polling.
     let not_supported = Command { code: crate::protocol::codes::response::REQUEST_CODE_NOT_SUPPORTED, ..Command::default() };
     plan.on_watch_response(Duration::from_secs(5), Some(not_supported));

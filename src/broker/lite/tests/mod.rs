@@ -16,7 +16,7 @@ use std::ops::{Deref, DerefMut};
 use super::handler::lite_and_context;
 use super::journal;
 use super::pop::EXAMINED_PER_TURN_MAX;
-use crate::broker::Fetched;
+use crate::broker::FetchedTable;
 use crate::broker::engine::action::Action;
 use crate::broker::engine::core::{Core, LoadedMetadata};
 use crate::broker::engine::event::Event;

@@ -24,7 +24,7 @@ fn replicate_log(master: &TestBroker, slave: &mut TestBroker) {
 }
 
 fn replicate_offsets(offsets: &[u8], slave: &mut TestBroker) {
-    slave.handle_event(Event::MetadataFetched(Fetched::ConsumerOffsets(Box::new(
+    slave.handle_event(Event::MetadataFetched(FetchedTable::ConsumerOffsets(Box::new(
         ConsumerOffsets::from_json(offsets).unwrap(),
     ))));
 }

@@ -64,7 +64,7 @@ impl Core {
         // Lite topics are lightweight subtopics of `topic`. Each has its own queue and offsets.
         if lite::handler::admin::consumes_lite_topics(&self.metadata, &group, &topic) {
             lite::handler::admin::check_reset(&lookup, queue.is_some())?;
-            self.search_reset_offsets(lookup, actions);
+            self.look_up_reset_offsets(lookup, actions);
             return Ok(Outcome::Deferred);
         }
         match (queue, header.offset.filter(|offset| offset.0 != -1)) {
@@ -78,7 +78,7 @@ impl Core {
                 self.apply_offset_reset(now, &lookup, ResetTarget::Offsets, &[(queue, offset)], actions);
             }
             _ if lookup.queues.is_empty() => return Err(Error::Failed { reason: "No queues to reset.".to_owned() }),
-            _ => self.search_reset_offsets(lookup, actions),
+            _ => self.look_up_reset_offsets(lookup, actions),
         }
         Ok(Outcome::Deferred)
     }

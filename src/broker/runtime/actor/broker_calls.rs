@@ -57,8 +57,8 @@ impl ActorHost {
     /// Queues a message for the task that forwards messages to other masters (Java: `EscapeBridge`). `write_queues` is
     /// the number of write queues of its topic.
     pub(super) fn escape(&self, message: NewMessage, write_queues: i32, then: AfterEscape) {
-        let (done, result_receiver) = oneshot::channel();
-        let enqueue_error = self.resources.escapes.try_send(EscapeRequest { message, write_queues, done }).err();
+        let (result_sender, result_receiver) = oneshot::channel();
+        let enqueue_error = self.resources.escapes.try_send(EscapeRequest { message, write_queues, result_sender }).err();
         let (inbound_sender, limit) = (self.resources.inbound_sender.clone(), self.resources.escapes.max_capacity());
         let task = async move {
             let result = match enqueue_error {

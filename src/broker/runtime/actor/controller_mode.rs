@@ -1,7 +1,7 @@
 //! The actor's I/O in Controller mode: writing state files, pointing replication at a new master, and publishing status
 //! to the container.
 //!
-//! `Replica` is this broker's Controller mode state, `Upstream` holds the addresses of its master, and a `Term` is a
+//! `Replica` is this broker's Controller mode state, and a `Term` is a
 //! master epoch.
 
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use super::ActorHost;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::controller_mode::{Replica, ReplicaFile};
-use crate::broker::ha::upstream::Upstream;
+use crate::broker::ha::upstream::MasterAddresses;
 use crate::env::Disk;
 use crate::protocol::raft::Term;
 use crate::replication::follower_task::LeaderEndpoint;
@@ -29,7 +29,7 @@ impl ActorHost {
     }
 
     /// Publishes the master's addresses and epoch to the replication tasks.
-    pub(super) fn follow_master(&self, term: Term, master: Upstream) {
+    pub(super) fn follow_master(&self, term: Term, master: MasterAddresses) {
         let leader = LeaderEndpoint { term: Some(term), ..master.replication_endpoint() };
         self.resources.leader.send_if_modified(|current| std::mem::replace(current, leader.clone()) != leader);
         self.set_upstream(master);

@@ -12,7 +12,7 @@ use super::ActorHost;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::event::Event;
 use crate::broker::ha::dledger::RaftStatus;
-use crate::broker::ha::upstream::Upstream;
+use crate::broker::ha::upstream::MasterAddresses;
 use crate::protocol::ids::PhysicalOffset;
 use crate::protocol::raft::{Envelope, MemberId, Message, Term};
 use crate::raft::{self, HardState};
@@ -81,7 +81,7 @@ impl ActorHost {
             is_changed
         });
         // Metadata is fetched from the leader's request address.
-        let upstream = Upstream { address: request_address.map(|address| address.to_string()), ha_address, local_link: None };
+        let upstream = MasterAddresses { address: request_address.map(|address| address.to_string()), ha_address, local_link: None };
         self.resources.upstream.send_if_modified(|current| {
             let is_changed = *current != upstream;
             *current = upstream;

@@ -60,9 +60,9 @@ use crate::broker::engine::request::{RequestId, ok};
 use crate::broker::ha::acting_master::escape::EscapeRequest;
 use crate::broker::ha::controller_mode::ReplicaStatus;
 use crate::broker::ha::dledger::RaftStatus;
-use crate::broker::ha::member_group::{Members, Presence};
+use crate::broker::ha::member_group::{Members, OnlineStatus};
 use crate::broker::ha::replication::catch_up::CatchUpStatus;
-use crate::broker::ha::upstream::Upstream;
+use crate::broker::ha::upstream::MasterAddresses;
 use crate::broker::metadata::persistence::ConfigFile;
 use crate::broker::metadata::snapshot::TableSnapshot;
 use crate::broker::metrics::collector::SnapshotStart;
@@ -143,11 +143,11 @@ pub(crate) struct ActorResources {
     /// Publishes whether this slave is the acting master, or is still finishing deliveries that it began in that role.
     pub(crate) is_acting_master: watch::Sender<bool>,
     /// Publishes whether the broker is online or pre-online (still catching up with its group).
-    pub(crate) presence: watch::Sender<Presence>,
+    pub(crate) presence: watch::Sender<OnlineStatus>,
     /// The members of the broker group according to the NameServers.
     pub(crate) members: watch::Receiver<Option<Members>>,
     /// The addresses of this slave's master.
-    pub(crate) upstream: Arc<watch::Sender<Upstream>>,
+    pub(crate) upstream: Arc<watch::Sender<MasterAddresses>>,
     /// The client for requests to other brokers.
     pub(crate) client: Client,
     /// The client for requests to NameServers and Controllers.
@@ -407,7 +407,7 @@ impl Actor {
         match control {
             Control::Stop(_) => unreachable!("the run loop handles Control::Stop"),
             Control::HandOver(done) => {
-                self.machine.core.hand_over(self.host.now());
+                self.machine.core.begin_controller_mode_shutdown(self.host.now());
                 self.host.handover_waiter = Some(done);
             }
             Control::Snapshot(response) => {

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use super::ActorHost;
 use crate::broker::engine::core::Core;
 use crate::broker::engine::machine::Machine;
-use crate::broker::ha::upstream::Upstream;
+use crate::broker::ha::upstream::MasterAddresses;
 
 /// The maximum number of replication link events that the actor handles in one batch.
 pub(super) const LINK_EVENTS_MAX: usize = 64;
@@ -14,7 +14,7 @@ pub(super) const LINK_EVENTS_MAX: usize = 64;
 impl ActorHost {
     /// Tells the slave's replication tasks the addresses of the upstream (the broker from which they replicate). The
     /// container adds an in-process link if that broker runs in this process.
-    pub(super) fn set_upstream(&self, upstream: Upstream) {
+    pub(super) fn set_upstream(&self, upstream: MasterAddresses) {
         self.resources.upstream.send_if_modified(|current| {
             let is_unchanged = current.address == upstream.address && current.ha_address == upstream.ha_address;
             if !is_unchanged {

@@ -29,7 +29,7 @@ use self::state::RegistrationState;
 use super::calls::EncodedBody;
 use super::{ActingMasterOptions, DuplicateMaster, NameServerStatus, Registration, RegistrationUpdate};
 use crate::broker::metadata::snapshot::RegisteredTopics;
-use crate::broker::{Members, Upstream};
+use crate::broker::{Members, MasterAddresses};
 use crate::protocol::ids::{BrokerIdentity, Millis};
 
 /// The current time on the monotonic clock and on the wall clock.
@@ -81,7 +81,7 @@ pub(super) enum Outcome {
     /// A register or unregister request succeeded, or a heartbeat was sent.
     Done,
     /// A slave's registration succeeded and returned its master.
-    Master(Upstream),
+    Master(MasterAddresses),
     /// Result of a data version query: whether the NameServer's topics differ or are missing.
     TopicsDiffer(bool),
     /// The group's members, from a member query.
@@ -109,7 +109,7 @@ pub(super) struct RegistrationPlan {
     servers: BTreeMap<String, NameServerEntry>,
     brokers: BTreeMap<BrokerIdentity, BrokerEntry>,
     /// Each slave's master as last reported by a NameServer; kept when the master goes away.
-    masters: BTreeMap<BrokerIdentity, Upstream>,
+    masters: BTreeMap<BrokerIdentity, MasterAddresses>,
     /// Each broker's group members, merged from the responding NameServers; kept while none responds.
     members: BTreeMap<BrokerIdentity, Members>,
     /// Masters that a NameServer refused because another master with their name is alive.
@@ -410,7 +410,7 @@ impl RegistrationPlan {
     }
 
     /// Returns the most recently reported master of each slave.
-    pub fn masters(&self) -> &BTreeMap<BrokerIdentity, Upstream> {
+    pub fn masters(&self) -> &BTreeMap<BrokerIdentity, MasterAddresses> {
         &self.masters
     }
 

@@ -191,7 +191,7 @@ impl World {
             Fault::DiskHangs => self.brokers[victim].hangs_until = self.now + duration,
             Fault::GracefulShutdown => {
                 let now = self.clock(victim);
-                self.running_broker(victim).machine.core.hand_over(now);
+                self.running_broker(victim).machine.core.begin_controller_mode_shutdown(now);
                 self.wake(victim, 0);
             }
             Fault::ElectMaster => self.elect_master_manually(victim),

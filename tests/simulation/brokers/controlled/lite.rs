@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use mqcontainer::broker::Fetched;
+use mqcontainer::broker::FetchedTable;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::offsets::{ConsumerOffsets, TopicGroup};
@@ -51,7 +51,7 @@ impl World {
             for slave in slaves.into_iter().filter(|_| response.code == 0) {
                 let mut offsets = ConsumerOffsets::from_json(&response.body.to_bytes()).unwrap();
                 stale.iter().for_each(|highest| keep_stale_offsets(&mut offsets, highest));
-                let input = Input::Event(Event::MetadataFetched(Fetched::ConsumerOffsets(Box::new(offsets))));
+                let input = Input::Event(Event::MetadataFetched(FetchedTable::ConsumerOffsets(Box::new(offsets))));
                 let latency = world.random_below(300);
                 world.schedule_for_process(
                     world.process_ref(slave),

@@ -8,7 +8,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use mqcontainer::broker::Fetched;
+use mqcontainer::broker::FetchedTable;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::broker::offsets::ConsumerOffsets;
@@ -29,11 +29,11 @@ const ADMIN_OPERATIONS_UNTIL: i64 = 30_000;
 /// A master is killed only after all brokers of its group have been running for this long.
 const SETTLED_MILLIS: i64 = 1_500;
 
-fn parse_table(code: i32, body: &[u8]) -> Fetched {
+fn parse_table(code: i32, body: &[u8]) -> FetchedTable {
     match code {
-        request::GET_ALL_TOPIC_CONFIG => Fetched::Topics(json::from_java(body).unwrap()),
-        request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => Fetched::Groups(json::from_java(body).unwrap()),
-        _ => Fetched::ConsumerOffsets(Box::new(ConsumerOffsets::from_json(body).unwrap())),
+        request::GET_ALL_TOPIC_CONFIG => FetchedTable::Topics(json::from_java(body).unwrap()),
+        request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => FetchedTable::Groups(json::from_java(body).unwrap()),
+        _ => FetchedTable::ConsumerOffsets(Box::new(ConsumerOffsets::from_json(body).unwrap())),
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::broker::Fetched;
+use mqcontainer::broker::FetchedTable;
 use mqcontainer::broker::engine::action::{AfterCall, RequestId};
 use mqcontainer::broker::engine::core::Client;
 use mqcontainer::broker::engine::event::{Event, PullCompleted};
@@ -67,7 +67,7 @@ pub enum RequestKind {
     /// A send of the delayed message with this sequence number.
     Delayed { number: u64 },
     /// A member's request for a metadata table. `read` parses the response body.
-    SyncTable { member: usize, incarnation: u64, read: fn(&[u8]) -> Result<Fetched, String> },
+    SyncTable { member: usize, incarnation: u64, read: fn(&[u8]) -> Result<FetchedTable, String> },
     /// Any other request from one member to another. `then` tells the calling member what to do with the response.
     MemberCall { member: usize, incarnation: u64, then: AfterCall },
 }

@@ -215,5 +215,5 @@ fn vote_despite_log_loss(core: &mut Core, store: &Store, now: Now, seed: u64) {
         Options { heartbeat_millis: HEARTBEAT_MILLIS, election_min_millis, election_max_millis, ..Options::default() };
     let (me, group) = (member.me(), member.group().to_string());
     let raft = Raft::new(options, me, hard_state, store.committed(), now.steady, seed);
-    core.ha.join_group(Member::new(raft, me, &group, now.steady));
+    core.ha.set_raft_member(Member::new(raft, me, &group, now.steady));
 }

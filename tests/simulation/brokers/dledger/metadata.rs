@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use mqcontainer::broker::Fetched;
+use mqcontainer::broker::FetchedTable;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
 use mqcontainer::protocol::body::group::SubscriptionGroupConfig;
@@ -53,7 +53,7 @@ fn metadata_names() -> Vec<String> {
 }
 
 /// Function that parses a metadata table from a response body.
-type ParseTable = fn(&[u8]) -> Result<Fetched, String>;
+type ParseTable = fn(&[u8]) -> Result<FetchedTable, String>;
 
 impl World {
     pub(super) fn start_metadata_load(&mut self) {
@@ -247,7 +247,7 @@ impl World {
     pub(super) fn on_table_response(
         &mut self,
         (member, incarnation): (usize, u64),
-        read: fn(&[u8]) -> Result<Fetched, String>,
+        read: fn(&[u8]) -> Result<FetchedTable, String>,
         response: &Command,
     ) -> Result<(), String> {
         if response.code != response::SUCCESS {
@@ -328,21 +328,21 @@ pub(super) fn create_topic(topic: &str, queues: i64) -> Command {
     command
 }
 
-fn parse_topics(body: &[u8]) -> Result<Fetched, String> {
-    json::from_java(body).map(Fetched::Topics).map_err(|error| error.to_string())
+fn parse_topics(body: &[u8]) -> Result<FetchedTable, String> {
+    json::from_java(body).map(FetchedTable::Topics).map_err(|error| error.to_string())
 }
 
 /// Parses a topic table and marks it as newer than any other, which injects `Bug::AdoptStaleMetadata`.
-fn parse_topics_as_newest(body: &[u8]) -> Result<Fetched, String> {
+fn parse_topics_as_newest(body: &[u8]) -> Result<FetchedTable, String> {
     let mut table: TopicConfigTable = json::from_java(body).map_err(|error| error.to_string())?;
     table.data_version.state_version = i64::MAX;
-    Ok(Fetched::Topics(table))
+    Ok(FetchedTable::Topics(table))
 }
 
-fn parse_groups(body: &[u8]) -> Result<Fetched, String> {
-    json::from_java(body).map(Fetched::Groups).map_err(|error| error.to_string())
+fn parse_groups(body: &[u8]) -> Result<FetchedTable, String> {
+    json::from_java(body).map(FetchedTable::Groups).map_err(|error| error.to_string())
 }
 
-fn parse_delay_offsets(body: &[u8]) -> Result<Fetched, String> {
-    Ok(Fetched::DelayOffsets(body.to_vec()))
+fn parse_delay_offsets(body: &[u8]) -> Result<FetchedTable, String> {
+    Ok(FetchedTable::DelayOffsets(body.to_vec()))
 }

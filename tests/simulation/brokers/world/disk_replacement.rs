@@ -69,7 +69,7 @@ impl World {
     /// Returns whether `/readyz` would report the member as ready.
     fn is_ready(&self, member: usize) -> bool {
         let Some(running) = &self.members[member].running else { return false };
-        let is_online = running.machine.core.ha.presence() == Presence::Online;
+        let is_online = running.machine.core.ha.online_status() == OnlineStatus::Online;
         is_online && !running.replication_status.is_some_and(|replication_status| replication_status.is_catching_up())
             || self.bug == Some(Bug::ReadyAtOnce)
     }

@@ -5,7 +5,7 @@
 //! group) and catches up before it leads. An incarnation is one run of a member.
 
 use mqcontainer::broker::engine::action::AfterCall;
-use mqcontainer::broker::{Fetched, Members, UpstreamStatus};
+use mqcontainer::broker::{FetchedTable, Members, UpstreamStatus};
 use mqcontainer::protocol::body::stats::HaRuntimeInfo;
 use mqcontainer::protocol::codes::{request, response};
 use mqcontainer::protocol::ids::BrokerId;
@@ -76,7 +76,7 @@ impl World {
                 && member
                     .running
                     .as_ref()
-                    .is_some_and(|running| !matches!(running.machine.core.ha.presence(), Presence::PreOnline { .. }))
+                    .is_some_and(|running| !matches!(running.machine.core.ha.online_status(), OnlineStatus::PreOnline { .. }))
             {
                 *until = self.now + self.group.expiry_millis;
             }
@@ -175,7 +175,7 @@ impl World {
             (RequestKind::DelayOffsets, Ok(response))
                 if response.code == response::SUCCESS && self.is_replicating(member) =>
             {
-                Event::MetadataFetched(Fetched::DelayOffsets(response.body.to_bytes().to_vec()))
+                Event::MetadataFetched(FetchedTable::DelayOffsets(response.body.to_bytes().to_vec()))
             }
             (RequestKind::DelayOffsets, _) => return Ok(()),
         };

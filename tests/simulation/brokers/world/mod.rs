@@ -31,7 +31,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mqcontainer::broker::Presence;
+use mqcontainer::broker::OnlineStatus;
 use mqcontainer::broker::engine::action::AfterEscape;
 use mqcontainer::broker::engine::event::Event;
 use mqcontainer::broker::engine::machine::Input;
@@ -664,7 +664,7 @@ impl World {
             member
                 .running
                 .as_ref()
-                .is_some_and(|running| matches!(running.machine.core.ha.presence(), Presence::PreOnline { .. }))
+                .is_some_and(|running| matches!(running.machine.core.ha.online_status(), OnlineStatus::PreOnline { .. }))
         };
         converged::check_none_pre_online(self.members.iter().filter(pre_online).count())?;
         for member in 1..self.members.len() {

@@ -3,8 +3,7 @@
 //!
 //! In the pre-online phase, a starting broker synchronizes with the other members of its group before it serves
 //! clients. A master "leads" once it has started its own epoch and may write the commit log. A master "resyncs" if an
-//! operator has created the file `give-way`, which makes it discard its log and replicate that of a slave. A broker's
-//! "presence" says whether it is pre-online, online or diverged.
+//! operator has created the file `give-way`, which makes it discard its log and replicate that of a slave.
 //!
 //! `Core` is the state of the whole broker. A `Turn` is the context of the current batch of events: time, configuration
 //! and a view of the store.
@@ -17,8 +16,8 @@ use crate::broker::engine::context::Turn;
 use crate::broker::engine::core::Core;
 use crate::broker::error::Error;
 use crate::broker::ha::HaState;
-use crate::broker::ha::member_group::{Members, Presence};
-use crate::broker::ha::upstream::Upstream;
+use crate::broker::ha::member_group::{Members, OnlineStatus};
+use crate::broker::ha::upstream::MasterAddresses;
 use crate::broker::offsets::ConsumerOffsets;
 use crate::broker::scheduled::Schedule;
 use crate::broker::scheduled::timer::handler::dequeue::on_checkpoint_response;
@@ -36,7 +35,7 @@ use crate::protocol::topic_name::WHEEL_TIMER;
 use crate::replication::epochs::Epochs;
 
 use super::pre_online::{PreOnline, PreOnlineQuery, Step};
-use crate::broker::ha::replication::divergence::is_link_of;
+use crate::broker::ha::replication::divergence::replica_matches_member;
 use crate::broker::pull::handler::on_master_online;
 
 /// The error of a resyncing master whose slave has no commit log to replicate. `give-way` is the file that requests a
@@ -67,7 +66,7 @@ impl Core {
             response::SUCCESS => Ok(response),
             // These queries may fail: a Java slave answers the query for its epochs and log end only in Controller
             // mode, and the query for its timer checkpoint only if it has a timer wheel.
-            _ if matches!(query, PreOnlineQuery::Log | PreOnlineQuery::Timers) => Ok(Command::default()),
+            _ if matches!(query, PreOnlineQuery::LogEpochs | PreOnlineQuery::Timers) => Ok(Command::default()),
             response::REQUEST_CODE_NOT_SUPPORTED if query == PreOnlineQuery::StepDown => Ok(Command::default()),
             code => Err(format!("code {code}: {}", response.remark.as_deref().unwrap_or("no remark"))),
         });
@@ -88,7 +87,7 @@ impl Core {
         actions: &mut Vec<Action>,
     ) -> Result<Option<PhysicalOffset>, String> {
         match query {
-            PreOnlineQuery::Log => return self.ha.fetch_if_longer_log(&self.turn, response, actions),
+            PreOnlineQuery::LogEpochs => return self.ha.fetch_if_longer_log(&self.turn, response, actions),
             PreOnlineQuery::ExchangeHaInfo if self.turn.is_slave() => {
                 let info = ExchangeHaInfo::decode(&response.ext).map_err(|error| error.to_string())?;
                 follow_master(&info, actions);
@@ -199,20 +198,20 @@ impl HaState {
             && let Some(pre_online) = &mut self.group.pre_online
             && (address.is_some() || !has_longer_log)
         {
-            pre_online.on_handshake(slave, address);
+            pre_online.on_slave_connected(slave, address);
         }
     }
 
     /// Notifies the container when the logs of master and slave diverge, and when they match again.
     fn report_divergence(&mut self, actions: &mut Vec<Action>) {
-        let reported_reason = match &self.group.presence {
-            Some(Presence::Diverged { reason }) => Some(reason),
+        let reported_reason = match &self.group.reported_status {
+            Some(OnlineStatus::Diverged { reason }) => Some(reason),
             _ => None,
         };
         if reported_reason != self.links.divergence_reason.as_ref() {
-            let presence = self.presence();
-            self.group.presence = Some(presence.clone());
-            actions.push(Action::SetPresence(presence));
+            let online_status = self.online_status();
+            self.group.reported_status = Some(online_status.clone());
+            actions.push(Action::SetPresence(online_status));
         }
     }
 
@@ -225,7 +224,7 @@ impl HaState {
 
     fn build_pre_online_request(&self, turn: &Turn, query: PreOnlineQuery) -> Command {
         let code = match query {
-            PreOnlineQuery::Log => request::GET_BROKER_EPOCH_CACHE,
+            PreOnlineQuery::LogEpochs => request::GET_BROKER_EPOCH_CACHE,
             PreOnlineQuery::ExchangeHaInfo => request::EXCHANGE_BROKER_HA_INFO,
             PreOnlineQuery::Topics => request::GET_ALL_TOPIC_CONFIG,
             PreOnlineQuery::Groups => request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
@@ -262,18 +261,18 @@ impl HaState {
         response: &Command,
         actions: &mut Vec<Action>,
     ) -> Result<Option<PhysicalOffset>, String> {
-        let needs_source_log = self.group.pre_online.as_ref().is_some_and(PreOnline::needs_source_log);
+        let requires_nonempty_peer_log = self.group.pre_online.as_ref().is_some_and(PreOnline::requires_nonempty_peer_log);
         let Some(ha_address) =
             EpochCacheResponse::decode(&response.ext).ok().and_then(|header| header.ha_server_address)
         else {
-            return if needs_source_log { Err(EMPTY_RESYNC_SOURCE_ERROR.to_owned()) } else { Ok(None) };
+            return if requires_nonempty_peer_log { Err(EMPTY_RESYNC_SOURCE_ERROR.to_owned()) } else { Ok(None) };
         };
         let cache: EpochEntryCache = json::from_java(&response.body.to_bytes()).map_err(|error| error.to_string())?;
         let to_epoch = |entry: &EpochEntry| Epoch { number: entry.epoch, start: PhysicalOffset(entry.start_offset) };
         let member_epochs = Epochs::new(cache.epoch_list.iter().map(to_epoch));
         let (local_epochs, end, member_end) =
             (self.log.epoch_log.epochs(), turn.view.log_range().1, PhysicalOffset(cache.max_offset));
-        if needs_source_log && member_end.0 == 0 {
+        if requires_nonempty_peer_log && member_end.0 == 0 {
             return Err(EMPTY_RESYNC_SOURCE_ERROR.to_owned());
         }
         let newest_epoch_number = |epochs: &Epochs| epochs.newest().map_or(0, |epoch| epoch.number);
@@ -292,7 +291,7 @@ impl HaState {
         tracing::warn!(broker = %turn.identity, member = cache.broker_id, %end, %member_end,
             "a slave has a longer commit log than this master; fetching the missing part");
         let address = Some(self.group.queried_address.clone());
-        let upstream = Upstream { address, ha_address: Some(ha_address.to_owned()), local_link: None };
+        let upstream = MasterAddresses { address, ha_address: Some(ha_address.to_owned()), local_link: None };
         actions.push(Action::SetUpstream(upstream));
         Ok(Some(member_end))
     }
@@ -303,7 +302,7 @@ impl HaState {
     /// master also rejects its slaves' metadata fetches (`Source`). This check lets through changes of topics and
     /// groups (`Tables`), offset resets (`Rewind`) and queries of min and max offsets (`Ends`).
     pub(in crate::broker) fn check_pre_online(&self, turn: &Turn, requirement: Requirement) -> Result<(), Error> {
-        let Presence::PreOnline { waits_for } = self.presence() else { return Ok(()) };
+        let OnlineStatus::PreOnline { waits_for } = self.online_status() else { return Ok(()) };
         let is_refused = match requirement {
             Requirement::Write
             | Requirement::GiveBack
@@ -345,9 +344,9 @@ pub(in crate::broker) fn advance_pre_online(
     let progress = &ha.log.progress;
     let has_link = |member: BrokerId, address: &str| match is_slave {
         true => is_connected,
-        false => progress.sessions().any(|(_, session)| is_link_of(session.replica, member, address)),
+        false => progress.sessions().any(|(_, session)| replica_matches_member(session.replica, member, address)),
     };
-    let presence = match pre_online.step(turn.time.steady, ha.group.members.as_ref(), end, has_link) {
+    let online_status = match pre_online.step(turn.time.steady, ha.group.members.as_ref(), end, has_link) {
         Step::Query { member, address, query } => {
             ha.group.next_step_at = None;
             ha.group.queried_address.clone_from(&address);
@@ -356,16 +355,16 @@ pub(in crate::broker) fn advance_pre_online(
             let timeout_millis =
                 if query.fetches_table() { oversized::TABLE_TIMEOUT_MILLIS } else { RESPONSE_TIMEOUT_MILLIS };
             actions.push(Action::CallMember { address, command, timeout_millis, then });
-            Presence::PreOnline { waits_for }
+            OnlineStatus::PreOnline { waits_for }
         }
         Step::Wait { until, waits_for } => {
             ha.group.next_step_at = until;
-            Presence::PreOnline { waits_for }
+            OnlineStatus::PreOnline { waits_for }
         }
         Step::Lead => {
             ha.group.next_step_at = None;
-            actions.push(Action::SetUpstream(Upstream::default()));
-            Presence::PreOnline { waits_for: "its epoch to be saved to disk".to_owned() }
+            actions.push(Action::SetUpstream(MasterAddresses::default()));
+            OnlineStatus::PreOnline { waits_for: "its epoch to be saved to disk".to_owned() }
         }
         Step::Online => {
             ha.group.pre_online = None;
@@ -375,11 +374,11 @@ pub(in crate::broker) fn advance_pre_online(
                 resume_delays(schedule, ha, turn);
             }
             update_acting_master(schedule, ha, turn);
-            Presence::Online
+            OnlineStatus::Online
         }
     };
     ha.record_resync_source();
-    actions.extend(ha.group.update_presence(presence).map(Action::SetPresence));
+    actions.extend(ha.group.update_online_status(online_status).map(Action::SetPresence));
 }
 
 /// Limits consumer offsets to the max offsets of their queues after a master's power failure. Offsets are saved
@@ -401,7 +400,7 @@ pub(in crate::broker) fn clamp_offsets_after_power_loss(
 pub(in crate::broker) fn follow_master(info: &ExchangeHaInfo<'_>, actions: &mut Vec<Action>) {
     let Some(ha_address) = info.master_ha_address.filter(|address| !address.is_empty()) else { return };
     let address = info.master_address.filter(|address| !address.is_empty()).map(str::to_owned);
-    let upstream = Upstream { address, ha_address: Some(ha_address.to_owned()), local_link: None };
+    let upstream = MasterAddresses { address, ha_address: Some(ha_address.to_owned()), local_link: None };
     actions.push(Action::SetUpstream(upstream));
 }
 
@@ -414,17 +413,17 @@ impl HaState {
 
     /// Returns whether this broker is pre-online, online or diverged.
     #[must_use]
-    pub fn presence(&self) -> Presence {
+    pub fn online_status(&self) -> OnlineStatus {
         if let Some(waits_for) = self.controller_replica().and_then(|replica| replica.startup_blocker()) {
-            return Presence::PreOnline { waits_for };
+            return OnlineStatus::PreOnline { waits_for };
         }
-        match (&self.group.pre_online, &self.group.presence) {
+        match (&self.group.pre_online, &self.group.reported_status) {
             (None, _) => match &self.links.divergence_reason {
-                Some(reason) => Presence::Diverged { reason: reason.clone() },
-                None => Presence::Online,
+                Some(reason) => OnlineStatus::Diverged { reason: reason.clone() },
+                None => OnlineStatus::Online,
             },
-            (Some(_), Some(presence)) => presence.clone(),
-            (Some(_), None) => Presence::PreOnline { waits_for: "startup to finish".to_owned() },
+            (Some(_), Some(online_status)) => online_status.clone(),
+            (Some(_), None) => OnlineStatus::PreOnline { waits_for: "startup to finish".to_owned() },
         }
     }
 

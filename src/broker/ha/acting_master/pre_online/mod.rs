@@ -64,7 +64,7 @@ pub struct AwaitedSlaves {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PreOnlineQuery {
     /// GET_BROKER_EPOCH_CACHE (1007): a master fetches the epochs and the end of a slave's log.
-    Log,
+    LogEpochs,
     /// EXCHANGE_BROKER_HA_INFO (906): a master sends its HA address to a slave, or a slave requests it from its master.
     ExchangeHaInfo,
     /// GET_ALL_TOPIC_CONFIG (21).
@@ -203,7 +203,7 @@ impl PreOnline {
 
     /// Records a slave that connected to the HA port and accepts requests at `address`. A slave without an address
     /// cannot be queried and is no longer awaited.
-    pub fn on_handshake(&mut self, slave: BrokerId, address: Option<String>) {
+    pub fn on_slave_connected(&mut self, slave: BrokerId, address: Option<String>) {
         match address {
             Some(address) => drop(self.connected_slaves.insert(slave, address)),
             None => drop(self.awaited.slaves.ids.remove(&slave)),
@@ -303,7 +303,7 @@ impl PreOnline {
         self.current_exchange = Some((member, stage));
         self.is_query_in_flight = true;
         let query = match stage {
-            Stage::CompareLog | Stage::CatchUp { .. } => PreOnlineQuery::Log,
+            Stage::CompareLog | Stage::CatchUp { .. } => PreOnlineQuery::LogEpochs,
             Stage::Topics => PreOnlineQuery::Topics,
             Stage::Groups => PreOnlineQuery::Groups,
             Stage::StepDown => PreOnlineQuery::StepDown,
@@ -321,8 +321,8 @@ impl PreOnline {
     fn prune_and_list_members(&mut self, is_past_deadline: bool, reported: Option<&Members>) -> Members {
         let reported = reported.cloned().unwrap_or_default().0;
         if is_past_deadline && !self.is_query_in_flight {
-            let SlavesFile { needs_resync, source, .. } = self.awaited.slaves;
-            let may_be_source = |slave: BrokerId| needs_resync && source.is_none_or(|source| source == slave);
+            let SlavesFile { needs_resync, resync_source, .. } = self.awaited.slaves;
+            let may_be_source = |slave: BrokerId| needs_resync && resync_source.is_none_or(|source| source == slave);
             self.connected_slaves.retain(|slave, _| {
                 reported.contains_key(slave) || !self.failed_members.contains(slave) || may_be_source(*slave)
             });
@@ -366,35 +366,35 @@ impl PreOnline {
     /// member, the rest must come from the same member.
     fn choose_resync_source(&mut self, member: BrokerId) {
         if self.awaited.slaves.needs_resync {
-            self.awaited.slaves.source.get_or_insert(member);
+            self.awaited.slaves.resync_source.get_or_insert(member);
         }
     }
 
     /// Returns the slave from which a resyncing master has begun to replicate.
     #[must_use]
     pub fn resync_source(&self) -> Option<BrokerId> {
-        self.awaited.slaves.source
+        self.awaited.slaves.resync_source
     }
 
     /// Returns whether this master is resyncing and the member being queried is, or may become, its source. An empty
     /// log on that member is then an error.
     #[must_use]
-    pub fn needs_source_log(&self) -> bool {
-        let SlavesFile { needs_resync, source, .. } = self.awaited.slaves;
-        let may_be_source = |member: BrokerId| source.is_none_or(|source| source == member);
+    pub fn requires_nonempty_peer_log(&self) -> bool {
+        let SlavesFile { needs_resync, resync_source, .. } = self.awaited.slaves;
+        let may_be_source = |member: BrokerId| resync_source.is_none_or(|source| source == member);
         needs_resync
             && self.is_comparing_logs()
             && self.current_exchange.is_some_and(|(member, _)| may_be_source(member))
     }
 
-    /// Handles the result of the last query. For [`PreOnlineQuery::Log`], `Ok(Some(end))` means that the local log must
+    /// Handles the result of the last query. For [`PreOnlineQuery::LogEpochs`], `Ok(Some(end))` means that the local log must
     /// catch up to `end`.
     pub fn on_response(&mut self, now: Moment, result: Result<Option<PhysicalOffset>, String>) {
         self.is_query_in_flight = false;
         let Some((member, stage)) = self.current_exchange else { return };
         match (result, stage) {
             (Err(reason), _) => {
-                if self.needs_source_log() && self.last_failure.as_ref() != Some(&reason) {
+                if self.requires_nonempty_peer_log() && self.last_failure.as_ref() != Some(&reason) {
                     tracing::warn!(
                         member = member.0,
                         reason,
@@ -464,8 +464,8 @@ impl PreOnline {
             return Step::Online;
         }
         if self.new_epoch == NewEpoch::NotStarted {
-            let SlavesFile { ids, needs_resync, source } = &self.awaited.slaves;
-            match source {
+            let SlavesFile { ids, needs_resync, resync_source } = &self.awaited.slaves;
+            match resync_source {
                 None if *needs_resync => return self.wait_step(None, "a slave to resync the commit log from"),
                 Some(source) if !self.compared_members.contains(source) => {
                     return self.wait_step(

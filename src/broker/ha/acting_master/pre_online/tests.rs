@@ -14,7 +14,7 @@ enum Event {
     At(i64),
     /// The local log has grown to this offset.
     LogEnd(i64),
-    /// The member responded to the `Log` query (GET_BROKER_EPOCH_CACHE) with a longer log, which ends at this offset.
+    /// The member responded to the `LogEpochs` query (GET_BROKER_EPOCH_CACHE) with a longer log, which ends at this offset.
     LongerLog(i64),
     /// The master's new epoch is saved.
     EpochSaved,
@@ -31,7 +31,7 @@ enum Event {
 use Event::{At, EpochSaved, Failure, Linked, LogEnd, LongerLog, MemberList, Response};
 
 /// Runs the pre-online phase of the broker `own_id`. After each event, compares the next step with the expected text:
-/// - `Log 1 h1`: the `PreOnlineQuery` of that name is sent to broker 1 at the address `h1`. `Log` fetches the epochs
+/// - `LogEpochs 1 h1`: the `PreOnlineQuery` of that name is sent to broker 1 at the address `h1`. `LogEpochs` fetches the epochs
 ///   and the end of a log.
 /// - `10000 text`: the broker waits for `text` until 10000 ms. -1 means that there is no deadline.
 /// - `lead` and `online`: the steps of those names.
@@ -66,8 +66,8 @@ fn a_master_takes_over_the_state_of_each_slave() {
         0,
         &[
             (At(0), "-1 a NameServer to report the members of the group"),
-            (MemberList(&[0, 1, 2]), "Log 1 h1"),
-            (Response, "Log 2 h2"),
+            (MemberList(&[0, 1, 2]), "LogEpochs 1 h1"),
+            (Response, "LogEpochs 2 h2"),
             (Response, "lead"),
             (At(0), "-1 its epoch to be saved to disk"),
             (EpochSaved, "ExchangeHaInfo 1 h1"),
@@ -133,7 +133,7 @@ fn master_with_slaves_file(file: &str) -> PreOnline {
     PreOnline::new(BrokerId::MASTER, AwaitedSlaves { slaves, lacks_namesrv_member_list: true })
 }
 
-/// Describes the master's step at the time `now`, when its log ends at `end`. `Log 1` is the query `Log` to broker 1,
+/// Describes the master's step at the time `now`, when its log ends at `end`. `LogEpochs 1` is the query `LogEpochs` to broker 1,
 /// `Some(5000)` is a wait until 5000 ms, and `None` is a wait without a deadline.
 fn step_at(pre_online: &mut PreOnline, now: i64, end: i64) -> String {
     match pre_online.step(Moment(now), None, PhysicalOffset(end), |_, _| false) {
@@ -148,12 +148,12 @@ fn a_master_without_a_member_list_waits_for_known_slaves_until_the_deadline() {
     let step = |pre_online: &mut PreOnline, now| step_at(pre_online, now, 100);
     let mut with_connecting_slaves = master_with_slaves_file("1\n2\n");
     assert_eq!(step(&mut with_connecting_slaves, 0), "Some(5000)");
-    with_connecting_slaves.on_handshake(BrokerId(1), Some("h1".to_owned()));
-    assert_eq!(step(&mut with_connecting_slaves, 10), "Log 1");
+    with_connecting_slaves.on_slave_connected(BrokerId(1), Some("h1".to_owned()));
+    assert_eq!(step(&mut with_connecting_slaves, 10), "LogEpochs 1");
     with_connecting_slaves.on_response(Moment(20), Ok(None));
     assert_eq!(step(&mut with_connecting_slaves, 20), "Some(5000)");
     // Slave 2 reports no address, so it cannot be queried and the master stops waiting for it.
-    with_connecting_slaves.on_handshake(BrokerId(2), None);
+    with_connecting_slaves.on_slave_connected(BrokerId(2), None);
     assert_eq!(step(&mut with_connecting_slaves, 30), "Lead");
     with_connecting_slaves.on_started_leading();
     for query in ["Topics 1", "Groups 1", "DelayOffsets 1", "ConsumerOffsets 1"] {
@@ -171,8 +171,8 @@ fn a_master_without_a_member_list_waits_for_known_slaves_until_the_deadline() {
 
     // The slave connects, but the query to it fails.
     let mut with_failing_slave = master_with_slaves_file("1\n");
-    with_failing_slave.on_handshake(BrokerId(1), Some("h1".to_owned()));
-    assert_eq!(step(&mut with_failing_slave, 0), "Log 1");
+    with_failing_slave.on_slave_connected(BrokerId(1), Some("h1".to_owned()));
+    assert_eq!(step(&mut with_failing_slave, 0), "LogEpochs 1");
     with_failing_slave.on_response(Moment(5_000), Err("refused".to_owned()));
     assert_eq!(step(&mut with_failing_slave, 5_000), "Lead");
 
@@ -180,13 +180,13 @@ fn a_master_without_a_member_list_waits_for_known_slaves_until_the_deadline() {
     // of the master's log. The second slave must still be queried.
     let mut with_stalled_slave = master_with_slaves_file("1\n2\n");
     for slave in [1, 2] {
-        with_stalled_slave.on_handshake(BrokerId(slave), Some(format!("h{slave}")));
+        with_stalled_slave.on_slave_connected(BrokerId(slave), Some(format!("h{slave}")));
     }
-    assert_eq!(step(&mut with_stalled_slave, 0), "Log 1");
+    assert_eq!(step(&mut with_stalled_slave, 0), "LogEpochs 1");
     with_stalled_slave.on_response(Moment(0), Ok(Some(PhysicalOffset(300))));
     assert_eq!(step(&mut with_stalled_slave, 0), "Some(10000)");
     assert_eq!(step(&mut with_stalled_slave, 10_000), "Some(11000)");
-    assert_eq!(step(&mut with_stalled_slave, 11_000), "Log 2");
+    assert_eq!(step(&mut with_stalled_slave, 11_000), "LogEpochs 2");
 }
 
 #[test]
@@ -197,22 +197,22 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     // The master has discarded its log. The log of slave 1 is empty too, and replication from slave 2 keeps stalling.
     let mut pre_online = master_with_slaves_file("*\n1\n2\n");
     assert_eq!([step_at(&mut pre_online, 0, 0), step_at(&mut pre_online, 60_000, 0)], ["None", "None"]);
-    pre_online.on_handshake(BrokerId(1), address(1));
-    pre_online.on_handshake(BrokerId(2), address(2));
-    assert_eq!(step_at(&mut pre_online, 60_000, 0), "Log 1");
-    assert!(pre_online.needs_source_log(), "slave 1 may become the source, so its log must not be empty");
+    pre_online.on_slave_connected(BrokerId(1), address(1));
+    pre_online.on_slave_connected(BrokerId(2), address(2));
+    assert_eq!(step_at(&mut pre_online, 60_000, 0), "LogEpochs 1");
+    assert!(pre_online.requires_nonempty_peer_log(), "slave 1 may become the source, so its log must not be empty");
     pre_online.on_response(Moment(60_000), Err("it has nothing".to_owned()));
-    assert_eq!(step_at(&mut pre_online, 61_000, 0), "Log 2");
+    assert_eq!(step_at(&mut pre_online, 61_000, 0), "LogEpochs 2");
     pre_online.on_response(Moment(61_000), longer_log(900));
     let mut now = 61_000;
     for _ in 0..5 {
         assert_eq!(step_at(&mut pre_online, now, 400), format!("Some({})", now + 10_000));
         assert_eq!(step_at(&mut pre_online, now + 10_000, 400), format!("Some({})", now + 11_000));
         now += 11_000;
-        if step_at(&mut pre_online, now, 400) == "Log 1" {
-            assert!(!pre_online.needs_source_log(), "slave 2 is the source, so the log of slave 1 may be empty");
+        if step_at(&mut pre_online, now, 400) == "LogEpochs 1" {
+            assert!(!pre_online.requires_nonempty_peer_log(), "slave 2 is the source, so the log of slave 1 may be empty");
             pre_online.on_response(Moment(now), Ok(None));
-            assert_eq!(step_at(&mut pre_online, now, 400), "Log 2");
+            assert_eq!(step_at(&mut pre_online, now, 400), "LogEpochs 2");
         }
         pre_online.on_response(Moment(now), longer_log(900));
     }
@@ -222,13 +222,13 @@ fn a_resyncing_master_leads_only_with_the_whole_log_of_a_slave() {
     // log.
     let mut restarted = master_with_slaves_file("*\n*2\n1\n2\n");
     assert_eq!([step_at(&mut restarted, 0, 400), step_at(&mut restarted, 60_000, 400)], ["None", "None"]);
-    restarted.on_handshake(BrokerId(1), address(1));
-    assert_eq!(step_at(&mut restarted, 60_000, 400), "Log 1");
-    assert!(!restarted.needs_source_log());
+    restarted.on_slave_connected(BrokerId(1), address(1));
+    assert_eq!(step_at(&mut restarted, 60_000, 400), "LogEpochs 1");
+    assert!(!restarted.requires_nonempty_peer_log());
     restarted.on_response(Moment(60_000), Ok(None));
     assert_eq!(step_at(&mut restarted, 60_000, 400), "None");
-    restarted.on_handshake(BrokerId(2), address(2));
-    assert_eq!(step_at(&mut restarted, 60_000, 400), "Log 2");
+    restarted.on_slave_connected(BrokerId(2), address(2));
+    assert_eq!(step_at(&mut restarted, 60_000, 400), "LogEpochs 2");
     restarted.on_response(Moment(60_000), longer_log(900));
     assert_eq!([step_at(&mut restarted, 60_000, 899), step_at(&mut restarted, 60_000, 900)], ["Some(70000)", "Lead"]);
 }
@@ -244,7 +244,7 @@ fn progress_resets_the_stall_count() {
     // The master gives up on a slave's log after three consecutive stalls. In the first three rounds, the master's log
     // grows before the stall, so the count restarts at 1. Only the fifth round therefore reaches the limit.
     for (round, end) in [10, 20, 30, 40, 40].into_iter().enumerate() {
-        assert!(matches!(step(&mut pre_online, now, end), Step::Query { query: PreOnlineQuery::Log, .. }), "{round}");
+        assert!(matches!(step(&mut pre_online, now, end), Step::Query { query: PreOnlineQuery::LogEpochs, .. }), "{round}");
         pre_online.on_response(Moment(now), Ok(Some(PhysicalOffset(100))));
         let _wait_step = step(&mut pre_online, now, end);
         let new_end = if round < 3 { end + 1 } else { end };
@@ -267,18 +267,18 @@ fn a_master_catches_up_with_a_longer_slave_log() {
     check(
         0,
         &[
-            (MemberList(&[1, 2]), "Log 1 h1"),
+            (MemberList(&[1, 2]), "LogEpochs 1 h1"),
             (LongerLog(300), "10000 the missing part of the commit log from broker 1 at h1, 200 bytes"),
             (At(9_000), "10000 the missing part of the commit log from broker 1 at h1, 200 bytes"),
             (LogEnd(200), "19000 the missing part of the commit log from broker 1 at h1, 100 bytes"),
             (At(19_000), "20000 broker 1 at h1 (replication made no progress for 10 s)"),
-            (At(20_000), "Log 1 h1"),
+            (At(20_000), "LogEpochs 1 h1"),
             (
                 LongerLog(300),
                 "30000 the missing part of the commit log from broker 1 at h1, 100 bytes (replication made no \
                  progress for 10 s)",
             ),
-            (LogEnd(300), "Log 2 h2"),
+            (LogEnd(300), "LogEpochs 2 h2"),
             (Response, "lead"),
             (EpochSaved, "ExchangeHaInfo 1 h1"),
         ],

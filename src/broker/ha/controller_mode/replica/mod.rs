@@ -62,7 +62,7 @@ enum RoleState {
 #[derive(Debug, Default)]
 struct Slave {
     /// The master's HA address, and whether the master is a Java broker.
-    ha_source: Option<(String, bool)>,
+    master_ha_endpoint: Option<(String, bool)>,
     /// When to request the HA address if there is no link. `None` while a request is in flight.
     next_query_at: Option<Moment>,
     is_linked: bool,
@@ -91,8 +91,8 @@ pub struct Replica {
     /// Whether the log may have lost data that this replica has acknowledged.
     suspects_log_loss: bool,
     /// The replica has promised not to lead before this time.
-    promised_until: Moment,
-    /// Whether this incarnation gave a promise. If not, `promised_until` only covers a promise that the previous
+    may_not_lead_until: Moment,
+    /// Whether this incarnation gave a promise. If not, `may_not_lead_until` only covers a promise that the previous
     /// incarnation may have given.
     has_promised: bool,
     /// The confirm offset, up to which consumers may read the log.
@@ -119,7 +119,7 @@ impl Replica {
             incarnation: seed.cast_signed(),
             now,
             // The previous incarnation may have given a promise just before it ended.
-            promised_until: now.plus(if identity.is_some() { PROMISE_MILLIS } else { 0 }),
+            may_not_lead_until: now.plus(if identity.is_some() { PROMISE_MILLIS } else { 0 }),
             has_promised: false,
             session: ControllerSession::new((config, mode), identity, now),
             assignment: None,
@@ -245,7 +245,7 @@ impl Replica {
         let is_promise_requested = peer.promise;
         let gives_promise = is_promise_requested && peer.master_epoch >= newest.0 && self.as_master().is_none();
         if gives_promise {
-            (self.promised_until, self.has_promised) = (self.now.plus(PROMISE_MILLIS), true);
+            (self.may_not_lead_until, self.has_promised) = (self.now.plus(PROMISE_MILLIS), true);
         }
         if peer.master_epoch > self.term().0 {
             self.heartbeat_now();
@@ -321,11 +321,11 @@ impl Replica {
                 let releases_promises =
                     |response: Command| ReplicaGreeting::decode(&response.ext).is_ok_and(|master| master.releases);
                 if source.is_some() && !self.has_promised && response.is_some_and(releases_promises) {
-                    self.promised_until = self.now;
+                    self.may_not_lead_until = self.now;
                 }
                 if source.is_some() {
-                    slave.ha_source = source;
-                    effects.push(Effect::Follow);
+                    slave.master_ha_endpoint = source;
+                    effects.push(Effect::RefreshUpstream);
                 }
             }
             _ => {}
@@ -385,7 +385,7 @@ impl Replica {
         }
         self.has_had_role |= matches!(role_state, RoleState::Slave(_));
         (self.role_state, self.confirm_offset) = (role_state, PhysicalOffset(0));
-        effects.push(Effect::Follow);
+        effects.push(Effect::RefreshUpstream);
     }
 
     /// Begins a graceful shutdown. A master starts to hand over its role.
@@ -448,7 +448,7 @@ impl Replica {
             RoleState::Master(master) => master.next_deadline(written),
         };
         let future_deadlines =
-            [Some(self.promised_until), self.shutdown_deadline].into_iter().flatten().filter(|at| *at > self.now);
+            [Some(self.may_not_lead_until), self.shutdown_deadline].into_iter().flatten().filter(|at| *at > self.now);
         future_deadlines.chain(role_deadline).chain(self.session.next_deadline()).min()
     }
 }

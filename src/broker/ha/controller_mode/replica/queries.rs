@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::{Replica, RoleState, Slave};
 use crate::broker::ha::controller_mode::master::{Master, Phase};
 use crate::broker::ha::controller_mode::{ALL_IN_SYNC_STATE_SET, ReplicaIds, ReplicaRole, ReplicaStatus};
-use crate::broker::ha::upstream::Upstream;
+use crate::broker::ha::upstream::MasterAddresses;
 use crate::protocol::ids::{BrokerId, Moment, PhysicalOffset};
 use crate::protocol::raft::Term;
 use crate::replication::ack::NotEnoughReplicas;
@@ -62,10 +62,10 @@ impl Replica {
         self.as_master().is_some_and(|master| master.phase == Phase::Leading && dispatched >= master.epoch_start)
     }
 
-    /// Returns whether the promotion may start. It waits until `promised_until`, because the replica has promised its
+    /// Returns whether the promotion may start. It waits until `may_not_lead_until`, because the replica has promised its
     /// previous master not to lead before then.
     pub(in crate::broker) fn is_ready_for_promotion(&self) -> bool {
-        self.phase() == Some(Phase::Promoting) && self.now >= self.promised_until
+        self.phase() == Some(Phase::Promoting) && self.now >= self.may_not_lead_until
     }
 
     /// Returns whether this replica is a slave that accepts data from a replication link opened in `link_term`.
@@ -74,12 +74,12 @@ impl Replica {
     }
 
     /// Returns the addresses of this slave's master. They are empty until the master has reported its HA address.
-    pub(crate) fn master_addresses(&self) -> Upstream {
-        let RoleState::Slave(Slave { ha_source: Some((ha_address, _)), .. }) = &self.role_state else {
-            return Upstream::default();
+    pub(crate) fn master_addresses(&self) -> MasterAddresses {
+        let RoleState::Slave(Slave { master_ha_endpoint: Some((ha_address, _)), .. }) = &self.role_state else {
+            return MasterAddresses::default();
         };
         let address = self.assigned_master().map(|(_, address)| address.to_string());
-        Upstream { address, ha_address: Some(ha_address.clone()), local_link: None }
+        MasterAddresses { address, ha_address: Some(ha_address.clone()), local_link: None }
     }
 
     /// Returns the state that the replication links need.
@@ -88,8 +88,8 @@ impl Replica {
             id: self.id().unwrap_or_default(),
             confirmed: self.confirm_offset,
             is_learner: self.mode.is_learner,
-            knows_master: matches!(self.role_state, RoleState::Slave(Slave { ha_source: Some(_), .. })),
-            master_is_java: matches!(self.role_state, RoleState::Slave(Slave { ha_source: Some((_, true)), .. })),
+            knows_master: matches!(self.role_state, RoleState::Slave(Slave { master_ha_endpoint: Some(_), .. })),
+            master_is_java: matches!(self.role_state, RoleState::Slave(Slave { master_ha_endpoint: Some((_, true)), .. })),
         }
     }
 

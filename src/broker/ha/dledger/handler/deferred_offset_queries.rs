@@ -30,7 +30,7 @@ fn reject_reset(lookup: &ResetLookup) -> Action {
 
 impl Core {
     /// Looks up the target offsets of a reset, as soon as all messages acknowledged so far are in their queues.
-    pub(in crate::broker) fn search_reset_offsets(&mut self, lookup: ResetLookup, actions: &mut Vec<Action>) {
+    pub(in crate::broker) fn look_up_reset_offsets(&mut self, lookup: ResetLookup, actions: &mut Vec<Action>) {
         match self.ha.acknowledged_end(&self.turn).filter(|end| self.turn.view.dispatched() < *end) {
             Some(_) if self.deferred_queries.is_reset_queue_full() => actions.push(reject_reset(&lookup)),
             Some(end) => self.deferred_queries.defer_reset(lookup, end, self.turn.time.steady),
@@ -66,7 +66,7 @@ impl Core {
                 self.handle_request(now, to, &client, command, actions);
             }
         }
-        while let Some(DeferredQuery { request_id: to, .. }) = self.deferred_queries.pop_expired(self.turn.time.steady)
+        while let Some(DeferredQuery { request_id: to, .. }) = self.deferred_queries.pop_expired_query(self.turn.time.steady)
         {
             actions.push(Action::Reply { to, response: unknown_commit_offset_error().to_response() });
         }

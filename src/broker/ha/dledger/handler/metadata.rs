@@ -143,7 +143,7 @@ impl Core {
             }
         }
         advance_offsets_position(&mut self.consumption, &self.turn);
-        reopen_deleted_topics(&mut self.metadata, &self.turn);
+        finish_dispatched_deletions(&mut self.metadata, &self.turn);
     }
 
     /// Turns the undispatched changes in the log into pending changes, as if this member had written them. Called when
@@ -200,7 +200,7 @@ impl Core {
     /// earlier metadata records, so it must first have a leader's tables on disk. Otherwise it could be elected with
     /// tables that no leader ever had.
     #[must_use]
-    pub fn may_start_log_at_later_offset(&self) -> bool {
+    pub fn has_tables_for_nonzero_start(&self) -> bool {
         let has_leader_copy_on_disk = |file: ConfigFile, is_dirty: bool| {
             self.metadata.uncommitted.copied_from_leader.contains(&file)
                 && !is_dirty
@@ -357,7 +357,7 @@ fn parse_change(turn: &Turn, start: PhysicalOffset, bytes: &Bytes) -> Option<(Ph
 /// Lets topics accept messages again once their deletion has been dispatched. Once the log inherited from master-slave
 /// mode has been dispatched, the leader also stops recreating missing topics from their messages (see
 /// `recreate_topic`).
-pub(in crate::broker) fn reopen_deleted_topics(catalogue: &mut Catalogue, turn: &Turn) {
+pub(in crate::broker) fn finish_dispatched_deletions(catalogue: &mut Catalogue, turn: &Turn) {
     let dispatched = turn.view.dispatched();
     catalogue.uncommitted.being_deleted.retain(|_, until| dispatched < *until);
     catalogue.uncommitted.inherited_log_end =

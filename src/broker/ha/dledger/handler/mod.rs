@@ -14,7 +14,7 @@ pub(crate) mod shutdown;
 
 use smallvec::smallvec;
 
-use super::{MARKER_TOPIC, Member, PENDING_MAX, RaftStatus};
+use super::{MARKER_TOPIC, Member, UNCOMMITTED_MESSAGES_MAX, RaftStatus};
 use crate::broker::engine::action::{Action, AfterAppend};
 use crate::broker::engine::context::{Turn, initial_role};
 use crate::broker::engine::core::Core;
@@ -55,7 +55,7 @@ impl Core {
 
     /// Returns when `tick_dledger_member` must next be called.
     #[must_use]
-    pub fn member_deadline(&self) -> Option<Moment> {
+    pub fn dledger_deadline(&self) -> Option<Moment> {
         let member = self.ha.log.raft_member.as_ref()?;
         let shutdown_deadline = self.ha.pending_shutdown.map_or(Moment(i64::MAX), |shutdown| shutdown.deadline);
         Some(member.next_deadline().min(offsets_deadline(&self.consumption, &self.ha)).min(shutdown_deadline))
@@ -176,7 +176,7 @@ impl Core {
 
     /// Notifies Raft that a follower has opened a new replication link. The follower may have lost data since its last
     /// link, so only what it reports on this link counts.
-    pub(in crate::broker) fn on_follower_connected(
+    pub(in crate::broker) fn report_link_opened_to_raft(
         &mut self,
         now: Millis,
         replica: Replica,
@@ -214,7 +214,7 @@ impl Core {
     }
 
     /// Notifies Raft that the whole local log matches that of the leader of `link_term`.
-    pub(in crate::broker) fn on_log_verified(
+    pub(in crate::broker) fn report_log_match_to_raft(
         &mut self,
         now: Millis,
         link_term: Option<Term>,
@@ -254,7 +254,7 @@ impl Core {
 
 impl HaState {
     /// Makes this broker a member of a DLedger group.
-    pub fn join_group(&mut self, member: Member) {
+    pub fn set_raft_member(&mut self, member: Member) {
         self.log.raft_member = Some(member);
     }
 
@@ -349,10 +349,10 @@ pub(in crate::broker) fn check_leadership(
     if !(member.has_leader_lease()) {
         return Err(ha.not_leader_error(turn));
     }
-    let has_too_many_uncommitted = responses.waiters.len() >= PENDING_MAX || catalogue.uncommitted.is_full();
+    let has_too_many_uncommitted = responses.waiters.len() >= UNCOMMITTED_MESSAGES_MAX || catalogue.uncommitted.is_full();
     if has_too_many_uncommitted && requirement != Requirement::Lock {
         let reason =
-            format!("{PENDING_MAX} messages or metadata changes are waiting to be committed by the group, try again");
+            format!("{UNCOMMITTED_MESSAGES_MAX} messages or metadata changes are waiting to be committed by the group, try again");
         return Err(Error::Busy { reason });
     }
     Ok(())

@@ -27,7 +27,7 @@ impl HaState {
         let (ha_address, address) = (turn.config.ha_endpoint(), turn.config.client_endpoint());
         ExchangeHaInfo {
             master_ha_address: Some(&ha_address),
-            master_flush_offset: Some(self.initial_end),
+            master_flush_offset: Some(self.log_end_at_startup),
             master_address: Some(&address),
         }
         .encode(&mut command.ext);

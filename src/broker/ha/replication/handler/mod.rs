@@ -49,7 +49,7 @@ impl Core {
                 let (replica, term) = (info.replica, info.term);
                 self.ha.links.on_opened(replica);
                 self.ha.log.progress.on_opened(session, info);
-                self.on_follower_connected(now, replica, term, actions);
+                self.report_link_opened_to_raft(now, replica, term, actions);
                 self.on_durability_advanced(DurabilityAdvanced::Replicated, actions);
                 self.on_follower_ack(now, session, actions);
             }
@@ -93,9 +93,9 @@ impl Core {
             LinkEvent::AdoptEpochs { epochs, term } if self.ha.may_adopt_epochs() => {
                 // A follower with an empty log fetches the max offsets of the leader's queues. Discard them if the
                 // epochs have changed, because they may belong to another log.
-                self.ha.queue_ends.on_epochs_adopted(&self.turn, self.ha.log.epoch_log.epochs(), &epochs, actions);
+                self.ha.queue_ends_fetcher.on_epochs_adopted(&self.turn, self.ha.log.epoch_log.epochs(), &epochs, actions);
                 self.ha.log.epoch_log.adopt(epochs);
-                self.on_log_verified(now, term, actions);
+                self.report_log_match_to_raft(now, term, actions);
             }
             LinkEvent::Confirmed { term, end } => self.ha.on_master_confirm_offset(term, end, actions),
             LinkEvent::LogGap { leader_start, .. } if self.ha.controller_replica().is_some() => {
@@ -113,7 +113,7 @@ impl Core {
             LinkEvent::Received { bytes, term, .. } => {
                 self.ha.on_logs_match(now);
                 self.ha.links.receive_rate.add(self.turn.time.steady, bytes.len());
-                self.on_log_verified(now, term, actions);
+                self.report_log_match_to_raft(now, term, actions);
             }
             LinkEvent::Truncate { to, .. } => {
                 self.ha.log.epoch_log.truncate(to);
@@ -333,7 +333,7 @@ impl HaState {
             if let Replica::Broker(slave) = replica {
                 self.group.slaves.add(slave);
             }
-            self.divergence.on_following(replica);
+            self.divergence.on_slave_replicating(replica);
             self.update_divergence(turn);
         }
     }
@@ -346,10 +346,10 @@ impl HaState {
         }
         self.divergence.on_members(turn.identity.id, members, &self.log.progress);
         self.update_divergence(turn);
-        // Report the presence (the online status) even if it has not changed, because the container keeps this master
+        // Report the online status even if it has not changed, because the container keeps this master
         // unready until the first report.
-        self.group.presence = Some(self.presence());
-        actions.extend(self.group.presence.clone().map(Action::SetPresence));
+        self.group.reported_status = Some(self.online_status());
+        actions.extend(self.group.reported_status.clone().map(Action::SetPresence));
     }
 
     /// Sets `divergence_reason` to the reason why this master is not ready: a slave has diverged or has yet to connect.

@@ -38,7 +38,7 @@ use crate::broker::ha::replication::catch_up::{CatchUpStatus, UpstreamStatus};
 /// The longest range of store times that a slave truncates on the assumption that its master lost power. With
 /// ASYNC_FLUSH the master flushes every 10 s, and the kernel writes back pages that are 30 s old, so a power failure
 /// should lose less than this.
-pub const POWER_FAILURE_MILLIS: i64 = 60_000;
+pub const POWER_FAILURE_LOSS_MILLIS_MAX: i64 = 60_000;
 
 /// A change of the local log that the replication link requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub struct LocalLog {
     pub truncated_time_range: Option<(Millis, Millis)>,
     /// The end of the leader's commit log at the time when the leader reported the max offsets of its queues (the
     /// "queue ends"). `None` unless that report is saved on disk.
-    pub queue_ends_position: Option<PhysicalOffset>,
+    pub leader_end_at_queue_report: Option<PhysicalOffset>,
 }
 
 /// The decision on a `ReplicationRequest`.
@@ -107,14 +107,14 @@ impl Core {
                 ReplicationDecision::Refuse("the leader sent data of an epoch that it has not announced")
             }
             ReplicationRequest::Append { at, .. }
-                if at.0 > 0 && local.end.0 == 0 && !self.may_start_log_at_later_offset() =>
+                if at.0 > 0 && local.end.0 == 0 && !self.has_tables_for_nonzero_start() =>
             {
                 ReplicationDecision::Refuse("replication starts once the leader's topics and groups have been fetched")
             }
             ReplicationRequest::Append { at, .. }
                 if at.0 > 0
                     && local.end.0 == 0
-                    && !self.ha.queue_ends.may_start_log_at(&self.turn, at, local.queue_ends_position, in_dledger) =>
+                    && !self.ha.queue_ends_fetcher.may_start_log_at(&self.turn, at, local.leader_end_at_queue_report, in_dledger) =>
             {
                 ReplicationDecision::Refuse("replication starts once the max offsets of the leader's queues are known")
             }
@@ -134,7 +134,7 @@ impl Core {
                 match local.truncated_time_range {
                     // The truncation would remove the whole log, and more than a power failure can explain. This
                     // happens if an empty replica was elected while this one, which has the group's history, was down.
-                    Some((oldest, newest)) if to <= local.first && newest.since(oldest) > POWER_FAILURE_MILLIS => {
+                    Some((oldest, newest)) if to <= local.first && newest.since(oldest) > POWER_FAILURE_LOSS_MILLIS_MAX => {
                         ReplicationDecision::Diverge
                     }
                     _ if master_is_java || to < local.confirmed => ReplicationDecision::Quarantine,
@@ -143,7 +143,7 @@ impl Core {
             }
             ReplicationRequest::Truncate { to } => match local.truncated_time_range {
                 None => ReplicationDecision::Truncate,
-                Some((oldest, newest)) if to > local.first && newest.since(oldest) <= POWER_FAILURE_MILLIS => {
+                Some((oldest, newest)) if to > local.first && newest.since(oldest) <= POWER_FAILURE_LOSS_MILLIS_MAX => {
                     ReplicationDecision::Quarantine
                 }
                 Some(_) => ReplicationDecision::Diverge,
@@ -237,11 +237,11 @@ pub fn apply_replication(
                 end: store.written(),
                 confirmed: store.confirmed(),
                 truncated_time_range: None,
-                queue_ends_position: store.reported_ends_position(),
+                leader_end_at_queue_report: store.reported_ends_position(),
             };
             if at.0 > 0 && local.end.0 == 0 {
                 let in_dledger = core.ha.log.raft_member.is_some();
-                core.ha.queue_ends.require_ends(&core.turn, now.steady, at, local.queue_ends_position, in_dledger);
+                core.ha.queue_ends_fetcher.schedule_fetch_if_needed(&core.turn, now.steady, at, local.leader_end_at_queue_report, in_dledger);
             }
             if let ReplicationDecision::Refuse(reason) =
                 core.decide_replication(ReplicationRequest::Append { epoch, at }, &local)
@@ -299,7 +299,7 @@ fn truncate(
         end,
         confirmed: store.confirmed(),
         truncated_time_range: truncated_times,
-        queue_ends_position: None,
+        leader_end_at_queue_report: None,
     };
     let result = match core.decide_replication(ReplicationRequest::Truncate { to }, &local) {
         ReplicationDecision::Truncate | ReplicationDecision::Append => store.truncate(to),
@@ -344,7 +344,7 @@ mod tests {
             end: PhysicalOffset(900),
             confirmed: PhysicalOffset(900),
             truncated_time_range: truncated_times,
-            queue_ends_position: None,
+            leader_end_at_queue_report: None,
         }
     }
 
@@ -375,7 +375,7 @@ mod tests {
         let slave = TestBroker::with_config("brokerRole = \"SLAVE\"\nbrokerId = 1");
         let may_start_at = |at: i64, ends_position: Option<i64>| {
             let empty_log =
-                LocalLog { end: PhysicalOffset(0), queue_ends_position: ends_position.map(PhysicalOffset), ..local_log(0, None) };
+                LocalLog { end: PhysicalOffset(0), leader_end_at_queue_report: ends_position.map(PhysicalOffset), ..local_log(0, None) };
             slave
                 .machine
                 .core

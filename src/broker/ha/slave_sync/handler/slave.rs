@@ -11,7 +11,7 @@ use crate::protocol::body::group::SubscriptionGroupTable;
 use crate::protocol::body::topic::TopicConfigTable;
 use crate::protocol::ids::Millis;
 
-use crate::broker::ha::slave_sync::Fetched;
+use crate::broker::ha::slave_sync::FetchedTable;
 use crate::broker::metadata::persistence::ConfigFile;
 
 impl Core {
@@ -21,7 +21,7 @@ impl Core {
     pub(in crate::broker) fn adopt_table(
         &mut self,
         now: Millis,
-        fetched: Fetched,
+        fetched: FetchedTable,
         differences: Option<Differences>,
         actions: &mut Vec<Action>,
     ) {
@@ -29,19 +29,19 @@ impl Core {
             return;
         }
         match fetched {
-            Fetched::Topics(table) => {
+            FetchedTable::Topics(table) => {
                 self.adopt_topics(now, &table, differences, actions);
                 run_or_offload_drop(Computation::new(table.topic_config_table.len(), move || drop(table)), actions);
             }
-            Fetched::Groups(table) => {
+            FetchedTable::Groups(table) => {
                 self.adopt_groups(&table, differences);
                 run_or_offload_drop(Computation::new(table.subscription_group_table.len(), move || drop(table)), actions);
             }
-            Fetched::RequestModes(table) => run_or_offload_drop(self.consumption.request_modes.adopt(table), actions),
+            FetchedTable::RequestModes(table) => run_or_offload_drop(self.consumption.request_modes.adopt(table), actions),
             // The consumer and delay offsets of a slave that acts as master are ahead of the master's. The master
             // fetches them when it returns, before it goes online.
-            Fetched::ConsumerOffsets(_) | Fetched::DelayOffsets(_) if self.ha.group.is_acting() => {}
-            Fetched::ConsumerOffsets(offsets) => {
+            FetchedTable::ConsumerOffsets(_) | FetchedTable::DelayOffsets(_) if self.ha.group.is_acting() => {}
+            FetchedTable::ConsumerOffsets(offsets) => {
                 // If the master has reset an offset (a "rewind") since the last sync, save the offsets at once.
                 // Otherwise a crash would restore the higher offsets from the old file, and consumers would skip
                 // messages if this broker then became the master.
@@ -51,8 +51,8 @@ impl Core {
                 run_or_offload_drop(self.consumption.offsets.sync_from_master(*offsets), actions);
             }
             // This broker is still delivering delayed messages itself, so it keeps its own delay offsets.
-            Fetched::DelayOffsets(_) if !self.schedule.delays.is_idle() => {}
-            Fetched::DelayOffsets(content) => {
+            FetchedTable::DelayOffsets(_) if !self.schedule.delays.is_idle() => {}
+            FetchedTable::DelayOffsets(content) => {
                 if let Err(error) = self.schedule.delays.adopt_offsets(&content) {
                     tracing::warn!(broker = %self.turn.identity, %error, "cannot parse the master's delay offsets; keeping the local ones");
                 }
