@@ -2,7 +2,7 @@
 //! has caught up.
 //!
 //! The upstream broker is the master or DLedger leader that the replica replicates from. A slave polls its master's max
-//! offset every second (`catch_up_task.rs`), and a DLedger follower receives the commit offset from its leader.
+//! offset every second (`master_offset_poller.rs`), and a DLedger follower receives the commit offset from its leader.
 //! `CatchUp` compares that offset with the local log, and `/readyz` and `/brokers` show the resulting `CatchUpStatus`.
 //!
 //! A replica has caught up once it has everything that its upstream broker last reported. With SYNC_FLUSH, that data
@@ -11,7 +11,7 @@
 
 use crate::protocol::ids::PhysicalOffset;
 
-pub(crate) use super::catch_up_task::MasterOffsetPoller;
+pub(crate) use super::master_offset_poller::MasterOffsetPoller;
 
 /// The last known state of the upstream broker, from which this one replicates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

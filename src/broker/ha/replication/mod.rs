@@ -13,7 +13,7 @@
 //!   that the master lacks.
 
 pub(crate) mod catch_up;
-pub(crate) mod catch_up_task;
+pub(crate) mod master_offset_poller;
 pub(crate) mod divergence;
 pub mod handler;
 pub mod links;
